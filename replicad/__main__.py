@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def main(tuning: Tuning | None = None) -> int:
-    """Run the command and return its exit code. Only tests pass ``tuning``."""
+    """Run the ``replicad`` command and return its exit code. The ``tuning`` argument is for tests only."""
     hangup = EarlySighup()
     try:
         from replicad.files import fill_standard_streams  # noqa: PLC0415 - these imports take 20 ms

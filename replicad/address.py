@@ -58,7 +58,7 @@ def is_loopback(host: str) -> bool:
 def is_local(address: str) -> bool:
     """Return whether ``address`` is a valid HOST:PORT on the loopback interface.
 
-    Clients require TLS before they send a token to any other address.
+    Clients check this because they may send a token without TLS only to a loopback address.
     """
     split = split_address(address)
     return split is not None and is_loopback(split.host)

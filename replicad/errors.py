@@ -71,7 +71,7 @@ class ReplicadError(Exception):
     applied: Applied = Applied.NOT_A_POST
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Support pickling. The default implementation would call ``__init__`` with only the message."""
+        """Support pickling, which would otherwise call ``__init__`` with the message as its only argument."""
         return _restored, (type(self), self.args, self.__dict__)
 
 
@@ -127,7 +127,7 @@ class ConfigError(OperatorError):
 
 
 class CertificateDateError(ConfigError):
-    """The config is valid except for a certificate that is expired or not yet valid according to the local clock."""
+    """A certificate has expired or is not yet valid according to the local clock. The config is otherwise valid."""
 
 
 class KeyFileError(OperatorError):
@@ -143,7 +143,10 @@ class DirectoryInUseError(DataDirectoryError):
 
 
 class ExcludedError(OperatorError):
-    """This node was removed from the cluster or is a duplicate instance. ``event`` is the log event to emit."""
+    """This node must stop because it was removed from the cluster or another instance of it is running.
+
+    ``event`` is the name of the log event to emit.
+    """
 
     def __init__(self, event: str, text: str) -> None:
         super().__init__(text)
@@ -192,7 +195,10 @@ class VerificationError(ReplicadError):
 
 
 class BadSignatureError(VerificationError):
-    """A checkpoint carries an invalid signature from a trusted key. This cannot be the result of a key rotation."""
+    """A checkpoint's signature claims to be from a trusted key but fails verification.
+
+    Unlike a signature from an unknown key, this cannot be explained by a key rotation.
+    """
 
 
 class OutdatedPolicyError(VerificationError):
@@ -231,7 +237,7 @@ class CorruptionError(StorageError):
 
 
 class DerivedDataCorruptionError(CorruptionError):
-    """Data derived from the records is corrupt. A scrub locates and repairs the corruption."""
+    """Data derived from the records, such as the Merkle tree, is corrupt. A scrub can locate and repair it."""
 
 
 class TreeCorruptionError(DerivedDataCorruptionError):
@@ -239,7 +245,7 @@ class TreeCorruptionError(DerivedDataCorruptionError):
 
 
 class RootMismatchError(TreeCorruptionError):
-    """Records have valid checksums but do not hash to the signed root, which means that the file was edited.
+    """Records have valid checksums but do not match the signed Merkle root, so the stored log must have been edited.
 
     Attributes:
         offsets: The offsets of the modified batch, or an empty range if a scrub is needed to locate it.
@@ -258,7 +264,7 @@ class IdIndexCorruptionError(CorruptionError):
 
 
 class PromiseLostError(CorruptionError):
-    """The node has lost the record of its promises and acknowledgments, so it can no longer vote safely."""
+    """The node can no longer vote safely because it has lost track of what it promised and acknowledged."""
 
     def __init__(self, text: str) -> None:
         super().__init__(
@@ -278,7 +284,7 @@ class UnreadableFileError(TargetError):
 
 
 class ColdFileError(UnreadableFileError):
-    """The file is in cold storage, such as the S3 GLACIER storage class."""
+    """An archive file cannot be read because it is in cold storage, such as the S3 GLACIER storage class."""
 
 
 class SpoolError(StorageError):
@@ -384,7 +390,7 @@ class Forbidden(ServiceError):
 class NotFound(ServiceError):
     """The ID, offset or consumer does not exist.
 
-    For an ID lookup, ``offset`` is the log's start offset if retention has deleted any records.
+    If an ID was not found and retention has deleted records, ``offset`` is the offset of the oldest remaining record.
     """
 
     code = 404

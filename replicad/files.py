@@ -30,8 +30,8 @@ KEEP_ID = -1  # a UID or GID that tells chown(2) to leave the current value unch
 def exists(path: Path) -> bool:
     """Return whether ``path`` exists. Raises OSError if that cannot be determined.
 
-    Since Python 3.14, ``Path.exists``, ``is_dir`` and ``is_file`` return False on any error, so a permission problem or
-    failing disk would make a log or key appear to be missing.
+    Use this instead of ``Path.exists``. As of Python 3.14, that method (like ``is_dir`` and ``is_file``) returns False
+    on any error, so a permission problem or failing disk would make a log or key appear to be missing.
     """
     return _file_type(path) is not None
 
@@ -95,8 +95,8 @@ def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = Non
 def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
     """Write ``content`` to a temporary file next to ``path``, sync it, and yield its path.
 
-    The caller renames or links the file into place, after which the directory is synced. A permission error while
-    setting ``owner`` is ignored unless ``must_own`` is true.
+    The caller must rename or link the file into place inside the ``with`` block. The directory is synced when the block
+    exits. A permission error while setting ``owner`` is ignored unless ``must_own`` is true.
     """
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     try:
@@ -124,9 +124,10 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
 
 
 def take_lock(path: Path) -> int:
-    """Wait for an exclusive lock on a file and return its descriptor. Close the descriptor to release the lock.
+    """Acquire an exclusive lock on a file, waiting if necessary. Close the returned descriptor to release the lock.
 
-    The file is created if necessary. It is never deleted, because two processes could then lock different files.
+    The file is created if it does not exist. It is never deleted; otherwise two processes could each lock a different
+    file at the same path.
 
     Raises OSError.
     """
@@ -180,7 +181,8 @@ def access_of_others(path: Path, status: os.stat_result) -> int:
 def _is_own_group(gid: int) -> bool:
     """Return whether this process belongs to the group and no other non-root user does.
 
-    Because root runs tools on behalf of the daemon user, any single-user group qualifies when running as root.
+    If this process runs as root, it need not be a member: any group with a single user qualifies, because root runs
+    tools on behalf of the daemon's user.
     """
     try:
         members = grp.getgrgid(gid).gr_mem
@@ -196,7 +198,7 @@ def _is_own_group(gid: int) -> bool:
 
 
 def _has_acl(path: Path) -> bool:
-    """Return whether the file has an ACL, in which case its group bits are the mask for all ACL entries."""
+    """Return whether the file has an ACL. If so, its group permission bits represent the ACL mask instead."""
     try:
         return "system.posix_acl_access" in os.listxattr(path)
     except OSError:

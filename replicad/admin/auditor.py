@@ -2,16 +2,17 @@
 
 Each auditor run:
 
-1. fetches the latest checkpoint, with a consistency proof against the saved one;
+1. fetches the latest checkpoint, with a consistency proof against the saved checkpoint;
 2. records the time, the log size and any change in the start offset, which :mod:`replicad.admin.observations` uses to
    detect early deletion;
 3. saves the new checkpoint.
 
-If step 1 or 2 detects a violation, the saved checkpoint is left unchanged and the new one is stored next to it as
-evidence. Every run fails while that file exists, so an alarm never clears automatically.
+If step 1 or 2 detects a violation, the auditor keeps the saved checkpoint and writes the new one to a separate evidence
+file. Every run fails while the evidence file exists, so an alarm never clears automatically.
 
-An inconsistent checkpoint raises an alarm only if enough nodes have cosigned it. For deletions, a single node's
-response is sufficient, because start offsets and errors about unavailable proofs are never signed.
+An inconsistent checkpoint raises an alarm only if enough nodes have cosigned it. In contrast, a single node's response
+can raise a deletion alarm, because deletions are detected from data that is never signed: the start offset, or an error
+stating that a proof is no longer available.
 """
 
 from __future__ import annotations
@@ -55,11 +56,11 @@ class AuditedCluster(Protocol):
 
 
 class AuditAlarm(VerificationError):
-    """The log contradicts the auditor's earlier observations. The auditor's files contain the evidence."""
+    """Raised when the log contradicts what the auditor saw earlier. The evidence is saved in the auditor's files."""
 
 
 class AuditResult(NamedTuple):
-    """The result of a run that raised no alarm. ``old_size`` and ``old_begin`` are None on the first run."""
+    """The result of a successful audit. On the auditor's first run, ``old_size`` and ``old_begin`` are None."""
 
     checkpoint: Checkpoint
     observations: Observations  # ``drops`` lists deletions not yet checked against a retention period
@@ -68,15 +69,15 @@ class AuditResult(NamedTuple):
 
 
 class Auditor:
-    """Checks a cluster against the state saved by earlier runs.
+    """Checks a cluster against the state saved by earlier audits.
 
     Args:
         cluster: The cluster to check.
-        state_file: The saved checkpoint. The auditor's other files are stored next to it.
+        state_file: The path of the saved checkpoint. The auditor's other files are stored next to it.
         policy: The policy that ``cluster`` uses to verify checkpoints.
-        keep_s: The required retention period. If None, deletions are neither accepted nor reported as early. They
-            remain in the result's ``observations.drops`` until a run specifies a period, and
-            :mod:`replicad.cli.checkpoint` reports them with a dedicated exit code.
+        keep_s: The required retention period, in seconds. If None, the auditor cannot tell whether a deletion was
+            early, so deletions remain in the result's ``observations.drops`` until a later audit specifies a period.
+            :mod:`replicad.cli.checkpoint` reports these unchecked deletions with a dedicated exit code.
     """
 
     def __init__(self, cluster: AuditedCluster, state_file: Path, policy: Policy, *, keep_s: float | None) -> None:
@@ -153,7 +154,7 @@ class Auditor:
             raise AuditAlarm(error.check, str(error)) from error
 
     def _proves_rewrite(self, error: VerificationError, saved: Checkpoint | None) -> bool:
-        """Return whether the rejected checkpoint proves that the cluster rewrote or replaced the log."""
+        """Return whether the checkpoint in ``error`` proves that the cluster rewrote or replaced the log."""
         origin, _, _ = error.checkpoint.partition("\n")  # the first line of a checkpoint
         is_new_log = saved is not None and error.check == "origin" and origin != saved.origin
         if error.check != "consistency" and not is_new_log:
@@ -165,7 +166,7 @@ class Auditor:
         return True
 
     def _any_checkpoint_text(self) -> str:
-        """Return the latest checkpoint even if the policy rejects it, or "" if the request fails."""
+        """Fetch the text of the latest checkpoint, even if the policy rejects it. Return "" if the request fails."""
         try:
             return self._cluster.checkpoint(since=None).note
         except VerificationError as error:
@@ -189,7 +190,10 @@ class Auditor:
     def _add_observation(
         self, checkpoint: Checkpoint, requested_at_s: int, earlier: Observations | None
     ) -> Observations:
-        """Add this run's observation, then save and return the state. Raises AuditAlarm on early deletion."""
+        """Record the current log size and start offset, then save and return the updated observations.
+
+        Raises AuditAlarm if records were deleted early.
+        """
         begin = self._cluster.begin()
         if earlier is None:  # deletions before the first run cannot be checked
             earlier = Observations(begin)
@@ -208,6 +212,9 @@ class Auditor:
         return observations
 
     def _keep_evidence(self, checkpoint_text: str) -> None:
-        """Save the rejected checkpoint ("" if none was received). Later runs fail as long as the file exists."""
+        """Write the rejected checkpoint to the evidence file, or create an empty file if none was received.
+
+        All later audits fail until the evidence file is removed.
+        """
         with contextlib.suppress(OSError):  # a full disk must not mask the alarm
             replace_atomically(self.evidence_file, checkpoint_text.encode(), mode=_MODE)

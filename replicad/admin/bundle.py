@@ -108,7 +108,7 @@ class Bundle:
 
     @property
     def services(self) -> list[str]:
-        """The systemd units that the bundle configures. Each runs as the user of the same name."""
+        """The names of the systemd units that the bundle configures. Each unit runs as a user with the same name."""
         return list(dict.fromkeys(FILES[name].reader for name in self.files))
 
 
@@ -130,7 +130,7 @@ def host_settings(*, any_host: str = "0.0.0.0") -> dict[str, object]:  # noqa: S
 
 
 def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, bytes]:
-    """Read the CA bundle and the key and certificate issued to ``name`` from a CA directory.
+    """Read the trusted CA certificates, plus the key and certificate issued to ``name``, from a CA directory.
 
     Return the file contents, keyed by their paths in FILES.
     """
@@ -229,7 +229,7 @@ def _gateway_files(directory: Path, member: Member, addresses: str) -> dict[str,
 
 
 def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
-    """Raise BadName if a host name is empty, is repeated, or would allow its host to impersonate a node."""
+    """Raise BadName if a host name is empty or duplicated, or would allow the host to impersonate a node."""
     hosts = [host for names in nodes.values() for host in names]
     for name, names in nodes.items():
         for host in names:
@@ -269,15 +269,18 @@ def encode_bundle(files: Mapping[str, bytes]) -> bytes:
 
 
 def _first_line(body: bytes) -> bytes:
-    """Return the header line. Its checksum detects corruption but not tampering."""
+    """Return the bundle's header line, whose checksum detects accidental corruption but not tampering."""
     return MAGIC + b" " + hashlib.sha256(body).hexdigest().encode()
 
 
 def parse_bundle(content: bytes) -> Bundle:
-    """Parse and validate a bundle. Raises OperatorError, whose message never contains a private key."""
+    """Parse and validate a bundle.
+
+    Raises OperatorError if the bundle is invalid. The error message never includes the bundle's private keys.
+    """
     head, _, body = content.partition(b"\n")
     if not head.startswith(MAGIC + b" ") or len(content) > BUNDLE_BYTES:
-        raise OperatorError("this is not a bundle; use a NODE.bundle file from `replicad-cli bundle create`")
+        raise OperatorError("the file is not a bundle; use a NODE.bundle file from `replicad-cli bundle create`")
     if head != _first_line(body):
         raise OperatorError("the bundle is incomplete or corrupt: checksum mismatch; copy it again")
     foreign = OperatorError("the bundle's contents were not written by `replicad-cli bundle create`; do not use it")
@@ -310,8 +313,8 @@ def is_this_host(host: str) -> bool:
 def install(bundle: Bundle, root: Path) -> None:
     """Install the bundle under ``root``. On the initial master, also run the equivalent of ``replicad-cli init``.
 
-    A host that is already in use is left unchanged, but an interrupted installation of the same bundle is resumed.
-    Raises OperatorError or OSError.
+    If an earlier installation of the same bundle was interrupted, it is resumed. Otherwise, if the host already has
+    keys, data or a config, the installation fails without changing anything. Raises OperatorError or OSError.
     """
     config = bundle.config
     owners = {name: owner_of(name) for name in bundle.files}
@@ -331,7 +334,7 @@ def install(bundle: Bundle, root: Path) -> None:
 
 
 def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> None:
-    """Write a file atomically, replacing any packaged example or leftover from an interrupted installation."""
+    """Write a file atomically, overwriting any copy installed by the package or left by an interrupted installation."""
     path.parent.mkdir(parents=True, exist_ok=True)
     for draft in path.parent.glob(f".{path.name}.*.new"):  # left by an interrupted installation
         draft.unlink()
@@ -342,7 +345,7 @@ def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> 
 
 
 def owner_of(name: str) -> tuple[int, int]:
-    """Return the UID and GID for a file in FILES. KEEP_ID leaves the owner or group as root.
+    """Return the UID and GID that should own a file in FILES. An ID of KEEP_ID means that root keeps ownership.
 
     Raises OperatorError if the service user does not exist on this host.
     """
@@ -393,8 +396,8 @@ def _check_unused(bundle: Bundle, root: Path) -> None:
         used.append(DATA)
     if used:
         raise OperatorError(
-            f"this host is in use: found {', '.join(str(root / name) for name in used)}; nothing was changed; use a"
-            " new host, or move these files away if no cluster needs them"
+            f"this host already has replicad files: {', '.join(str(root / name) for name in used)}; nothing was "
+            "changed; use a new host, or move the files elsewhere if they are no longer needed by any cluster"
         )
 
 

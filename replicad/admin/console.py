@@ -13,7 +13,7 @@ class ProgressDisplay(Protocol):
         """Show the completed fraction, from 0 to 1."""
 
     def close(self) -> None:
-        """Hide the display until the next call to :meth:`show`, so that other output can be printed."""
+        """Hide the progress display until the next call to :meth:`show`, so that other output can be printed."""
 
 
 class Console(Protocol):
@@ -23,7 +23,10 @@ class Console(Protocol):
         """Print a result."""
 
     def show_completed(self, text: str, fields: Mapping[str, object]) -> None:
-        """Print the result of a change immediately. If printing fails, the error states that the change was applied."""
+        """Immediately print the result of a change that has already been applied.
+
+        If printing fails, the error message tells the user that the change itself succeeded.
+        """
 
     def note(self, text: str) -> None:
         """Print an informational message."""

@@ -83,7 +83,7 @@ async def _run(shell_command: str, lines: bytes) -> int:
 
 
 def _start(shell_command: str, lines: bytes) -> subprocess.Popen[bytes]:
-    """Start the command in a new session, so that :func:`_stop` can signal all of its processes.
+    """Start the command in a new POSIX session, so that :func:`_stop` can also signal its child processes.
 
     Standard input is a file rather than a pipe, so the command never sees a truncated line if this process is killed.
     """
@@ -105,7 +105,7 @@ def _memfd_create() -> int:
 
 
 def _stop(child: subprocess.Popen[bytes]) -> None:
-    """Terminate the command and its children, so that they cannot overlap with the next ``consume`` run."""
+    """Terminate the command and its children, so that none is still running when ``consume`` is restarted."""
     with suppress(ProcessLookupError):
         os.killpg(child.pid, signal.SIGTERM)
         with suppress(subprocess.TimeoutExpired):

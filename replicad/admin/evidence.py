@@ -40,7 +40,7 @@ def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpo
 
 
 def fixed_policy(policy: Policy) -> PolicyFor:
-    """Return a function that selects ``policy`` for every checkpoint, as needed for a policy loaded from a file."""
+    """Return a policy selector that returns ``policy`` for every checkpoint. Used for policies loaded from files."""
     return lambda _checkpoint: policy
 
 
@@ -61,6 +61,7 @@ def config_policy(config: Config, checkpoint: Checkpoint) -> Policy:
         with suppress(KeyFileError):  # the config lists more retired keys than a policy can hold
             parse_policy(historical_policy_of(config, checkpoint.origin)).verify(checkpoint)
             raise OutdatedPolicyError(
-                OUTDATED, "the checkpoint was signed with keys that have since been retired or by former voters"
+                OUTDATED,
+                "the checkpoint was signed with keys that have since been retired or that belong to former voters",
             )
     return policy

@@ -1,8 +1,7 @@
 """Plan a promotion or switchover based on the status of all nodes.
 
-The candidate node itself decides whether it can become master, and any rejection is shown to the operator. The plan
-adds the cluster-wide information that the operator needs beforehand: which voters are reachable and which records could
-be lost.
+A plan tells the operator in advance which voters are reachable and which records could be lost. The final decision
+rests with the candidate node: if it rejects the request, its error is shown to the operator.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from replicad.log.voters import commit_quorum
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A planned change of master. ``address`` is where to send the request, or None if there is nothing to do."""
+    """A planned change of master. The request must be sent to ``address``, which is None if no change is needed."""
 
     node: str  # the new master, or "" if not yet known
     address: str | None
@@ -52,7 +51,8 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
     if master is not None and not master.is_open:
         remedy = "replicad-cli switchover" if row is master else f"replicad-cli switchover --to {name}"
         raise _rejection(
-            f"{master.name} is the master and is read-only; use `promote` only if the master has failed", remedy
+            f"{master.name} is still the master, although it is read-only; use `promote` only if the master has failed",
+            remedy,
         )
     if master is not None and row is not master:
         remedy = f"replicad-cli switchover --to {name}"
@@ -84,7 +84,10 @@ def _require_electable(candidate: Row, voters: _Voters) -> None:
             remedy,
         )
     if candidate.partial:
-        raise _rejection(f"{candidate.name} is recovering: it has a new or restored disk", f"promote one of {can_vote}")
+        raise _rejection(
+            f"cannot promote {candidate.name}: it is still recovering after its disk was replaced or restored",
+            f"promote one of {can_vote}",
+        )
     if not voters.have_quorum:
         raise _rejection(
             f"{needs}; reachable: {can_vote}; unreachable: {unreachable}",
@@ -114,17 +117,17 @@ def _promotion_text(name: str, size: int, voters: _Voters) -> str:
 
 
 def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
-    """Describe which records may be lost in a promotion without a majority.
+    """Describe which records may be lost in a promotion with ``--accept-data-loss``.
 
-    Raises CommandRejected if any voter is unreachable.
+    Raises CommandRejected if any voter in the config is unreachable, because that voter might have the most records.
     """
     if missing:
         raise _rejection(
             "--accept-data-loss requires all configured voters to be reachable, "
             "because any of them may have the most records; "
             f"unreachable: {_names(missing)}",
-            "start them; if they are lost permanently, remove them from `nodes` in the config of every remaining node, "
-            "restart the remaining nodes, and run this command again",
+            "start the unreachable voters; if they are lost permanently, remove them from `nodes` in the config of "
+            "every remaining node, restart the remaining nodes, and run this command again",
         )
     statuses = statuses_of(voters)
     size = max(status.size for status in statuses)
@@ -143,12 +146,13 @@ def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
 def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
     """Plan a switchover to the node named by ``to``.
 
-    If ``to`` is empty, the master chooses its successor, and the plan shows the worker that it currently prefers.
+    If ``to`` is empty, the choice of successor is left to the master, and the plan shows the master's current
+    preference.
     """
     master = open_master(rows)
     chosen = _row(rows, to) if to else None
     if master is None or master.status is None:
-        raise _rejection("no master is accepting posts", f"replicad-cli promote {to or 'NODE'}")
+        raise _rejection("cannot switch over: no master is accepting posts", f"replicad-cli promote {to or 'NODE'}")
     if chosen is master:
         return Plan(to, None, f"{to} is already the master; nothing to do")
     if chosen is None and not master.status.successor:  # try anyway; if no worker is ready, the master reports why

@@ -24,8 +24,9 @@ class Maintenance:
     def can_restart(self, node: str) -> bool:
         """Return whether it is safe to restart ``node``.
 
-        Restarting a worker must not cost the cluster its in-sync majority. The master can be restarted if a majority
-        will be in sync once it is back. If there is no in-sync master, running workers must not be restarted.
+        An in-sync voting worker can be restarted only if a majority of voters remains in sync without it. For the
+        master, it is enough that a majority will be in sync after the restart. If there is no in-sync master, no
+        running worker is safe to restart.
         """
         if self.master not in self.in_sync:
             return node == self.master or node in self.unreachable

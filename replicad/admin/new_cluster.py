@@ -1,6 +1,6 @@
 """Generate a new cluster's keys, certificates and configs. Used by bundles, ``replicad dev`` and compose.yaml.
 
-The ID key is shared only among gateways; node configs contain just its fingerprint.
+The generated keys include the ID key. Only gateways need this secret, so node configs contain just its fingerprint.
 """
 
 from __future__ import annotations
@@ -61,12 +61,12 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
 
 
 def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object]:
-    """Return the config settings that identify the ID key, or an empty dict if the cluster has none.
+    """Return the config settings that identify the ID key, or an empty dict if the cluster has no ID key.
 
     Args:
         key_file: The ID key file. An existing file is never replaced.
-        is_new_cluster: Whether to generate the key if it is missing. In an existing cluster, a new key would cause
-            resent events to be stored twice.
+        is_new_cluster: If true, the key is generated if it is missing. This is unsafe for an existing cluster, because
+            a new key would change the derived record IDs, so resent events would be stored twice.
 
     Raises:
         KeyFileError: The file cannot be read or written.

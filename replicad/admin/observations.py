@@ -43,7 +43,8 @@ class EarlyDrop(NamedTuple):
 class Observations:
     """The state that the auditor persists between runs.
 
-    1. Deletions below ``begin`` have been accepted or predate the first run.
+    1. Records below offset ``begin`` need no further checks, because their deletion has already been accepted or
+       happened before the first audit.
     2. ``sizes`` and ``drops`` are ordered oldest first.
     """
 
@@ -52,9 +53,9 @@ class Observations:
     drops: tuple[Drop, ...] = ()  # deletions that have not been accepted yet
 
     def after(self, observation: Observation, drop: Drop) -> Observations:
-        """Return a copy updated with the results of a new run.
+        """Return a copy that includes the latest audit's ``observation``.
 
-        ``drop`` is ignored unless the start offset has advanced.
+        If the start offset has advanced since the previous audit, ``drop`` is also added to the pending deletions.
         """
         sizes = self.sizes
         # "10 records on Tuesday" bounds the age of record 10 more tightly than "10 records on Monday", so it replaces
@@ -72,7 +73,7 @@ class Observations:
         return self.drops[-1].begin if self.drops else self.begin
 
     def early_drop(self, keep_s: float) -> EarlyDrop | None:
-        """Return the first range of records deleted before reaching the age ``keep_s``, if any."""
+        """Return the first range of records that were less than ``keep_s`` seconds old when deleted, if any."""
         for drop in self.drops:
             for observation in self.sizes:
                 age_s = drop.time_s - observation.time_s

@@ -1,4 +1,4 @@
-"""Connect a tool to a node's peers using that node's identity."""
+"""Lets operator tools connect to the cluster with the local node's credentials."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Read and write policy, checkpoint, receipt and payload files. Any of them may be a pipe."""
+"""Read and write policy, checkpoint, receipt and payload files. Pipes are supported as well as regular files."""
 
 from __future__ import annotations
 

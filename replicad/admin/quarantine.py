@@ -1,6 +1,7 @@
-"""Read a local node's quarantine.
+"""Read a local node's quarantine, which preserves records truncated from its log.
 
-Each truncation creates one entry, consisting of a file with the removed records and a manifest signed by the node.
+Each truncation creates one quarantine entry, consisting of a file with the removed records and a manifest signed by the
+node.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ def quarantine_entries(config: Config) -> list[QuarantineEntry]:
 
 
 def entry_named(config: Config, name: str) -> QuarantineEntry:
-    """Return the entry with this name. Raises CommandRejected if it does not exist."""
+    """Look up a quarantine entry by name. Raises CommandRejected if it does not exist."""
     by_name = {entry.name: entry for entry in quarantine_entries(config)}
     if name not in by_name:
         raise CommandRejected(
@@ -34,14 +35,14 @@ def entry_named(config: Config, name: str) -> QuarantineEntry:
 
 
 def require_proven(entry: QuarantineEntry) -> None:
-    """Raise CommandRejected unless the entry is complete, intact and signed by its node."""
+    """Raise CommandRejected unless the quarantine entry is complete, intact and signed by the node that created it."""
     if entry.state != "proven":
         text = f"{entry.name}: {entry.fault}"
         raise CommandRejected(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see `replicad-cli quarantine list`")
 
 
 def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
-    """Yield an entry's records in batches. Raises CorruptionError if they do not match the manifest."""
+    """Yield a quarantine entry's records in batches. Raises CorruptionError if they do not match its manifest."""
 
     if entry.manifest is not None:
         for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
@@ -49,7 +50,7 @@ def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Recor
 
 
 def entry_messages(config: Config, entry: QuarantineEntry) -> Iterator[Record]:
-    """Yield an entry's client records, skipping system records. Raises CorruptionError."""
+    """Yield the client records in a quarantine entry, skipping system records. Raises CorruptionError."""
     for records in entry_batches(config, entry):
         for record in records:
             if not record.is_system:

@@ -1,9 +1,10 @@
 """Resolve a fork by discarding a node's log in favor of another node's (``replicad-cli reset --follow``).
 
-The node then behaves as if it had a new disk: it receives the log ID and records from the master and cannot vote until
-it is in sync. Its promise is discarded too, because epochs are not comparable between the two logs.
+After the reset, the node behaves as if it had a new disk: it receives the log ID and records from the master and cannot
+vote until it is in sync. The node's promised epoch is also discarded, because epochs from the two logs are not
+comparable.
 
-Records that exist only on this node are preserved in its quarantine.
+Records that exist only on the reset node are preserved in its quarantine.
 """
 
 from __future__ import annotations
@@ -57,7 +58,9 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
         common = await _common_size(old, max(begin, old.begin), name, fetch)
         # Never discard this log in favor of an empty one.
         if not common and not begin and not await fetch(name, 0, MAX_INT64):
-            raise Unavailable(f"{name} has no committed records; choose a node that has the log")
+            raise Unavailable(
+                f"cannot follow {name}, because it has no committed records; choose a node that has a copy of the log"
+            )
         first = max(common, old.begin)
         size = old.size()
         with as_owner_of(data_dir):
@@ -76,7 +79,10 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
 
 
 async def _begin_on(name: str, fetch: Fetch) -> int:
-    """Return a node's start offset, taken from the OffsetExpired error if a request for offset 0 fails."""
+    """Return the start offset of node ``name``.
+
+    This requests offset 0. If that record has been deleted, the resulting OffsetExpired error reports the start offset.
+    """
     try:
         await fetch(name, 0, 1)
     except OffsetExpired as error:
@@ -85,9 +91,9 @@ async def _begin_on(name: str, fetch: Fetch) -> int:
 
 
 async def _common_size(local_log: OldLog, begin: int, name: str, fetch: Fetch) -> int:
-    """Return the size of the logs' common prefix, or 0 if no batch at or after ``begin`` matches.
+    """Return the length of the two logs' common prefix, or 0 if no batch at or after ``begin`` matches.
 
-    Binary search works because each root covers all preceding records.
+    This uses a binary search, because if the Merkle roots match at some offset, all earlier records match too.
     """
     common = 0
     low = begin

@@ -40,19 +40,20 @@ async def repost_records(
     report: Callable[[Repost], None],
     confirm_dropped: Callable[[int], None] | None,
 ) -> None:
-    """Repost records concurrently.
+    """Repost quarantined records concurrently.
 
     Args:
         client: A client that is allowed to post to all streams.
         records: The records, ordered by original offset.
         write_concern: The write concern for each post.
         report: Called with each result, in record order.
-        confirm_dropped: Called with the log's start offset, before anything is posted, if the records precede that
-            offset. Retention may have deleted copies of them, in which case they cannot be deduplicated. The callback
-            can raise an exception to abort.
+        confirm_dropped: If the records' original offsets are below the log's start offset, this is called with the
+            start offset before anything is posted, and may raise an exception to abort. Confirmation is needed because
+            a record cannot be deduplicated against a copy that retention has deleted.
 
     Raises:
-        ServiceError: The first error other than a conflict. Concurrent posts that succeeded are reported first.
+        ServiceError: A post failed for a reason other than an ID conflict. Concurrent posts that succeeded are reported
+            before the first such error is raised.
     """
     principal = await client.principal()
     require_all_streams(principal, work="resubmit")

@@ -1,4 +1,4 @@
-"""Create and revoke access tokens. A principal can hold several, so tokens can be rotated without downtime."""
+"""Create and revoke access tokens. A principal can have several tokens, which allows rotation without downtime."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from replicad.security.roles import hash_of, new_token
 
 
 class CreatedToken(NamedTuple):
-    """A new token and its tokens file entry, which stores only the hash."""
+    """A newly created token and its entry in the tokens file. The entry stores a hash rather than the token itself."""
 
     token: str
     principal: Principal
@@ -89,13 +89,14 @@ def create_token(
 
 
 def _common_limit(name: str, limits: Sequence[Streams]) -> Streams:
-    """Return the stream limit shared by a principal's tokens, or ALL_STREAMS for a new principal.
+    """Return the streams that a principal's existing tokens can access, or ALL_STREAMS for a new principal.
 
-    Raises CommandRejected if the tokens have different limits.
+    Raises CommandRejected if the tokens are not all limited to the same streams.
     """
     if len(limits) > 1:
         raise CommandRejected(
-            f"the tokens of {name} have different stream limits: {'; '.join(map(str, limits))}",
+            f"cannot choose streams for the new token, because the existing tokens for {name} have different stream "
+            f"limits: {'; '.join(map(str, limits))}",
             exit_code=ExitCode.USAGE,
             remedy="specify the new token's streams with --stream or --all-streams",
         )
@@ -110,7 +111,9 @@ def revoke_tokens(path: Path, name: str, *, keep_newest: bool) -> Revocation:
     if len(entries) == 1 and keep_newest:
         remedy = f"to revoke all access for {name}, run: replicad-cli tokens revoke {name} --all --file {path}"
         raise CommandRejected(
-            f"{name} has only one token; nothing was revoked", exit_code=ExitCode.USAGE, remedy=remedy
+            f"{name} has only one token, so there are no older tokens to revoke; nothing was revoked",
+            exit_code=ExitCode.USAGE,
+            remedy=remedy,
         )
     revoked = tokens_file.remove(path, name, keep_newest=keep_newest)
     if not keep_newest:

@@ -1,6 +1,7 @@
-"""Verify a copy of the log offline, distinguishing corruption from a key that is missing from the config.
+"""Verify a copy of the log offline.
 
-The keyring verifies the batch signatures, and the checkpoints in the evidence show that the copy was not rewritten.
+Batch signatures are verified against the keyring, and the log is compared with the supplied checkpoints to show that it
+has not been rewritten. If a signing key is merely missing from the config, the failure is not reported as corruption.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ class CopyVerification(NamedTuple):
 def verify_copy(copy: CopyToVerify, evidence: Evidence, config: Config | None) -> CopyVerification:
     """Verify every record in the copy and compare the log with the checkpoints in ``evidence``.
 
-    ``config`` is the source of the keyring, if any. An invalid record is returned as a fault in the report, whereas a
-    corrupt file structure raises CorruptionError.
+    If the keyring was built from a node config, pass that config as ``config``. An invalid record is described in the
+    returned report, whereas a structurally corrupt file raises CorruptionError.
     """
     report = verify_directory(copy.path, cluster=copy.cluster, keyring=copy.keyring, evidence=evidence)
     missing: Sequence[Missing] = ()

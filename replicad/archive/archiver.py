@@ -1,22 +1,23 @@
 """Keep the archive in sync with the log and approve the deletion of archived records (docs/understand/adr/0051).
 
-The archiver is a consumer whose position marks how much of the log has been archived. Each position commit carries a
-manifest entry with one file's path and SHA-256 (manifest.py). The files form a chain, each starting where the previous
-one ends.
+The archiver is a consumer whose position marks how much of the log has been archived. When it commits its position, it
+attaches a manifest entry with one file's path and SHA-256 (manifest.py). The files form a chain, each starting where
+the previous one ends.
 
-The files, not the position, are the source of truth. Each round has three steps:
+The files, not the position, are the source of truth. The archiver works in rounds of three steps:
 
 1. **Walk** the chain from the log's start offset, rebuilding missing or corrupt files from the log. Then set the
-   position to the end of the chain, even if someone has moved it.
-2. **Extend** the chain for as long as a new file is due.
-3. **Approve** the deletion of expired records after a second walk that reads their files. Nodes delete only approved
-   records and those below the consumer's ``given_up`` offset.
+   position to the end of the chain, overriding any outside change to the position.
+2. **Extend** the chain by writing new files until no more are due.
+3. **Approve** the deletion of expired records, after rereading the files that contain them. Nodes delete a record only
+   if its deletion is approved or it is below the consumer's ``given_up`` offset.
 
-A file that cannot be repaired is a *break* in the chain: archiving continues past it, but approval does not.
+A file that cannot be repaired is a *break* in the chain. Records after a break are still archived, but their deletion
+is not approved.
 
 Two rules make it safe to kill an archiver or run several at once. First, files are named after their first offset and
-created only if absent, so they cannot overlap. Second, each commit is a compare-and-set, and the loser restarts its
-round.
+created only if absent, so they cannot overlap. Second, each position commit is a compare-and-set, and an archiver that
+loses the race restarts its round.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class _Break(NamedTuple):
 
 
 class _FileChanged(Exception):
-    """A file changed after it was listed, usually because of another archiver. The argument is its location."""
+    """Raised with a file's location if the file changed after being listed, usually due to another archiver."""
 
 
 def is_approval_due(consumer: Consumer) -> bool:
@@ -115,10 +116,11 @@ class Archiver:
         self._check_target()
 
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
-        """Run one round, adding files while ``is_due`` returns True, and return the updated consumer.
+        """Run one archiving round, adding files while ``is_due`` returns True, and return the updated consumer.
 
-        An extra file is written if keys or voters have changed while the log was idle. That file contains only position
-        records, but its checkpoint allows the whole archive to be verified with the new policy.
+        If keys or voters have changed while the log was idle, the new policy may reject the newest file's checkpoint.
+        In that case, an extra file containing only position records is written, so that its fresh checkpoint makes the
+        whole archive verifiable with the new policy.
         """
         position = self._position.consumer.position
         consumer = self._run_round(is_due)
@@ -158,7 +160,8 @@ class Archiver:
             except (IdConflict, _FileChanged) as error:
                 if races >= MAX_RACES:
                     raise TargetError(
-                        f"the contents of {self._target} do not match its file listing at {error}; check the storage"
+                        f"the file listing of {self._target} does not match the stored files ({error}); check the "
+                        "storage backend"
                     ) from error
 
     def _check_target(self) -> None:
@@ -188,7 +191,7 @@ class Archiver:
         """
         last = self._position.ledger.newest
         if last and last != previous_entry and not find(self._target, last.name.path):
-            raise self._wrong_target(last, "which another archiver has just recorded")
+            raise self._wrong_target(last, "although another archiver has just reported storing that file")
 
     def _wrong_target(self, entry: ManifestEntry, why: str) -> CommandRejected:
         return CommandRejected(
@@ -222,7 +225,7 @@ class _ArchiveRound:
         return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.directory)
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
-        """Walk the file chain, extend it, and approve the deletion of expired records.
+        """Check the existing archive files, write new ones, and approve the deletion of expired records.
 
         If a file cannot be repaired, all three steps still run before TargetError is raised.
         """
@@ -287,7 +290,10 @@ class _ArchiveRound:
                 self._commit()
 
     def _approve_deletion(self) -> None:
-        """Reread the files that contain expired records and approve deletion up to the first unrepairable file."""
+        """Approve the deletion of expired records after rereading the archive files that contain them.
+
+        If a file cannot be repaired, only the records before that file are approved.
+        """
         size = min(self._consumer.expired, self._end)
         self._inventory = self._new_inventory()
         self._walk(read_below=size)
@@ -299,7 +305,7 @@ class _ArchiveRound:
     # --- one link of the chain ----------------------------------------------------------------------------------------
 
     def _take_file(self, *, must_read: bool) -> bool:
-        """Continue the chain with an existing file. Return False if no file contains the next record."""
+        """Extend the chain with an existing archive file. Return False if no file contains the next record."""
         diverged: list[ManifestEntry] = []  # files that diverge from the log; used only as a last resort
         for name, stored in self._inventory.candidates(self._end):
             if stored.current is None:
@@ -324,7 +330,7 @@ class _ArchiveRound:
         return False
 
     def _repair(self) -> bool:
-        """Rebuild the next file from the log. Return False if there is no lost file or gap to fill."""
+        """Rewrite the next archive file from the log if it was lost or skipped. Return whether a file was written."""
         if lost := self._ledger.binding_for(self._end, self._end + 1):
             if self._end == self._consumer.begin and lost.name.first < self._end:
                 self._observer.warn(
@@ -361,13 +367,13 @@ class _ArchiveRound:
             self._observer.on_file_recorded(RecordedFile(entry, is_new, locked_until))
 
     def _commit(self, *, released: int | None = None) -> None:
-        """Set the position to the end of the chain, preserving any reported fault."""
+        """Commit the end of the file chain as the consumer's position, without clearing any reported fault."""
         self._position.commit(self._end, self._last, released=released, fault=self._consumer.fault)
 
     # --- fault handling -----------------------------------------------------------------------------------------------
 
     def _set_aside(self, name: FileName, stored: StoredFile, reason: str) -> None:
-        """Move a corrupt file out of the archive. Always raises _FileChanged to force a fresh listing."""
+        """Move a corrupt file out of the archive, then raise _FileChanged so that TARGET is listed again."""
         if find(self._target, name.path) == stored:  # otherwise another archiver has repaired it
             place = self._target.set_aside(stored)
             self._observer.warn(f"{self._target}/{name.path}: {reason}; preserved as {place}")
@@ -375,10 +381,10 @@ class _ArchiveRound:
         raise _FileChanged(name.path)
 
     def _put_back(self, name: FileName, stored: StoredFile) -> None:
-        """Restore the recorded version of a file that was deleted from a bucket, then raise _FileChanged.
+        """Restore a deleted file from the bucket's version history, then raise _FileChanged.
 
-        This is preferable to rebuilding the file, which may contain records that retention has since deleted. Does
-        nothing if there is no such version.
+        If no stored version matches a manifest entry, do nothing. Restoring is preferable to rebuilding, because
+        retention may already have deleted some of the file's records from the log.
         """
         hashes = {entry.sha256 for entry in self._ledger.of(name)}
         for version in reversed(stored.versions):
@@ -400,7 +406,10 @@ class _ArchiveRound:
         self._last = None
 
     def _report_break(self, text: str) -> None:
-        """Report the round's first unrepairable file to the cluster and revoke deletion approval from there onward."""
+        """Report an unrepairable file to the cluster and revoke deletion approval for its records and all later ones.
+
+        Only the first such file in each archiving round is reported.
+        """
         if self._break:
             return
         self._break = _Break(self._end, text)
@@ -420,14 +429,15 @@ class _ArchiveRound:
         has_own_files = self._position.directory in self._target.directories()
         if entry.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
             raise CommandRejected(
-                f"the log was restored or has lost data: starting at offset {entry.end}, it differs from {place}",
+                f"the log was restored or has lost data: starting at offset {entry.end}, its records differ from the "
+                f"archived records in {place}",
                 remedy="if this is a restore drill, use another TARGET; to keep the old records and archive the new "
                 f"ones alongside them, run `replicad-cli consumers reset {self._consumer.name} --to {entry.end}`",
                 exit_code=ExitCode.CONFIG,
             )
 
     def _warn_of_late_start(self) -> None:
-        """Warn if the next file will have no predecessor because retention has deleted the preceding records."""
+        """Warn if the archive may be missing earlier records that retention has already deleted from the log."""
         if self._last or not self._end:
             return
         before = self._ledger.binding_for(self._end - 1, self._end)

@@ -88,7 +88,8 @@ _policy_option = policies_option("Public keys from `replicad-cli policy`; can be
 def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
     """Open the directory or bucket at ``url``.
 
-    This also reports missing libraries, so commands must call it before importing any module that needs pyarrow.
+    This also checks that the required libraries are installed. Call it before importing any module that needs pyarrow,
+    so that the user sees installation instructions rather than an ImportError.
     """
     if lock_s is not None and lock_s < DAY_S:
         raise click.UsageError(f"--lock must be at least 1d, not {period_text(lock_s)} (m means minutes, not months).")
@@ -156,10 +157,10 @@ def run(
     """Continuously copy the log to TARGET.
 
     Missing or corrupt files are rebuilt as long as the log still contains their records. Retention deletes records only
-    after this command has rechecked their files.
+    after this command has rechecked the archive files that contain them.
 
-    The token must own the consumer, have the reader role and not be stream-limited. It is safe to kill the command or
-    run several instances.
+    The token must belong to the consumer's owner and have the reader role, and it must not be stream-limited. It is
+    safe to kill the command or run several instances.
     """
     target = _open_target(url, timeout_s, lock_s)
     from replicad.archive.service import ArchiveService
@@ -245,7 +246,9 @@ def verify(
 
     config = load_for_tool(config_file, as_node=False) if config_file else None
     if config and cluster and cluster != config.cluster:
-        raise click.UsageError(f"--config is for cluster {config.cluster}, not {cluster}; omit one of the options.")
+        raise click.UsageError(
+            f"--config is for cluster {config.cluster}, not {cluster}; omit either --config or --cluster."
+        )
     options = _verify_options(
         _policies(policy_files),
         config,
@@ -263,7 +266,11 @@ def verify(
 
 
 def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) -> Failure:
-    """Build the error for a failed ``verify``. Unreadable files may be intact, so they use a separate exit code."""
+    """Build the error for a failed ``verify`` command.
+
+    If the only problems are unreadable files or an outdated policy, the archive may still be intact, so these cases
+    have their own exit codes.
+    """
     lines = "\n  ".join(report.problem_lines(target, problems))
     facts: dict[str, object] = {"problems": [problem._asdict() for problem in problems]}
     if all(problem.check in (COLD, UNREADABLE) for problem in problems):
@@ -386,9 +393,9 @@ def receipt(
 ) -> None:
     """Print proof that a record is in the log, using only TARGET.
 
-    The receipt reveals no other records and can be checked with replicad-cli verify-receipt. Looking up an ID searches
-    all files, whereas --offset searches only the file that contains the record. Signatures are checked only with
-    --policy.
+    The receipt reveals no other records and can be checked with replicad-cli verify-receipt. Looking up a record by ID
+    searches all files, whereas --offset searches only the file that contains the record. This command does not check
+    signatures unless you specify --policy.
     """
     target = _open_target(url, timeout_s)
     output = Output(session)
@@ -414,7 +421,10 @@ def _origins(policies: Sequence[Policy]) -> list[str]:
 
 
 def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
-    """Return the cluster that the keys belong to. Raises click.UsageError unless there is exactly one."""
+    """Return the cluster name from the policies and config.
+
+    Raises click.UsageError if neither was specified, or if they refer to different clusters.
+    """
     clusters = set(map(cluster_of, _origins(policies)))
     if config:
         clusters.add(config.cluster)
@@ -422,13 +432,14 @@ def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
         raise click.UsageError("Specify --policy or --config.")
     if len(clusters) > 1:
         raise click.UsageError(
-            f"The keys belong to several clusters ({', '.join(sorted(clusters))}); specify keys for only one."
+            f"The specified keys belong to several clusters ({', '.join(sorted(clusters))}); specify keys for a "
+            "single cluster."
         )
     return clusters.pop()
 
 
 def _verify_options(policies: Sequence[Policy], config: Config | None, **fields: Any) -> VerifyOptions:
-    """Build VerifyOptions from ``fields``, trusting the policies and the config's keys."""
+    """Build VerifyOptions that trust ``policies`` and the keys in ``config``. ``fields`` sets the other options."""
     trusted = [fixed_policy(policy) for policy in policies]
     if config:
         trusted.append(partial(config_policy, config))

@@ -1,15 +1,16 @@
-"""Determine which parts of a live log TARGET contains, without modifying any file or the consumer.
+"""Determine which of a running cluster's records are already archived in TARGET. All operations are read-only.
 
-A restored cluster writes to a new directory, so its older records may be in the directories of the cluster's earlier
-logs.
+The search includes the directories of the cluster's earlier logs, because a restored cluster archives to a new
+directory while its older records remain in the previous one.
 
-Each file contains records from a single day, which is part of its path. Only days with retained records therefore need
-to be listed, regardless of the archive's age. Files are identified by the cheapest sufficient test:
+Each file contains records from a single day, and the date is part of its path. However old the archive is, only the
+days for which the log still has records need to be listed. A file is recognized by one of these tests, cheapest first:
 
-1. The fingerprint (size plus ETag or modification time) matches a manifest entry, so the file has not been written to.
-   This requires only the listing.
-2. The SHA-256 matches a manifest entry. Deletion approval requires this unless the file is in cold storage.
-3. The file's batches match the log.
+1. Its fingerprint (size plus ETag or modification time) matches a manifest entry, so it has not been modified. This
+   test does not read the file.
+2. Its SHA-256 matches a manifest entry. This test is required before deletion is approved, unless the file is in cold
+   storage.
+3. Its batches match the log.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ class Inventory:
         return [(name, files[name]) for name in (*recorded, *others)]
 
     def next_file_at(self, offset: int, *, default: int) -> int:
-        """Return where a new file starting at ``offset`` must end to avoid overlapping an existing file."""
+        """Return the offset by which a new file starting at ``offset`` must end to avoid overlapping another file."""
         files = self._files_near(offset)
         later_firsts = [name.first for name in files if offset < name.first < default]
         return min(later_firsts, default=default)
@@ -176,7 +177,10 @@ class Inventory:
         return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
 
     def _is_cosigned(self, reader: parquet.FileReader) -> bool:
-        """Return whether this cluster's nodes cosigned the file's checkpoint, which authenticates its origin."""
+        """Return whether this cluster's nodes cosigned the file's checkpoint.
+
+        If they did, the log origin stated in the checkpoint is authentic.
+        """
         policy = parse_policy(self._client.policy())
         try:
             policy.verify_cosignatures(reader.footer.consistency.checkpoint)

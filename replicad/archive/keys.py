@@ -56,7 +56,7 @@ def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
 
 
 def policy_keys(policy: Policy) -> list[Verifier]:
-    """Return a policy's witness keys, each named after its node."""
+    """Return the policy's witness keys as verifiers, using each witness's node name as the key name."""
     keys = []
     for witness in policy.witnesses.values():
         _, _, node = witness.name.rpartition("/")
@@ -73,10 +73,11 @@ class NeededKey(NamedTuple):
 
 
 class BatchKeys:
-    """Finds each batch's signing key and collects the keys that are missing from ``config``.
+    """Identifies the key that signed each batch, and tracks which of these keys are missing from ``config``.
 
-    If a key has been lost, verified batches are re-signed with a throwaway key. Batch signatures are not part of the
-    Merkle tree, so all roots, checkpoints and receipts remain valid.
+    If a batch's public key cannot be found but a trusted checkpoint covers the batch, it is re-signed with a throwaway
+    key. This does not invalidate any root, checkpoint or receipt, because batch signatures are not part of the Merkle
+    tree.
     """
 
     def __init__(self, cluster: str, candidates: Iterable[Verifier], config: Config | None = None) -> None:
@@ -98,11 +99,13 @@ class BatchKeys:
         return sorted(self._needed.values(), key=lambda key: (key.node, -key.until))
 
     def verify_or_re_sign(self, batch: Batch, *, is_verified: bool) -> Batch:
-        """Return the batch, signed with a key from the config or from :attr:`needed`.
+        """Verify the batch's signature and return the batch, re-signing it if no known key matches.
+
+        If the signing key is not in the config, it is added to :attr:`needed`.
 
         Args:
             batch: The next batch in log order.
-            is_verified: Whether a trusted checkpoint covers the batch, which allows it to be re-signed.
+            is_verified: Whether a trusted checkpoint covers the batch. Only such batches may be re-signed.
 
         Raises:
             PeerError: No key matches, and no trusted checkpoint covers the batch.

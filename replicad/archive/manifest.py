@@ -1,7 +1,8 @@
 """Manifest entries: descriptions of archive files, stored in the archiver's position records.
 
-An entry protects the file's path, encoding and signatures, which are not part of the Merkle tree. However, the archiver
-can write anything in an entry, so entries do not prove that rows or origins are authentic.
+The Merkle tree does not include a file's path, encoding or signatures, so manifest entries are used to detect changes
+to them. However, an entry does not prove that the file's rows or log origin are authentic, because the archiver can
+write anything in it.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _ENTRY = re.compile(r"(?P<path>\S+) sha256:(?P<sha256>[0-9a-f]{64})(?: end:(?P<e
 
 
 class ManifestEntry(NamedTuple):
-    """The archiver's statement that a file matches the log up to ``end``."""
+    """The archiver's declaration that an archive file matches the log up to offset ``end``."""
 
     name: FileName
     sha256: str
@@ -41,11 +42,11 @@ def manifest_entry_of(state: Position) -> ManifestEntry | None:
 
 
 class Ledger:
-    """One consumer's manifest entries within one history. Position records must be added in log order.
+    """Tracks one consumer's manifest entries within one history. Position records must be added in log order.
 
-    An entry is *binding*, meaning that its file must exist, until an admin rewinds the consumer to before the entry's
-    end (for example, to fill a new TARGET). A *correction* is an entry that describes a new file for records that were
-    already archived.
+    An entry is *binding* if its file is required to exist. Every entry starts out binding, and ceases to be if an admin
+    rewinds the consumer to before the file's end offset (for example, to populate a new TARGET). A *correction* is an
+    entry for a new file whose records had already been archived.
     """
 
     def __init__(self) -> None:
@@ -72,7 +73,10 @@ class Ledger:
                 self._add_entry(offset, entry)
 
     def _is_possible(self, entry: ManifestEntry, state: Position) -> bool:
-        """Return whether the entry is plausible. Anyone holding the archiver's token can write arbitrary entries."""
+        """Return whether a manifest entry is plausible.
+
+        Entries need this check because anyone with the archiver's token can write arbitrary ones.
+        """
         if entry.end > state.position:
             return False
         # Entries for the same file must agree on where it ends.
@@ -100,13 +104,13 @@ class Ledger:
         return self._by_name.get(name, [])[::-1]
 
     def binding_for(self, first: int, end: int) -> ManifestEntry | None:
-        """Return the first binding entry that overlaps the offset range [first, end)."""
+        """Return the first manifest entry for a required file that overlaps the offset range [first, end)."""
         return min((entry for entry in self.binding if entry.name.first < end and first < entry.end), default=None)
 
     def forget_below(self, offset: int) -> None:
-        """Discard the entries for files that end below ``offset``.
+        """Discard the manifest entries for files that end below ``offset``.
 
-        The archiver passes the log's start offset, because it cannot rebuild older files.
+        The archiver passes the log's start offset, because older files can no longer be rebuilt from the log.
         """
         self.binding = {entry for entry in self.binding if entry.end >= offset}
         self._by_name = {name: entries for name, entries in self._by_name.items() if entries[-1].end >= offset}

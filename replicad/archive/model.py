@@ -1,22 +1,25 @@
-"""An in-memory model of an archive: its files, their histories and how much is verified. Performs no I/O.
+"""An in-memory model of an archive's files, their histories and their verification status. Performs no I/O.
 
-A *point* is a log size and the corresponding Merkle root, so it identifies all records below that size. A file leads
-from one point to another and passes through a point at the end of each batch.
+A *point* is a log size together with the Merkle root at that size, so it uniquely identifies a prefix of the log. Each
+file has a start point, an end point, and an intermediate point at every batch boundary.
 
-A history is a chain of files, each starting at a point in its predecessor. It can span directories, because a restored
-cluster writes to a new directory but continues from a file in the old one, possibly from the middle::
+A history is a chain of files in which each file starts at one of the previous file's points. A history can span
+directories, because a restored cluster writes to a new directory but continues from a file in the old directory,
+possibly from the middle of that file::
 
     log=A   [0 ---- 20)[20 ---+--- 50)             these records 35 to 49 are unique to history A
     log=B                     [35 ------ 60)       these records 35 to 59 are unique to history B
 
-Every file includes a checkpoint that covers its rows, and in a bucket, one path can hold several versions of a file.
-Three things are verified separately:
+In a bucket, a file can have several versions.
 
-1. **Rows** are verified up to a point if a policy accepts the checkpoint of a file that ends there, or if verified rows
-   continue from that point.
+Every file includes a checkpoint that covers its rows. Three things are verified separately:
+
+1. **Rows** are verified up to a given point if a policy accepts the checkpoint of a file that ends there, or if
+   verified rows continue from that point.
 2. **A directory** is verified if a policy accepts the checkpoint of one of its files, or if a verified position record
    contains its origin. This is necessary because anyone can copy authentic rows into a directory with a made-up origin.
-3. **A file's bytes** are verified if a verified position record contains a manifest entry with its path and SHA-256.
+3. **A file's bytes** are verified if a verified position record contains a manifest entry with the file's path and
+   SHA-256.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ArchiveFile:
-    """A version of an archive file whose rows match its footer. The file is not necessarily authentic."""
+    """One version of an archive file. Its rows are consistent with its footer, but it could still be forged."""
 
     name: FileName
     version: str
@@ -82,7 +85,10 @@ class PathVersions(NamedTuple):
 
     @property
     def error(self) -> VerificationError | UnreadableFileError:
-        """The error to report if no version is usable, taken from the current version or else from the oldest."""
+        """The error to report if no version of the file is usable.
+
+        This is the current version's error if there is one, and otherwise the oldest version's.
+        """
         oldest_error = next(iter(self.errors.values()))
         return self.errors.get(self.stored.current or "", oldest_error)
 
@@ -98,7 +104,7 @@ def try_verify_checkpoint(
 
 
 class _Rank(NamedTuple):
-    """A file's credibility. Fields are compared in order, and higher is better."""
+    """A sort key that ranks archive files by trustworthiness. Fields are compared in order, and higher is better."""
 
     in_verified_directory: bool
     has_verified_bytes: bool
@@ -108,9 +114,10 @@ class _Rank(NamedTuple):
 
 
 class Proofs:
-    """Tracks the verified points, directories and file hashes for a set of files.
+    """Tracks which Merkle roots, directories and file hashes have been verified for a set of archive files.
 
-    Without policies nothing can be verified, so manifest entries are taken on trust in order to detect corruption.
+    If no policy is supplied, nothing can be authenticated. Manifest entries are then assumed to be genuine, so that
+    their hashes can still be used to detect corruption.
     """
 
     def __init__(self, files: Iterable[ArchiveFile], *, has_policies: bool) -> None:
@@ -137,11 +144,14 @@ class Proofs:
         return max((point for point in file.points if point in self.points), default=None)
 
     def size(self, file: ArchiveFile) -> int:
-        """Return the offset of the file's first unverified row, or its end if all rows are verified."""
+        """Return the offset of the file's first unverified row, or the file's end offset if all rows are verified."""
         return (self.last_point(file) or file.start).size
 
     def positions(self, file: ArchiveFile) -> list[tuple[int, Position]]:
-        """Return the file's verified position records with their offsets, or all of them if there are no policies."""
+        """Return the file's verified position records with their offsets.
+
+        If no policy was supplied, unverified position records are included too.
+        """
         size = self.size(file) if self._has_policies else file.end.size
         return [(offset, state) for offset, state in file.positions if offset < size]
 
@@ -154,7 +164,10 @@ class Proofs:
         return file.end in self.points and file.name.directory in self.directories
 
     def rank(self, file: ArchiveFile) -> _Rank:
-        """Return a sort key for choosing among files with the same records. The archiver's original ranks highest."""
+        """Return a sort key for choosing among files that contain the same records.
+
+        The file originally written by the archiver ranks highest.
+        """
         has_verified_bytes = self.has_verified_bytes(file)
         return _Rank(
             in_verified_directory=file.name.directory in self.directories,
@@ -166,7 +179,7 @@ class Proofs:
 
 
 class ChainLink(NamedTuple):
-    """A file in a chain. Only its records below ``stop`` belong to the chain."""
+    """One archive file in a history. The file's records from offset ``stop`` onward are not part of that history."""
 
     file: ArchiveFile
     stop: int
@@ -175,7 +188,7 @@ class ChainLink(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class History:
-    """A chain of files, oldest first, named after the directory in which it ends."""
+    """A chain of archive files, oldest first. A history is named after the directory that contains its last file."""
 
     links: Sequence[ChainLink]
 
@@ -228,10 +241,11 @@ class History:
 
 
 class Archive:
-    """The files that have been read for one cluster.
+    """The archive files that have been read for one cluster.
 
-    1. ``files`` contains the most credible version of each path, sorted by first offset.
-    2. No history is a prefix of another, unless only the shorter one is verified.
+    1. ``files`` contains the most trustworthy version of each file, sorted by first offset.
+    2. If one history is a prefix of another, the shorter history is listed only if it is verified and the longer one is
+       not.
     3. ``histories`` is sorted with verified histories first, then by decreasing size.
     """
 
@@ -249,7 +263,7 @@ class Archive:
         self.histories = self._histories()
 
     def _best_versions(self) -> list[ArchiveFile]:
-        """Return the most credible version of each path, omitting legitimately deleted files."""
+        """Return the most trustworthy version of each file. Deleted files are omitted if forged or superseded."""
         best = [max(entry.files, key=self.proofs.rank) for entry in self.entries.values() if entry.files]
         in_place = {file.end: file for file in best if file.is_current and self.proofs.has_verified_bytes(file)}
 
@@ -279,7 +293,7 @@ class Archive:
         return histories
 
     def _rank_as_last(self, file: ArchiveFile) -> tuple[bool, int, _Rank]:
-        """Return a sort key for choosing a history's last file. Verified files rank highest, then later ones."""
+        """Return a sort key for choosing a history's last file: prefer verified files, then higher end offsets."""
         return self.proofs.is_verified(file), file.end.size, self.proofs.rank(file)
 
     def history_to(self, last: ArchiveFile) -> History:
@@ -325,13 +339,14 @@ class Archive:
 
     @property
     def unusable(self) -> list[PathVersions]:
-        """The paths that are visible to queries but have no intact, readable version."""
+        """The archive files that have no intact, readable version. Deleted files are excluded."""
         return [entry for entry in self.entries.values() if not entry.files and entry.stored.current is not None]
 
     def overlaps(self) -> list[tuple[ArchiveFile, ArchiveFile]]:
-        """Return the pairs of files that contain the same record, or that overlap within one directory.
+        """Return the pairs of files that share a record, or whose offset ranges overlap within one directory.
 
-        Histories never rejoin after diverging, so it is enough to compare the later file's first record.
+        To detect shared records, only the first overlapping offset needs to be compared, because histories never rejoin
+        after diverging.
         """
         pairs = []
         unfinished: list[ArchiveFile] = []  # earlier files that extend past the current file's first offset

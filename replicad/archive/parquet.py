@@ -1,11 +1,11 @@
 """Convert between batches and the rows of a Parquet file.
 
-Files do not store leaves or batch roots. The reader recomputes them from the same columns that SQL queries see, and
-rejects non-canonical encodings of the records because a query could miss them.
+Files do not store leaves or batch roots. Instead, the reader recomputes them from the same columns that SQL queries
+see. It also rejects records that are not encoded canonically, because a query could miss such records.
 
 Each record is one row. The last row of a batch also stores the batch's *seal*: its record count, signer and signature.
-Row groups always end on a batch boundary. To bound memory use, they are converted in chunks; when reading, a batch may
-span several chunks.
+Row groups always end on a batch boundary. To limit memory use, each row group is converted in smaller chunks. When a
+file is read, a batch may span several chunks.
 
 pyarrow has no type hints, so its arrays, chunks and metadata are typed as ``Any``.
 """
@@ -454,9 +454,9 @@ def _check_statistics(group: Any, extremes: dict[str, list[Any]]) -> None:
 
 
 def _are_statistics_right(statistics: Any, extremes: Sequence[Any]) -> bool:
-    """Return whether a column's statistics match the minimum and maximum of ``extremes``.
+    """Return whether a column's min/max statistics equal the smallest and largest values in ``extremes``.
 
-    If ``extremes`` is empty, the column must not have statistics.
+    If ``extremes`` is empty, return True only if the column has no statistics.
     """
     if not extremes:
         return statistics is None

@@ -1,7 +1,7 @@
 """The archiver's state, which is stored in the log itself.
 
-The archiver's position records carry manifest entries (manifest.py). On startup, it replays them to determine which
-files must exist.
+The archiver stores manifest entries (manifest.py) in its position records. On startup, it replays these records to
+determine which archive files must exist.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from replicad.log.position import CONSUMER_HEADER, POSITION_PREFIX, parse_positi
 
 
 class ArchivePosition:
-    """The archiver's consumer and the manifest entries from its retained position records."""
+    """The archiver's consumer state, plus the manifest entries from the position records that are still in the log."""
 
     consumer: Consumer  # as of the last refresh or commit; call refresh() first
 

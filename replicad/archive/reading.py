@@ -1,7 +1,7 @@
 """Load archive files into the model (:mod:`replicad.archive.model`). Any operation may raise TargetError.
 
 Rows are verified as they are read and then discarded. The model keeps only what is needed to link and authenticate the
-files: selected points, the archiver's position records, and retention records.
+files: the Merkle roots at selected offsets, the archiver's position records, and retention records.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class ArchiveReader:
         return Archive((self._entries[name] for name in names), has_policies=bool(self.options.policies))
 
     def _read_versions(self, name: FileName, *, has_all_points: bool) -> PathVersions:
-        """Read all versions of a path. Per-version errors are returned rather than raised."""
+        """Read all stored versions of a file. Errors in individual versions are returned rather than raised."""
         files = []
         errors: dict[str, VerificationError | UnreadableFileError] = {}
         for version in self.stored[name].versions:
@@ -99,7 +99,8 @@ class ArchiveReader:
     def _read_file(self, name: FileName, version: str, *, has_all_points: bool) -> ArchiveFile:
         """Read one version of a file and check it against its footer.
 
-        If ``has_all_points`` is set, record the log size and root after every batch instead of only selected ones.
+        If ``has_all_points`` is set, keep the log size and Merkle root at every batch boundary. Otherwise, keep them
+        only at selected boundaries.
         """
         points: dict[Point, int] = {}
         leaves: dict[int, bytes] = {}
@@ -154,7 +155,7 @@ class ArchiveReader:
 
 
 def _flaw_of(reader: parquet.FileReader) -> VerificationError | None:
-    """Return the error from the file's encoding check, stripped of its traceback, or None if the check passes."""
+    """Check the file's encoding. Return the error without its traceback, or None if the encoding is valid."""
     try:
         reader.check_encoding()
     except VerificationError as error:
@@ -170,7 +171,10 @@ def _without_frames(error: VerificationError | UnreadableFileError) -> Verificat
 
 
 def _is_hidden(path: str) -> bool:
-    """Return whether query engines ignore this path, both with log=*/*/*.parquet and when reading all of TARGET."""
+    """Return whether query engines ignore this path.
+
+    The path must be ignored whether a query uses the pattern log=*/*/*.parquet or reads the entire TARGET.
+    """
     top, _, _ = path.partition("/")
     if top.startswith("_"):
         return "=" not in top  # Spark treats names containing "=" as partitions

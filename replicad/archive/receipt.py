@@ -1,8 +1,8 @@
 """Build a record's receipt from the archive, without contacting the cluster.
 
-The file that contains the record is normally sufficient, because its footer stores the right edge of the preceding tree
-and a consistency proof from the file's end to a checkpoint. If the policy rejects that checkpoint because keys have
-since changed, the receipt uses a later file's checkpoint instead.
+Normally, only the file that contains the record is needed, because its footer supplies the rest of the proof: the right
+edge of the Merkle tree of all earlier records, and a consistency proof from the end of the file to a checkpoint. If the
+policy rejects that checkpoint because keys have since changed, the receipt uses a later file's checkpoint instead.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class _Version(NamedTuple):
 
 
 class _Match(NamedTuple):
-    """A matching record from a file that is consistent with its own footer."""
+    """A record that matches the lookup. The file that contains it has been checked against its footer."""
 
     file: _Version
     offset: int
@@ -48,12 +48,12 @@ def receipt_of(
 ) -> tuple[RecordProof, Record]:
     """Find a record by ID or offset and return (proof, record).
 
-    If there are policies, one of them must verify the record. ``warn`` is called for each file that could not be
-    searched.
+    If any policies are supplied, the proof must satisfy at least one policy. ``warn`` is called for each file that
+    could not be searched.
 
     Raises:
         CommandRejected: No record matches, or more than one does.
-        VerificationError, TargetError: The record cannot be verified or may be in a corrupt or unreadable file.
+        VerificationError, TargetError: The record cannot be verified, or it may be in a corrupt or unreadable file.
     """
     failures: list[VerificationError | TargetError] = []
     # Keyed by leaf and origin to deduplicate copies of the same record.
@@ -83,7 +83,10 @@ def receipt_of(
 
 
 def _not_found(reader: ArchiveReader, id_or_offset: str | int) -> CommandRejected:
-    """Build the not-found error. If the ID is a source's event ID, list the record IDs derived from it."""
+    """Build the error for a record that was not found.
+
+    If the requested ID is actually a log shipper's event ID, the error lists the record IDs derived from it.
+    """
     if isinstance(id_or_offset, str) and (record_ids := _ids_with_key(reader, id_or_offset)):
         remedy = "use the full record ID"
         return CommandRejected(stored_as_text(id_or_offset, record_ids), remedy=remedy, exit_code=ExitCode.NOT_FOUND)
@@ -95,7 +98,7 @@ def _not_found(reader: ArchiveReader, id_or_offset: str | int) -> CommandRejecte
 
 
 def _ids_with_key(reader: ArchiveReader, key: str) -> list[str]:
-    """Return a sample of the record IDs derived from a source's event ID, for use in an error message."""
+    """Return a few of the record IDs derived from a log shipper's event ID, for use in an error message."""
     record_ids: set[str] = set()
     for file in _candidates(reader, key):
         with reader.target.open(file.name.path, file.version) as content:
@@ -120,7 +123,7 @@ def _candidates(reader: ArchiveReader, id_or_offset: str | int) -> Iterator[_Ver
 
 
 def _matches(target: Target, file: _Version, id_or_offset: str | int) -> list[_Match]:
-    """Return the matching records in one file, reading it to the end so that it is verified."""
+    """Return the matching records in one file. The whole file is read, because only then can it be verified."""
     matches = []
     with target.open(file.name.path, file.version) as content:
         reader = parquet.FileReader(content, file.name)
@@ -135,7 +138,7 @@ def _matches(target: Target, file: _Version, id_or_offset: str | int) -> list[_M
 
 
 def _prove(reader: ArchiveReader, match: _Match) -> RecordProof:
-    """Return the record's proof with the earliest checkpoint that a policy accepts. Raises VerificationError."""
+    """Build the record's proof against the earliest checkpoint that satisfies a policy. Raises VerificationError."""
     cosigned, rejection = try_verify_checkpoint(match.consistency.checkpoint, reader.options.policies)
     if cosigned or not reader.options.policies:
         return _proof(reader.target, match, [match.file], match.consistency)
@@ -160,14 +163,14 @@ def _proof(target: Target, match: _Match, chain: Sequence[_Version], consistency
 
     @lru_cache(maxsize=2)
     def hashes_in(file: _Version) -> Hashes:
-        """Read a file and return a hash lookup function for the subtrees that end in it."""
+        """Read a file and return a function that looks up the hashes of Merkle subtrees ending in that file."""
         with target.open(file.name.path, file.version) as content:
             reader = parquet.FileReader(content, file.name)
             leaves = leaf_hashes(leaf for batch in reader.batches() for leaf in batch.records.leaves)
         return hashes_after(reader.footer.edge, file.name.first, leaves)
 
     def hashes(level: int, index: int) -> bytes:
-        """Return the hash of the ``index``-th subtree of 2**level leaves, using the file with its last leaf."""
+        """Return the hash of subtree ``index`` at height ``level``, from the file that contains its last leaf."""
         stop = (index + 1) << level
         file = max((file for file in chain if file.name.first < stop), default=chain[0])
         return hashes_in(file)(level, index)

@@ -32,7 +32,10 @@ def show(report: ArchiveVerification, target: Target, options: VerifyOptions, ou
 
 
 def note_problems(archive: Archive, history: History, target: Target, options: VerifyOptions, output: Console) -> None:
-    """Print the problems that a restore ignored. Older files are excluded because not all of them were read."""
+    """Print the archive problems that did not prevent the restore.
+
+    Problems in files before the log's start offset are omitted, because the restore does not read all of those files.
+    """
     older = {file.name.path for file in archive.files if file.end.size <= history.begin}
     older |= {directory for directory, files in archive.by_directory.items() if files[-1].name.path in older}
     problems = file_problems(archive, replace(options, from_offset=history.begin))
@@ -129,7 +132,10 @@ class _DirectorySummary:
 
     @property
     def files_without_hash(self) -> int:
-        """The number of files whose SHA-256 has not been archived. A file's hash is always stored in a later file."""
+        """The number of files whose SHA-256 is not yet recorded in the archive.
+
+        Such files are expected, because each file's hash is archived only as part of a later file.
+        """
         return sum(1 for file in self.files if not self.archive.proofs.has_verified_bytes(file))
 
     def verified(self) -> _VerifiedEnd | None:
@@ -197,7 +203,7 @@ class _DirectorySummary:
             yield "to confirm that the newest files are present, check the cluster's size or pass a saved --checkpoint"
 
     def _proof_line(self) -> str:
-        """Describe how far the files are verified and which nodes cosigned the checkpoint."""
+        """Describe the offset up to which the files are verified, and which nodes cosigned the checkpoint."""
         if (verified := self.verified()) is None:
             if self.options.policies:
                 return "not verified"

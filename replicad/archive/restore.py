@@ -53,12 +53,16 @@ from replicad.wire.json_text import time_text
 
 
 def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool) -> tuple[Archive, History]:
-    """Return the files that were read and the history to restore, which has no gaps after its start offset.
+    """Select the history to restore and check that it has no gaps after its start offset.
 
     Args:
         reader: The archive reader. Its options must specify a cluster.
-        log: The directory in which the history ends. Required if another history contains unique records.
-        unproved: Whether to include records that no policy verifies.
+        log: The directory in which the history ends. Required if an automatic choice could lose records from another
+            history.
+        unproved: Whether to include records that cannot be verified with any policy.
+
+    Returns:
+        The archive files that were read, and the selected history.
 
     Raises:
         CommandRejected: The user must choose a history.
@@ -84,7 +88,10 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
 
 
 def _read_to_begin(reader: ArchiveReader) -> Archive:
-    """Read files newest first until a retention record is found, then read all files from the start offset onward."""
+    """Read the archive files from the log's start offset onward.
+
+    To determine the start offset, files are read from newest to oldest until a retention record is found.
+    """
     cluster = reader.options.cluster
     starts_newest_first = [name.first for name in reader.names_newest_first(cluster, 0)]
     count = 1
@@ -101,9 +108,9 @@ def _read_to_begin(reader: ArchiveReader) -> Archive:
 
 
 def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
-    """Return the directory of the history that can be restored without losing records from any other history.
+    """Automatically select the history to restore and return its directory.
 
-    Raises CommandRejected if there is no such history.
+    Raises CommandRejected if the archive has no histories, or if the selection could lose records from another history.
     """
     if not archive.histories:
         raise _no_choice_error(archive)
@@ -151,15 +158,20 @@ def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
     for file in verified:
         if file.end not in history.points and file.end.size > history.begin:
             text = f"{file.name.path} is verified but contradicts {history.last.name.path}"
-            raise VerificationError("root", f"{text}; restore from a copy of the archive with only one of them")
+            raise VerificationError(
+                "root", f"{text}; restore from a copy of the archive that contains only one of the two files"
+            )
     return history
 
 
 def _check_end(archive: Archive, history: History, possible_successors: set[str], *, unproved: bool) -> None:
-    """Raise an error if the history is unverified or if files that may continue it would be omitted.
+    """Check that the history is verified and that restoring it would not omit any newer files.
 
-    ``possible_successors`` contains the directories of logs that may have continued this one after a restore.
-    ``unproved`` permits restoring unverified records.
+    Args:
+        archive: The files that have been read.
+        history: The history to restore.
+        possible_successors: The directories of logs that may have continued this history after an earlier restore.
+        unproved: Whether to allow unverified records.
     """
     files = archive.by_directory[history.directory]
     unproved_files = [file for file in files if file.end.size > history.size]
@@ -181,14 +193,16 @@ def _check_end(archive: Archive, history: History, possible_successors: set[str]
     for entry in archive.unusable:
         name = entry.name
         if name.directory == history.directory and name.first >= history.size:
-            raise _unusable_error(archive, name, f"to restore only the records before it, pass --before {name.first}")
+            raise _unusable_error(
+                archive, name, f"to restore only the records that precede this file, pass --before {name.first}"
+            )
         # If another log's last file is unusable, that log could be newer and contain any number of records. Ignore the
         # file only if it starts before the restored range: below the start offset or before a gap in this history.
         # _check_no_gaps reports such a gap if its records are needed.
         is_last = all(file.name < name for file in archive.by_directory.get(name.directory, ()))
         is_other_log = name.directory != history.directory and name.directory in possible_successors
         if is_other_log and is_last and name.first >= max(history.begin, history.unbroken_from):
-            raise _unusable_error(archive, name, f"to restore without it, pass --log {history.directory}")
+            raise _unusable_error(archive, name, f"to restore without this file, pass --log {history.directory}")
 
 
 def _check_no_gaps(archive: Archive, history: History) -> None:
@@ -202,9 +216,12 @@ def _check_no_gaps(archive: Archive, history: History) -> None:
     intact_end = max((link.stop for link in history.links if link.stop <= first), default=0)
     in_gap = [entry.name for entry in archive.unusable if intact_end <= entry.name.first < first]
     if in_gap:
-        raise _unusable_error(archive, in_gap[-1], f"the records below offset {first} are needed: {why}")
+        raise _unusable_error(
+            archive, in_gap[-1], f"the records below offset {first} are required for the restore, because {why}"
+        )
     raise VerificationError(
-        "gap", f"records below offset {first} are missing, and {why}; run `replicad-archive verify`"
+        "gap",
+        f"records below offset {first} are missing from the archive, although {why}; run `replicad-archive verify`",
     )
 
 

@@ -1,10 +1,11 @@
 """Archive storage in an S3-compatible bucket. boto3 reads the endpoint and credentials from the environment.
 
-Object Lock protects versions, not names: a plain PUT or DELETE still changes what readers see by adding a version or a
-delete marker. Listings therefore include all versions.
+Object Lock protects only individual object versions. A plain PUT or DELETE can still hide a locked version from readers
+by adding a newer version or a delete marker, so this module always lists all versions.
 
-A file's fingerprint is its size and ETag, which lets the archiver detect changes without downloading it. In this
-module, "retention" has its S3 meaning: the duration of a lock.
+A file's fingerprint consists of its size and ETag, so the archiver can detect changes without downloading the file.
+
+In this module, "retention" refers to the duration of an Object Lock, not to replicad's deletion of old records.
 """
 
 from __future__ import annotations
@@ -37,7 +38,10 @@ _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, an
 
 
 def _session() -> boto3.Session:
-    """Return a session that trusts the user's CA bundle or else the system's CAs, in preference to botocore's."""
+    """Create a boto3 session that uses the user's CA bundle, if configured.
+
+    Otherwise, the system's CA certificates are preferred to the ones that ship with botocore.
+    """
     session = botocore.session.get_session()
     # The ca_bundle variable covers both AWS_CA_BUNDLE and the AWS config file.
     configured = session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
@@ -69,7 +73,10 @@ class S3Bucket:
         """Raise OperatorError unless the server supports conditional writes and, if requested, Object Lock."""
         # Conditionally create the same object twice. A conforming server rejects at least the second request.
         if self._put(PROBE, BytesIO()) and self._put(PROBE, BytesIO()):
-            raise OperatorError(f"{self} ignores If-None-Match, so files could be replaced; use a newer S3 server")
+            raise OperatorError(
+                f"{self} ignores the If-None-Match header, so archived files could be overwritten; use a newer S3 "
+                "server"
+            )
         if self._lock_s is not None:
             response = self._call("get_object_lock_configuration", tolerated=("ObjectLockConfigurationNotFoundError",))
             if not response or response["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
@@ -84,7 +91,7 @@ class S3Bucket:
         return sorted(prefix.removeprefix(self._prefix).rstrip("/") for prefix in prefixes)
 
     def list(self, prefix: str) -> list[StoredFile]:
-        """Return the files whose paths start with ``prefix``, including deleted files that still have a version."""
+        """List the files under ``prefix``, including deleted files for which the bucket still has old versions."""
         # All indexed by object key.
         versions: defaultdict[str, list[str]] = defaultdict(list)
         deletions: defaultdict[str, int] = defaultdict(int)
@@ -112,7 +119,7 @@ class S3Bucket:
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
-        """Download a version to a temporary file, because reading Parquet requires seeking."""
+        """Download an object version to a temporary file, because the Parquet reader needs a seekable file."""
         with scratch_file() as file:
             with self._as_target_error(path), closing(self._body(path, version)) as body:
                 shutil.copyfileobj(body, file)
@@ -120,20 +127,20 @@ class S3Bucket:
             yield file
 
     def _body(self, path: str, version: str) -> Any:
-        """Return a version's content as a stream. Raises UnreadableFileError for errors specific to that version."""
+        """Open an object version as a byte stream. Raises UnreadableFileError if an error affects only that version."""
         options = {"VersionId": version} if version else {}
         try:
             return self._s3.get_object(Bucket=self._bucket, Key=self._prefix + path, **options)["Body"]
         except ClientError as error:
             code = error.response.get("Error", {}).get("Code", "")
             if code == "InvalidObjectState":
-                raise ColdFileError("file is in cold storage; retrieve it first") from error
+                raise ColdFileError("file is in cold storage and cannot be read until you retrieve it") from error
             if code in _VERSION_ERRORS or code.startswith("KMS."):
                 raise UnreadableFileError(f"file cannot be read: {' '.join(str(error).split())}") from error
             raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
-        """Store a file, locking it if configured. Return False if it already exists."""
+        """Upload a file, applying Object Lock if configured. Return False if the file already exists."""
         if self._lock_s is None:
             return self._put(path, content)
         retention = self._retention()
@@ -164,7 +171,7 @@ class S3Bucket:
         return place
 
     def _retention(self) -> dict[str, Any]:
-        """Return the settings for a compliance-mode lock starting now, which no one can shorten."""
+        """Return the settings for a new Object Lock. It uses compliance mode, so no one can shorten it."""
         return {"Mode": "COMPLIANCE", "RetainUntilDate": datetime.now(UTC) + timedelta(seconds=self._lock_s or 0)}
 
     def _put(self, path: str, content: BinaryIO, **options: object) -> bool:
@@ -176,7 +183,7 @@ class S3Bucket:
         return response is not None
 
     def _call(self, method: str, path: str = "", *, tolerated: tuple[str, ...] = (), **options: object) -> Any:
-        """Call a boto3 method on the bucket or one path. Return None if it fails with a ``tolerated`` error."""
+        """Call a boto3 method on the bucket or an object. Return None if the resulting error is in ``tolerated``."""
         with self._as_target_error(path):
             try:
                 key = {"Key": self._prefix + path} if path else {}

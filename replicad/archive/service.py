@@ -87,7 +87,7 @@ class ArchiveService:
                 failures += 1
 
     def _step(self) -> None:
-        """Poll the consumer and run a round if one is due."""
+        """Poll the consumer's state and run an archiving round if one is due."""
         # Check every time, because tokens can change. A stream-limited token would miss the earlier manifest entries.
         require_all_streams(self._client.principal(), work="the archive")
         consumer = self._client.consumer(self._name)
@@ -121,7 +121,10 @@ class ArchiveService:
 
 
 class _Schedule:
-    """Decides when rounds and files are due. Uses the monotonic clock, because the master's clock may jump."""
+    """Decides when to run an archiving round and when to write a new file.
+
+    Times are measured with the local monotonic clock, because the master's clock may jump.
+    """
 
     def __init__(self, *, every_s: float) -> None:
         self.every_s = every_s

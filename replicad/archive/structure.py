@@ -168,7 +168,7 @@ def _check_row_group(file: BinaryIO, group: Struct, reference: Struct, *, start:
 
 
 def _check_column(file: BinaryIO, column: Struct, *, start: int, rows: int) -> int:
-    """Check a column chunk's footer metadata against its pages at ``start``, and return their end position."""
+    """Check that the column chunk at ``start`` matches its footer metadata, and return the chunk's end position."""
     pages = _read_pages(file, column, start)
     _require(column["total_uncompressed_size"] == pages.uncompressed_bytes, "column size")
     _require(column.get("dictionary_page_offset", start) == start, "column position")

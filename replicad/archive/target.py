@@ -37,7 +37,10 @@ class StoredFile(NamedTuple):
 
 
 class Target(Protocol):
-    """A directory or bucket. ``str()`` returns its location. Any method may raise TargetError."""
+    """The directory or bucket that stores an archive.
+
+    ``str(target)`` returns its location. Any method may raise TargetError.
+    """
 
     def prepare(self) -> None:
         """Check that files can be created safely, and clean up after interrupted runs."""
@@ -55,7 +58,10 @@ class Target(Protocol):
         """Store a file atomically. Return False if it already exists."""
 
     def protect(self, path: str) -> datetime | None:
-        """Make a file durable regardless of who created it. If locking is enabled, lock it and return the expiry."""
+        """Ensure that a file is stored durably, even if another process created it.
+
+        If Object Lock is enabled, also lock the file and return the time at which the lock expires.
+        """
 
     def set_aside(self, stored: StoredFile) -> str:
         """Remove a file from the archive and return the location where its content is preserved."""
@@ -70,7 +76,10 @@ def find(target: Target, path: str) -> StoredFile | None:
 
 
 def aside_path(path: str) -> str:
-    """Return a unique path for a file being set aside, chosen so that Parquet glob patterns do not match it."""
+    """Return a unique path for preserving a file that is being removed from the archive.
+
+    The path does not match Parquet glob patterns, so queries ignore the file.
+    """
     return f"{ASIDE}/{path}.{secrets.token_hex(4)}"
 
 
@@ -205,8 +214,8 @@ def _make_directory(directory: Path) -> None:
 def _files(path: Path, *, must_list: bool, depth: int = 1) -> Iterator[Path]:
     """Recursively yield the files under ``path``.
 
-    A directory is treated as a file if it has a .parquet suffix, is nested too deeply or cannot be listed. With
-    ``must_list``, the last case raises OSError instead.
+    If a directory has a .parquet suffix, is nested too deeply or cannot be listed, it is yielded as if it were a file.
+    If ``must_list`` is set, a directory that cannot be listed raises OSError instead.
     """
     is_directory = depth < MAX_DEPTH and path.suffix != ".parquet" and is_dir(path)
     if is_directory and (must_list or os.access(path, os.R_OK | os.X_OK)):
@@ -221,5 +230,5 @@ def _create_read_only(path: str, flags: int) -> int:
 
 
 def _without_waiting(path: str, flags: int) -> int:
-    """Open a file in non-blocking mode, so that a FIFO in its place cannot hang the program."""
+    """Open a file in non-blocking mode, so that the program does not hang if the path turns out to be a FIFO."""
     return os.open(path, flags | os.O_NONBLOCK)

@@ -43,14 +43,17 @@ _FOREIGN = "a field that replicad does not write"
 
 
 class ThriftDecoder:
-    """Decodes ``data`` from the start. Raises ValueError, LookupError or RecursionError on malformed input."""
+    """Decodes Thrift values from ``data``. Malformed input raises ValueError, LookupError or RecursionError."""
 
     def __init__(self, data: bytes) -> None:
         self.read_bytes = 0
         self._data = data
 
     def struct(self, schema: StructSchema | None) -> Struct:
-        """Read a struct. ANY fields are returned as (kind, value), so that comparisons include the type."""
+        """Decode a Thrift struct.
+
+        If a field's schema is ANY, it is returned as (kind, value), so that values of different types compare unequal.
+        """
         fields: Struct = {}
         field_id = 0
         while head := self._byte():
@@ -68,7 +71,7 @@ class ThriftDecoder:
         return fields
 
     def _value(self, kind: int, schema: Any) -> Any:
-        """Read a value of the type declared in its field or list header."""
+        """Decode a value whose Thrift type has already been read from a field header or list header."""
         _check_kind(kind, schema)
         if kind == _I8:
             return self._byte()

@@ -1,8 +1,9 @@
 """Check an archive model (:mod:`replicad.archive.model`) for problems. Performs no I/O.
 
-SQL engines read every file in the archive without verifying anything. If these checks pass, their queries return only
-records committed by a cluster that the policies trust, with no duplicates and no gaps before the end of each history.
-Each function below checks one part of that guarantee and yields a problem for each violation.
+SQL engines read every file in the archive without verifying anything, so the archive must be checked separately. If the
+checks pass, SQL queries return only records committed by a cluster that the policies trust, with no duplicates and no
+gaps before the end of each history. Each function below checks one part of this guarantee and yields a problem for each
+violation.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ UNREADABLE = "unreadable"
 
 @dataclass(frozen=True, slots=True)
 class VerifyOptions:
-    """The scope of a verification and the evidence to use."""
+    """Specifies which part of the archive to verify, and which policies and checkpoints to verify it against."""
 
     policies: Sequence[PolicyFor] = ()
     keyring: Keyring | None = None  # verifies batch signatures
@@ -92,8 +93,8 @@ def file_problems(archive: Archive, options: VerifyOptions) -> list[ArchiveProbl
 def _missing_logs(archives: Iterable[Archive], options: VerifyOptions) -> Iterator[ArchiveProblem]:
     """Check that the archive contains every log listed in the policies.
 
-    A log has no directory if all of its files were rebuilt after a restore. In that case, it is sufficient for the
-    log's origin to appear in the archived records.
+    Each log normally has its own directory, unless all of its files were rebuilt after a restore. A log therefore also
+    counts as present if its origin appears in the archived records.
     """
     directories: set[str] = set()
     for archive in archives:
@@ -128,8 +129,8 @@ def _check_of(error: Exception) -> str:
 def is_needless(entry: PathVersions, archive: Archive, options: VerifyOptions) -> bool:
     """Return whether a file is in cold storage and lies entirely before ``from_offset``.
 
-    Its end is unknown, so a later file provides the bound. For example, with ``--from 500``, a cold file at offset 100
-    is not needed if another file starts at 400.
+    A file in cold storage cannot be read, so its end offset is inferred from the start of a later file. For example,
+    with ``--from 500``, a cold file that starts at offset 100 is not needed if another file starts at 400.
     """
     if not isinstance(entry.error, ColdFileError):
         return False
@@ -137,7 +138,7 @@ def is_needless(entry: PathVersions, archive: Archive, options: VerifyOptions) -
 
 
 def _hidden_versions(archive: Archive) -> Iterator[ArchiveProblem]:
-    """Check that each file's current version, which queries read, is the verified version."""
+    """Check that the verified version of each file is also the current version, because that is what queries read."""
     for file in archive.files:
         entry = archive.entries[file.name]
         remedy = f"copy version {file.version} over it"

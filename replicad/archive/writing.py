@@ -22,7 +22,8 @@ FILE_RECORDS = FILE_GROUPS * parquet.GROUP_RECORDS
 def batches_of(client: Client, start: int, stop: int, prefetched: Sequence[Batch] = ()) -> Iterator[Batch]:
     """Yield the batches that overlap the offset range [start, stop).
 
-    ``prefetched`` contains any leading batches that the caller has already read.
+    If the caller has already fetched the first batches, it can pass them as ``prefetched`` to avoid fetching them
+    again.
     """
     while start < stop:
         batches = prefetched or archiving.stored_batches(client, start).batches
@@ -36,10 +37,10 @@ def batches_of(client: Client, start: int, stop: int, prefetched: Sequence[Batch
 def write_file(
     client: Client, target: Target, directory: str, offsets: range, progress: Callable[[int], None]
 ) -> ManifestEntry | None:
-    """Write one archive file, starting at the first of ``offsets``, and read it back to verify it.
+    """Write the records in the range ``offsets`` to one archive file, then read the file back to verify it.
 
-    The file ends early if it reaches the size limit or the end of the day. Returns its manifest entry, or None if the
-    file already exists. Raises TargetError, ServiceError or PeerError.
+    Writing stops early at the file size limit or at the end of a day's records. Return the file's manifest entry, or
+    None if the file already exists. Raises TargetError, ServiceError or PeerError.
     """
     prefetched, edge = archiving.stored_batches(client, offsets.start, with_edge=True)
     last = prefetched[0]
@@ -66,11 +67,13 @@ def write_file(
                 return ManifestEntry(name, sha256, last.end, stored.stamp)
     except UnreadableFileError as error:
         raise TargetError(f"{target}/{name.path}: {error}") from error
-    raise TargetError(f"{target}/{name.path} does not match what was written; check the storage")
+    raise TargetError(
+        f"the data read back from {target}/{name.path} does not match what was written; check the storage backend"
+    )
 
 
 def _head_and_signature(batch: Batch) -> bytes:
-    """Return the bytes that identify a batch: its signed header, which includes the root, and its signature."""
+    """Return a batch's signed header and signature, which identify it because the header includes the Merkle root."""
     return signed_bytes(batch, cluster="") + batch.signature
 
 

@@ -7,8 +7,8 @@ import sys
 def run() -> int:
     """Run the CLI and return its exit code.
 
-    Short commands spend most of their time on imports, which produce little garbage, so garbage collection is disabled
-    until main.py has imported the command's module.
+    To speed up startup, garbage collection is disabled until main.py has imported the command's module. Imports
+    dominate the run time of short commands but produce little garbage.
     """
     gc.disable()
     from replicad.cli.main import main  # noqa: PLC0415

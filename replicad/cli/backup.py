@@ -88,7 +88,8 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     if backup.checkpoint is None:
         if checkpoint_out is not None:  # the file may still contain an earlier backup's checkpoint
             raise Unavailable(
-                f"{backup.file} is complete but has no checkpoint to write to {checkpoint_out}: {why_no_checkpoint}"
+                f"backup {backup.file} is complete, but {checkpoint_out} was not written because the backup has no "
+                f"checkpoint: {why_no_checkpoint}"
             )
         output.note(f"the backup has no checkpoint, so `restore` will need --unproved: {why_no_checkpoint}")
     elif checkpoint_out is not None:

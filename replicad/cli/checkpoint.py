@@ -74,13 +74,14 @@ def command(
     """Print a signed checkpoint, or check the log against a saved one.
 
     A saved checkpoint lets you detect any later change to the records that it covers, even by an attacker who holds all
-    keys. With --state, the log size observed on each run is also recorded in FILE.seen to detect early deletion.
+    keys. With --state FILE, the command also records the current log size in FILE.seen, so that later runs can detect
+    records that were deleted too early.
 
     If the log was rewritten or records were deleted early, FILE is left unchanged and the new checkpoint is saved as
-    FILE.refused. The command then keeps failing until you move FILE.refused away.
+    FILE.refused. All later runs fail until you move FILE.refused elsewhere.
     """
     if state is not None and policy_file is None:
-        raise click.UsageError("--state requires --policy; create one with `replicad-cli policy`")
+        raise click.UsageError("--state requires --policy; create a policy file with `replicad-cli policy`")
     if keep_s is not None and (state is None or keep_s < DAY_S):
         raise click.UsageError("--keep requires --state and must be at least 1d (m means minutes, not months)")
     if keep_s is None and state is not None:
@@ -142,7 +143,10 @@ class _Cluster:
 
 
 def _audit(auditor: Auditor, output: Output) -> None:
-    """Run the audit and print the result. Raises Failure on an alarm, or on any deletion without --keep."""
+    """Run the audit and print the result.
+
+    Raises Failure if the auditor raises an alarm, or if records were deleted and --keep was not specified.
+    """
     try:
         result = auditor.check()
     except AuditAlarm as alarm:
@@ -159,7 +163,8 @@ def _audit(auditor: Auditor, output: Output) -> None:
         raise Failure(
             f"offsets {observations.begin} to {observations.last_begin - 1} were deleted; the log was not rewritten",
             exit_code=ExitCode.DROPPED,
-            remedy="if retention is expected, pass the agreed period as --keep; otherwise contact the cluster operator",
+            remedy="if the cluster is meant to delete old records, specify the agreed retention period with --keep; "
+            "otherwise contact the cluster operator",
             facts={"begin": observations.last_begin},
         )
     fields = {

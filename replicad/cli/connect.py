@@ -79,8 +79,8 @@ def fill_from_config(session: Session, config: Config) -> None:
 def use_local_config(session: Session) -> Config | None:
     """Fill in missing connection settings from the local node's config and return that config.
 
-    Return None if nothing is missing, there is no valid local config, or the user specified an address that the config
-    does not list.
+    Return None if no settings are missing or there is no valid local config. The config is also ignored if the user
+    specified an address that it does not list, because that address may belong to a different cluster.
     """
     addresses = ",".join(session.addresses) or os.environ.get(ADDRESS_VARIABLE, "")
     has_ca = session.ca is not None or bool(os.environ.get(CA_VARIABLE))
@@ -181,7 +181,10 @@ def run_until_signal(work: Coroutine[Any, Any, _Result]) -> _Result:
 
 @contextmanager
 def stoppable() -> Iterator[Callable[[Exception], None]]:
-    """Yield a ``stop(exception)`` function that cancels the current task and makes the block raise that exception."""
+    """Yield a ``stop(exception)`` function that aborts the ``with`` block.
+
+    Calling the function cancels the current task, and the block then raises ``exception``.
+    """
     task = asyncio.current_task()
     reasons: list[Exception] = []
 

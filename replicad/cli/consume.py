@@ -77,8 +77,10 @@ def command(
     """Deliver each record to a command at least once, tracking the position.
 
     NAME is a consumer created with replicad-cli consumers add. Its position advances when CMD exits with status 0;
-    otherwise, the same records are redelivered after a delay. Records may also be redelivered after a crash. Because
-    the position also advances past records that do not match, test your QUERY with replicad-cli list first.
+    otherwise, the same records are redelivered after a delay. Records may also be redelivered after a crash.
+
+    The position also advances past records that do not match QUERY, so an incorrect query causes records to be skipped.
+    Test the query with replicad-cli list first.
     """
     if not shell_command.strip():
         raise click.UsageError("--exec is empty, so all records would be skipped; specify a command")

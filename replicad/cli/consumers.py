@@ -28,10 +28,10 @@ _PLACE = "start|end|OFFSET|TIME"
 
 @contextmanager
 def consumer_remedies(name: str = "") -> Iterator[None]:
-    """Catch service errors in the block and re-raise them as failures with consumer-specific remedies.
+    """Convert service errors raised in the ``with`` block to failures with consumer-specific remedies.
 
-    The default remedies refer to messages and tokens, so they would be misleading here. ``name`` is the consumer that
-    is reading records, if any.
+    The default remedies are about messages and tokens, so they would be misleading for consumer commands. If the block
+    reads records on behalf of a consumer, pass the consumer's ``name``.
     """
     try:
         yield
@@ -71,7 +71,7 @@ def warn_if_archiver(output: Output, consumer: Consumer) -> None:
 
 
 def _options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the options shared by all consumer commands and pass in the session."""
+    """Add the options shared by all consumer commands, and pass the Session object as the first argument."""
     function = click.pass_obj(function)
     function = common_options(function)
     return timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")(function)
@@ -195,7 +195,7 @@ Examples:
 def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -> None:
     """Change a consumer's position or settings.
 
-    If replicad-cli consume is running for this consumer, it exits with code 6.
+    Any replicad-cli consume process that is currently using this consumer exits with code 6.
     """
     consumer = _request(session, timeout_s, lambda client: client.reset_consumer(name, **changes))
     _show(session, "reset", consumer)

@@ -30,7 +30,7 @@ _TIME_CHARS = {DAY_S * 1000: 10, 60_000: 16, 1000: 19, 1: 23}
 
 
 def _checked_period(text: str) -> str:
-    """Validate a period but return the original string, because the client library needs the unit."""
+    """Validate a time period and return it unparsed, because the client library needs to know which unit was used."""
     period(text)
     return text
 
@@ -114,7 +114,10 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
 
 
 def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
-    """Print counts in the selected format. ``cut`` is the option that limited the values: "top" or "rarest"."""
+    """Print record counts in the selected output format.
+
+    ``cut`` is "top" or "rarest", depending on whether the most or least frequent values were requested.
+    """
     has_rows = counts.by or counts.every_ms
     if output.csv:
         time_title = ["time"] if counts.every_ms else []
@@ -136,7 +139,7 @@ def _time_cell(row: CountRow) -> list[str]:
 
 
 def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
-    """Render a header line and one bar per row. Field values come last because they can be long."""
+    """Render the counts as a bar chart with a header line. Field values go in the last column, as they can be long."""
     every_ms = counts.every_ms
     greatest = max(row.count for row in counts.rows)
     bar_width = min(MAX_BAR_WIDTH, shutil.get_terminal_size().columns // (5 if counts.by else 2))
@@ -169,7 +172,10 @@ def _period_text(start_ms: int, every_ms: int) -> str:
 
 
 def _bar(width: float, ends: str) -> str:
-    """Render a non-empty bar. ``ends`` lists the block characters from thinnest to full width."""
+    """Render one bar of the chart, using at least one character.
+
+    ``ends`` contains the characters that can end the bar, from the thinnest block to the full-width one.
+    """
     steps = max(1, round(width * len(ends)))
     whole, end = divmod(steps - 1, len(ends))
     return ends[-1] * whole + ends[end]

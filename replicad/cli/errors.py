@@ -132,9 +132,10 @@ class Failure(Exception):
         self.name = self.name or Exit(self.exit_code).name
 
     def of_post(self, error: ServiceError) -> Failure:
-        """Copy the ``applied`` status from the error of a failed post, and return this Failure.
+        """Copy the ``applied`` status from a failed post's ``error`` into this Failure, and return ``self``.
 
-        If the outcome is unknown, an exit code that would imply "not applied" is replaced with UNKNOWN_OUTCOME.
+        If the post's outcome is unknown but the exit code implies that nothing was applied, the exit code is changed to
+        UNKNOWN_OUTCOME.
         """
         self.applied = error.applied
         if self.applied is Applied.UNKNOWN and self.exit_code in NOTHING_APPLIED:
@@ -214,7 +215,8 @@ def service_failure(error: ServiceError) -> Failure:
 def id_arguments(message_id: str) -> str:
     """Shell-quote a message ID for use in a suggested command.
 
-    If REPLICAD_STREAM differs from the ID's stream, append --stream so that the ID is not prefixed a second time.
+    If the ID already has a stream prefix and REPLICAD_STREAM is set to a different stream, also append --stream.
+    Otherwise, the suggested command would add a second prefix to the ID.
     """
     stream = stream_of(message_id)
     if stream and os.environ.get(STREAM_VARIABLE, stream) != stream:
@@ -254,7 +256,10 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
 
 
 def interrupted_post(message_id: str, exit_code: int) -> Failure:
-    """Return the Failure for an interrupted post. It includes the ID, which may not be recorded anywhere else."""
+    """Return the Failure for an interrupted post.
+
+    The error includes the message ID, which the user needs for a safe retry and may not have recorded.
+    """
     failure = post_failure(
         OutcomeUnknown(f"interrupted while posting the message with ID {message_id}"), message_id=message_id
     )

@@ -1,7 +1,7 @@
 """Checkpoint options and result formatting shared by ``verify`` and ``restore``.
 
-Records are reported as *verified* if a valid checkpoint covers them. Other records are at best *intact*: their hashes
-are consistent, but anyone holding a single node's key could have rewritten them.
+A record is reported as *verified* only if a valid checkpoint covers it. Otherwise, it is reported as merely *intact* if
+its hashes are consistent, because anyone with a single node's key could have rewritten it.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def records_text(report: VerificationReport) -> str:
 
 
 def proof_text(report: VerificationReport) -> str:
-    """Describe how much of an intact copy is verified by checkpoints."""
+    """Describe which records in an intact copy of the log have also been verified against a checkpoint."""
     proof = report.proof
     if proof.cosigned is None:
         return f"intact but not verified: the copy may be incomplete or rewritten; {proof.remark}"

@@ -82,7 +82,10 @@ def caret_lines(query: str, position: int, *, columns: int) -> str:
 
 
 def _on_one_line(query: str) -> str:
-    """Replace unprintable characters with spaces. Escaping them would shift the caret and look like query syntax."""
+    """Replace unprintable characters in a query with spaces.
+
+    Escape sequences are not used because they would misalign the error caret and could be mistaken for query syntax.
+    """
     return "".join(character if character.isprintable() else " " for character in query)
 
 
@@ -95,8 +98,8 @@ def _joined_query(_ctx: click.Context, _parameter: click.Parameter, arguments: t
         # The shell has stripped the quotes, so we cannot tell whether the user meant a phrase or a group.
         if len(parts) > 1 and len(part.split()) > 1:
             raise click.UsageError(
-                f"the query spans several arguments and {part!r} contains a space; enclose the whole query in single"
-                " quotes and any phrases in double quotes"
+                f"the query is ambiguous, because it spans several arguments and {part!r} contains a space; enclose "
+                "the whole query in single quotes and any phrases in double quotes"
             )
     return " ".join(parts) or None
 
@@ -167,7 +170,7 @@ class HintPrinter:
         self.explanation: Explanation | None = None  # the most recently received
 
     def keep(self, explanation: Explanation) -> None:
-        """Store the explanation so that its hints can be printed later."""
+        """Save the node's explanation of the query, so that the search hints in it can be printed later."""
         self.explanation = explanation
 
     def show(self, explanation: Explanation | None) -> None:
@@ -179,7 +182,10 @@ class HintPrinter:
                 self._output.search_hint(hint)
 
     def _hints_of(self, explanation: Explanation) -> Iterator[Hint]:
-        """Yield the hints, starting with any stream restriction that is not visible on the command line."""
+        """Yield the search hints for a query.
+
+        If the token or REPLICAD_STREAM implicitly limits the results to certain streams, the first hint says so.
+        """
         if explanation.streams and not self._filters["stream"]:
             cause = STREAM_VARIABLE if STREAM_VARIABLE in os.environ else "the token"
             text = f"{cause} limits the results to {streams_text(explanation.streams)}"
@@ -187,7 +193,7 @@ class HintPrinter:
         yield from explanation.hints
 
     def before_results(self) -> None:
-        """Print pending hints before the results if output is piped, because the pipe may close early.
+        """Print the pending search hints now if output is piped, because the pipe may close before the results end.
 
         On a terminal, hints are printed after the results instead.
         """
@@ -196,7 +202,7 @@ class HintPrinter:
 
     @contextmanager
     def around_results(self, explanation: Explanation, *, is_empty: bool) -> Iterator[None]:
-        """Wrap a block that prints a complete result, and print the hints before or after it as appropriate."""
+        """Return a context manager that prints search hints before the results if piped, or after them otherwise."""
         self.keep(explanation)
         if not is_empty:
             self.before_results()

@@ -94,7 +94,7 @@ Examples:
 def show(session: Session, file_or_node: str, node: str | None) -> None:
     """Print the public key for a private key file.
 
-    The public key includes the node name. Add it to every node's config.
+    Add the printed key, which includes the node name, to every node's config.
     """
     key_file = Path(file_or_node)
     is_path = os.sep in file_or_node or file_or_node.endswith(SUFFIX) or is_file(key_file)
@@ -171,12 +171,12 @@ Examples:
 def generate_id(session: Session, path: Path) -> None:
     """Create the gateway ID key and print its fingerprint.
 
-    Gateways use this secret to derive record IDs for events from sources, so that an ID cannot be used to test guesses
-    about an event's content. Pass the file to every gateway with --id-key, and set id_key_fingerprint in every node's
-    config.
+    Gateways use this key to derive record IDs for events from log shippers. Because the key is secret, an attacker
+    cannot use an ID to confirm a guess about an event's content. Pass the key file to every gateway with --id-key, and
+    set id_key_fingerprint in every node's config.
 
-    An event that is resent after a key change is stored twice, so drain and stop all senders before you install a new
-    key.
+    Changing the key changes the IDs, so an event that is resent after the change is stored twice. Drain and stop all
+    senders before you install a new key.
     """
     fingerprint = id_key.generate_id_key(path).fingerprint
     output = Output(session)

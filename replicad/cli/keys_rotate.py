@@ -21,16 +21,15 @@ def command() -> None:
     """Replace a node's signing key without stopping the cluster.
 
     Run prepare, activate and retire, in that order, on the node's host as root or as the owner of the key file. Each
-    step prints what you must do next, and the following step fails until you have done it. All steps are safe to
-    repeat.
+    step prints instructions that you must follow before the next step can succeed. All steps are safe to repeat.
 
-    AUTH_TOKEN must be set, because these commands check which keys the other nodes trust. With TLS, they use
-    REPLICAD_CA or the CA bundle from the node's config.
+    AUTH_TOKEN must be set, because these commands query the other nodes to check which keys are trusted. TLS
+    connections are verified against REPLICAD_CA or the CA bundle from the node's config.
     """
 
 
 def _add_step(name: str, task: str, help_text: str) -> None:
-    """Register the command for one rotation step. ``task`` is the caption of its help example."""
+    """Register the subcommand for one key rotation step. ``task`` describes the example shown in its help."""
     examples = f"""\
 Examples:
   # {task}

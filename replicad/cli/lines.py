@@ -2,8 +2,8 @@
 
 :mod:`replicad.client.lines` does the posting. A line is *confirmed* once it and all earlier lines are in the log.
 
-A file can be reposted after a failure, but a pipe, terminal or socket cannot be read twice. For such input, the command
-therefore waits indefinitely for the cluster to accept each line.
+If the input is a pipe, terminal or socket, the command waits indefinitely for the cluster to accept each line, because
+unlike a file, such input cannot be reread after a failure.
 """
 
 from __future__ import annotations
@@ -43,10 +43,13 @@ def counting_ids(first_id: str | None, *, stream: str = "") -> LineIds:
         return LineIds(first_id, stream=stream)
     except ValueError as exc:
         if stream_of(first_id or "") not in ("", stream):
-            raise click.UsageError(f"--id {first_id} has a stream prefix; pass the same stream as --stream") from exc
+            raise click.UsageError(
+                f"--id {first_id} has a stream prefix that does not match --stream; set --stream to the stream in the "
+                "prefix"
+            ) from exc
         raise click.UsageError(
-            f"with --lines, --id must be a UUID, not {first_id!r}, because line IDs are numbered from it; "
-            "generate one with `uuidgen`"
+            f"with --lines, --id must be a UUID, not {first_id!r}, because it is incremented to produce each line's "
+            "ID; generate a UUID with `uuidgen`"
         ) from exc
 
 
@@ -65,8 +68,10 @@ def post_lines(
 ) -> None:
     """Post each line read from ``descriptor``.
 
-    Lines longer than ``line_max`` bytes are split; None disables splitting. If ``timeout_s`` is None, regular files use
-    ``file_timeout_s``. Other input has no timeout, but the user is notified of delays longer than ``delay_note_s``.
+    Lines longer than ``line_max`` bytes are split, unless ``line_max`` is None.
+
+    If ``timeout_s`` is None, the timeout depends on the input. For a regular file, it is ``file_timeout_s``. For other
+    input there is no timeout, but the user is notified of any delay longer than ``delay_note_s``.
 
     On error, raises a Failure that reports which lines were confirmed and how to resume.
     """
@@ -107,7 +112,7 @@ def post_lines(
 def _progress_bar(session: Session, descriptor: int) -> AbstractContextManager[Callable[[int, int], None] | None]:
     """Return a context manager that shows a progress bar.
 
-    The bar is disabled for JSON output, if standard error is not a terminal, or if the user is typing the input.
+    No bar is shown if the output format is JSON, standard error is not a terminal, or the user is typing the input.
     """
     if session.json or not sys.stderr.isatty() or os.isatty(descriptor):
         return nullcontext()
@@ -117,7 +122,7 @@ def _progress_bar(session: Session, descriptor: int) -> AbstractContextManager[C
 
 
 class _DelayReporter:
-    """Notifies the user once when lines have been pending for ``after_s``, and again when posting resumes."""
+    """Prints a notice when posting has stalled for ``after_s`` seconds, and another when it resumes."""
 
     def __init__(self, poster: LinePoster, output: Output, *, after_s: float) -> None:
         self._poster = poster
@@ -144,7 +149,7 @@ class _DelayReporter:
 
 
 def _report_taken_ids(output: Output, conflicts: Sequence[IdConflict]) -> None:
-    """Report lines that are posted under substitute IDs because other messages already use their derived IDs."""
+    """Tell the user that some lines are being posted under new IDs because their original IDs are already in use."""
     first = conflicts[0]
     output.note(
         f"ID already used by another writer for {count_text(len(conflicts), 'line')}, starting with {first.id} at "
@@ -163,7 +168,7 @@ def _summary(counts: LineCounts, seconds: float) -> str:
 
 
 def _failure_of(error: ServiceError | UnreadableInput | Failure | Interrupted, poster: LinePoster) -> Failure:
-    """Convert the exception that aborted the run to a Failure."""
+    """Convert the exception that aborted ``post --lines`` to a Failure."""
     match error:
         case ServiceError():
             return service_failure(error).of_post(error)
@@ -199,7 +204,11 @@ def _with_progress(failure: Failure, poster: LinePoster, *, is_file: bool) -> Fa
 
 
 def _remedy(failure: Failure, resume: str, *, is_half_done: bool) -> str:
-    """Return the remedy. A partially completed run must be resumed rather than restarted, to avoid duplicates."""
+    """Return the remedy for a failed ``post --lines``.
+
+    If some of the input has been posted, the remedy explains how to resume, because starting over could create
+    duplicates.
+    """
     correction = failure.remedy
     if failure.applied is Applied.NO:
         if failure.name == IdConflict.name:
@@ -214,7 +223,7 @@ def _remedy(failure: Failure, resume: str, *, is_half_done: bool) -> str:
 
 
 def _how_to_resume(ids: LineIds | TextIds, line: int, *, is_file: bool) -> str:
-    """Explain how to resume so that each line keeps its ID. ``line`` is the first unconfirmed line."""
+    """Return instructions for resuming at ``line``, the first unconfirmed line, without changing any line's ID."""
     if isinstance(ids, TextIds):
         start = "" if is_file else f" from line {line} or earlier"
         return f"post the same input again{start}, with --unique"

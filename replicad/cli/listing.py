@@ -49,7 +49,7 @@ KEY_FILE_HELP = "Key file for decrypting payloads.  [default: FERNET_KEY, else R
 
 
 def deletion_reporter(output: Output) -> Callable[[OffsetExpired], None]:
-    """Return a callback that notifies the user when a read reaches the log's start offset."""
+    """Return a callback that tells the user when retention has deleted part of the range being read."""
 
     def report(error: OffsetExpired) -> None:
         output.search_hint(deleted_hint(error.offset or 0, expiry_reason(error)))

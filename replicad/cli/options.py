@@ -30,8 +30,8 @@ class FilePath(click.Path):
     """A click parameter type for a file path or, if ``directory`` is true, a directory that need not exist yet.
 
     Empty paths are rejected because they usually come from an unset variable, and pathlib would treat them as the
-    current directory. A file path such as ``backups/`` is rejected unless that directory exists, because pathlib would
-    strip the slash.
+    current directory. A file path with a trailing slash, such as ``backups/``, is rejected unless that directory
+    exists. Otherwise, pathlib would strip the slash and the path would refer to a file named ``backups``.
     """
 
     def __init__(self, *, directory: bool = False) -> None:
@@ -49,10 +49,10 @@ class FilePath(click.Path):
 
 @dataclass(slots=True)
 class Session:
-    """Values of the global options.
+    """Values of the global command-line options.
 
-    Because these options can appear before or after the command name, their callbacks store them here instead of
-    passing them as arguments.
+    These options can appear before or after the command name, so their values are collected in this object rather than
+    passed as arguments to the command function.
     """
 
     addresses: list[str] = field(default_factory=list)  # if empty, use REPLICAD_ADDRESS or the default
@@ -88,7 +88,7 @@ def output_option(function: _Function, formats: Sequence[str] = FORMATS) -> _Fun
 
 
 def config_option(help_text: str) -> Callable[[_Function], _Function]:
-    """Add --config, passed as ``config_file``, to a command that operates on a node's files."""
+    """Add the --config option to a command that operates on a node's files. Its value is passed as ``config_file``."""
     return click.option(
         "--config",
         "config_file",
@@ -101,7 +101,7 @@ def config_option(help_text: str) -> Callable[[_Function], _Function]:
 
 
 def _set_file(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
-    """Store --ca, --certificate or --key in the session's attribute of the same name."""
+    """Store the value of --ca, --certificate or --key in the corresponding :class:`Session` attribute."""
     if value is not None:
         setattr(ctx.ensure_object(Session), str(parameter.name), value)
 
@@ -115,8 +115,8 @@ def common_options(
 ) -> _Function:
     """Add the options shared by all commands that connect to nodes.
 
-    ``address_help`` and ``ca_help`` affect only the help text. They describe the default for --address and the fallback
-    for --ca when REPLICAD_CA is unset.
+    Two arguments customize the help text: ``address_help`` describes the default for --address, and ``ca_help``
+    describes the default for --ca when REPLICAD_CA is unset.
     """
     function = output_option(function, formats)
     for name, help_text in (
@@ -162,7 +162,7 @@ def epilog(*paragraphs: str) -> str:
 
 
 class StrictGroup(click.Group):
-    """A group whose commands reject a repeated single-value option. Click would silently use the last value."""
+    """A command group that rejects a repeated single-value option instead of silently using the last value."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -175,7 +175,9 @@ class StrictGroup(click.Group):
             _, _, parameters = command.make_parser(trial).parse_args(list(arguments))
             for parameter, times in Counter(parameters).items():
                 if times > 1 and not _may_repeat(parameter):
-                    raise click.UsageError(f"{parameter.opts[-1]} was specified {times} times; pass it once", trial)
+                    raise click.UsageError(
+                        f"{parameter.opts[-1]} was specified {times} times; specify it only once", trial
+                    )
         return name, command, arguments
 
 
@@ -246,7 +248,7 @@ def timestamp(text: str) -> datetime:
 
 
 def write_concern(text: str) -> str:
-    """Validate the syntax of a write concern. The master checks that the cluster has enough nodes."""
+    """Validate only the syntax of a write concern. The master later checks that there are enough nodes to meet it."""
     if not re.fullmatch("majority|all|0*[1-9][0-9]{0,3}", text):
         raise click.BadParameter(f"{text!r} is not a valid write concern; use a number (1 or more), majority or all")
     return text
@@ -293,9 +295,11 @@ def header_option(help_text: str) -> Callable[[_Function], _Function]:
 
 
 def _set_stream(ctx: click.Context, _parameter: click.Parameter, names: tuple[str, ...]) -> None:
-    """Store the value of --stream in the session, falling back to REPLICAD_STREAM. Raises click.UsageError."""
+    """Store --stream, or by default REPLICAD_STREAM, in the :class:`Session`. Raises click.UsageError."""
     if len(names) > 1:
-        raise click.BadParameter("a record can belong to only one stream; specify the option once")
+        raise click.BadParameter(
+            "this option can be specified only once, because a record belongs to at most one stream"
+        )
     if names and (fault := stream_fault(names[0])):
         raise click.BadParameter(fault)
     try:
@@ -317,7 +321,10 @@ def stream_option(function: _Function) -> _Function:
 
 
 def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tuple[str, ...]) -> tuple[str, ...] | None:
-    """Parse a read command's --stream patterns. If there are none, store REPLICAD_STREAM in the session."""
+    """Parse the --stream patterns for a command that reads records.
+
+    If the option was omitted, store the default from REPLICAD_STREAM in the :class:`Session` and return None.
+    """
     if not patterns:
         _set_stream(ctx, parameter, ())
         return None
@@ -328,7 +335,10 @@ def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tupl
 
 
 def key_file_option(help_text: str) -> Callable[[_Function], _Function]:
-    """Add --fernet-key-file. Keys cannot be passed directly, because `ps` would expose them to all users."""
+    """Add the --fernet-key-file option.
+
+    There is no option for the key itself, because command-line arguments are visible to all users through `ps`.
+    """
     return click.option("--fernet-key-file", "key_file", type=FilePath(), metavar="FILE", help=help_text)
 
 

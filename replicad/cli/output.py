@@ -46,7 +46,7 @@ class OutputClosed(Exception):
 class Output:
     """Writes results to standard output and notices to standard error.
 
-    Methods raise OutputClosed if standard output is a closed pipe, and Failure if writing to it fails otherwise.
+    Methods raise OutputClosed if standard output is a closed pipe. Any other error on standard output raises Failure.
     """
 
     def __init__(self, session: Session, stream: TextIO | None = None) -> None:
@@ -87,9 +87,10 @@ class Output:
             self.write(columns_text([titles, *(cells for cells, _ in rows)]))
 
     def show_completed(self, text: str, fields: Mapping[str, object], *, completed: str = "") -> None:
-        """Print and flush the result of a change. If printing fails, the error states that the change was still made.
+        """Print and flush the result of a change that has already been applied.
 
-        If set, ``completed`` is used in that error instead of ``text``.
+        If printing fails, the error message tells the user that the change itself succeeded. Pass ``completed`` to
+        customize that part of the message, which by default repeats ``text``.
         """
         try:
             self.show(text, fields)
@@ -261,7 +262,10 @@ def _escape_comma(text: str) -> str:
 
 
 def confirm(question: str, answer: str) -> None:
-    """Prompt the operator to type ``answer``. Raises click.UsageError on other input or if there is no terminal."""
+    """Prompt the operator to confirm an action by typing ``answer``.
+
+    Raises click.UsageError if the input does not match or no terminal is available.
+    """
     if sys.stdin is None or not sys.stdin.isatty():
         raise click.UsageError("confirmation required: pass --yes in non-interactive mode")
     typed = click.prompt(f"{question} Type {answer} to continue", default="", show_default=False, err=True)

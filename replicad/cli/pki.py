@@ -123,8 +123,8 @@ Examples:
 def issue_node(session: Session, *, directory: Path, name: str, hosts: tuple[str, ...], days: int, force: bool) -> None:
     """Issue a certificate for a node.
 
-    NAME is the node name from the config. The certificate and key are written to DIR/NAME.crt and DIR/NAME.key. An
-    existing certificate with the same names is left unchanged.
+    NAME is the node name from the config. The certificate and key are written to DIR/NAME.crt and DIR/NAME.key. If the
+    certificate already exists and is for the same hosts, it is left unchanged.
     """
     _issue(session, directory, name, kind=pki.NODE, hosts=hosts, days=days, force=force)
 
@@ -151,8 +151,10 @@ def issue_server(
 ) -> None:
     """Issue a certificate for an HTTP gateway.
 
-    Nodes do not accept this certificate for client authentication. NAME must not be a node name. The certificate and
-    key are written to DIR/NAME.crt and DIR/NAME.key. An existing certificate with the same names is left unchanged.
+    The certificate and key are written to DIR/NAME.crt and DIR/NAME.key, where NAME must not be a node name. If the
+    certificate already exists and is for the same hosts, it is left unchanged.
+
+    This is a server certificate, so it cannot be used to authenticate to nodes.
     """
     _issue(session, directory, name, kind=pki.SERVER, hosts=hosts, days=days, force=force)
 
@@ -248,12 +250,16 @@ def renew(
 ) -> None:
     """Renew certificates.
 
-    Each certificate is reissued with the same names, a new lifetime and a new key. Without NAME, all certificates
-    except the CA's are renewed. If NAME is ca, a new CA is created and used for all future certificates.
+    Each certificate is reissued for the same subject and hosts, with a new expiration date and a new key. If you omit
+    NAME, all certificates except the CA's are renewed. If NAME is "ca", a new CA is created and used for all future
+    certificates.
     """
     if pki.CA in names:
         if len(names) > 1 or within is not None:
-            raise click.UsageError("`ca` cannot be combined with other names or --within; renew the CA first")
+            raise click.UsageError(
+                "`renew ca` cannot be combined with other certificate names or with --within; renew the CA first, in "
+                "a separate command"
+            )
         with Authority.changing(directory) as authority:
             if drop_old:
                 authority.drop_old_cas(force=force)
@@ -323,7 +329,10 @@ def _fields(entry: StoredCertificate) -> dict[str, object]:
 
 
 def _cells(entry: StoredCertificate) -> tuple[str, ...]:
-    """Return a table row matching _TITLES. A replaced CA and its certificates are marked as old."""
+    """Return a certificate's table cells in _TITLES order.
+
+    If a CA has been replaced, both it and the certificates that it issued are labeled "(old)".
+    """
     old = "" if entry.current else " (old)"
     issuer = "itself" if entry.kind == pki.CA else entry.certificate.issuer.rfc4514_string()
     subject = entry.certificate.subject.rfc4514_string()

@@ -30,8 +30,9 @@ Examples:
 def command(session: Session, *, cosigners: int | None, timeout_s: float) -> None:
     """Print the public keys that verify receipts and checkpoints.
 
-    The policy contains no secrets. It changes when keys or voters change, and after a restore or accepted data loss.
-    Keep every version, because a receipt must be verified against the policy that was in effect when it was issued.
+    The output, called the policy, contains no secrets. It changes when keys or voters change, after a restore, and
+    after an operator accepts data loss. Keep every version, because each receipt must be verified against the
+    policy that was in effect when the receipt was issued.
     """
     policy = run_with_client(session, lambda client: client.policy(cosigners=cosigners), timeout_s=timeout_s)
     Output(session).document(policy, {"policy": policy})

@@ -266,18 +266,20 @@ def _receipt_failure(error: Exception, posted: Posted) -> Failure:
 def _check_line_options(text: str | None, message_id: str | None, *, unique: bool, encrypt: bool) -> None:
     """Raise click.UsageError for options that conflict with --lines or --unique."""
     if text not in (None, "-"):
-        raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines")
+        raise click.UsageError("TEXT cannot be combined with --lines, which reads standard input; omit TEXT or --lines")
     if unique and message_id is not None:
-        raise click.UsageError("--unique derives IDs from the lines; omit --id")
+        raise click.UsageError(
+            "--id cannot be combined with --unique, which derives each ID from the line's content; omit --id"
+        )
     if unique and encrypt:
         raise click.UsageError(
-            "--unique derives IDs from the plaintext and would leak information about it, because IDs are not "
-            "encrypted; omit --unique or --encrypt"
+            "--unique cannot be combined with --encrypt: IDs are not encrypted, so deriving them from the plaintext "
+            "would leak information; omit --unique or --encrypt"
         )
 
 
 def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:
-    """Return the keys for --encrypt. Without that option, keys in the environment are ignored."""
+    """Load the encryption keys if --encrypt was specified. Otherwise, ignore any keys set in the environment."""
     if not encrypt:
         if key_file is not None:
             raise click.UsageError("--fernet-key-file requires --encrypt")

@@ -1,4 +1,7 @@
-"""Progress displays on standard error. Loaded only for terminals, because importing rich takes 50 ms."""
+"""Progress bars and spinners, shown on standard error.
+
+This module is imported only if standard error is a terminal, because the ``rich`` library takes 50 ms to load.
+"""
 
 from __future__ import annotations
 

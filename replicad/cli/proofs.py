@@ -60,7 +60,7 @@ def record_options(function: _Function) -> _Function:
 
 
 def chosen_record(message_id: str | None, at: int | None) -> str | int:
-    """Return the ID or offset from :func:`record_options`. Raises click.UsageError unless exactly one is set."""
+    """Return the record ID or offset that the user specified. Raises click.UsageError if both or neither is set."""
     if message_id is not None and at is None:
         return message_id
     if at is not None and message_id is None:

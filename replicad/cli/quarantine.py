@@ -43,9 +43,12 @@ _config_option = config_option("Config of the local node.")
 def command() -> None:
     """List, show and resubmit quarantined records.
 
-    When a failed master rejoins the cluster, it may hold records that never reached another node. It moves these from
-    its log to DATA/quarantine. They were never acknowledged by a majority, but may include posts made with write
-    concern 1. Entries are never deleted automatically; remove an entry's two files when you no longer need it.
+    When a failed master rejoins the cluster, it may have records that were never replicated to another node. It moves
+    these records from its log to a new entry in DATA/quarantine. The records never reached a majority, but may include
+    posts that were acknowledged with write concern 1.
+
+    Quarantine entries are never deleted automatically. When you no longer need an entry, delete its record file and its
+    manifest.
 
     Run these commands on the node's host, as root or as the daemon user. You do not need to stop the node.
     """
@@ -113,7 +116,7 @@ Examples:
 @output_option
 @click.pass_obj
 def show(session: Session, *, name: str, config_file: Path, key_file: Path | None) -> None:
-    """Print the records in an entry, with their original offsets."""
+    """Print the records in a quarantine entry, with their original offsets."""
     output = Output(session)
     encryption = find_encryption(key_file)
     config = load_for_tool(config_file)
@@ -152,10 +155,10 @@ Examples:
 @partial(common_options, address_help="REPLICAD_ADDRESS, else the config's nodes", ca_help="the config's CA")
 @click.pass_obj
 def resubmit(session: Session, *, name: str, config_file: Path, write_concern: str, yes: bool) -> None:
-    """Repost the messages in an entry.
+    """Repost the messages in a quarantine entry.
 
-    The messages keep their IDs and headers but are appended at new offsets, with the AUTH_TOKEN principal as their
-    author. The entry remains in quarantine.
+    The messages keep their IDs and headers but are appended at new offsets, and the principal identified by AUTH_TOKEN
+    becomes their author. The quarantine entry is not deleted.
     """
     config = load_for_tool(config_file)
     entry = entry_named(config, name)
@@ -164,7 +167,7 @@ def resubmit(session: Session, *, name: str, config_file: Path, write_concern: s
 
 
 def _row(entry: QuarantineEntry) -> tuple[str, ...]:
-    """Return a table row matching COLUMNS. If the manifest is unavailable, show the error in place of the details."""
+    """Return the table row for a quarantine entry. If its manifest cannot be read, the row shows the error instead."""
     manifest = entry.manifest
     if manifest is None:
         return (entry.name, entry.state, "", "", "", "", entry.fault)

@@ -49,9 +49,9 @@ def printing_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 class RecordPrinter:
-    """Prints the results of one read.
+    """Prints the records returned by a ``list`` or ``tail`` command.
 
-    The header row is deferred until the first records arrive, so that a read that fails early produces no output.
+    The header row is not printed until the first records arrive, so that an early failure produces no output.
     """
 
     def __init__(self, output: Output, *, fields: Sequence[str], full: bool) -> None:
@@ -69,8 +69,8 @@ class RecordPrinter:
     def query_for(self, query: str | None) -> str | None:
         """Return the query to send to the node.
 
-        If the output needs event times and the user gave no query, return ``*``, because the node reports its event
-        time fields only in response to a query.
+        Displaying event times requires knowing which fields contain them, and the node reports this only in response to
+        a query. If event times are needed but the user specified no query, return the match-all query ``*``.
         """
         needs_time_fields = "@event_time" in self._fields or "@undated" in self._fields
         return query or ("*" if needs_time_fields else None)
@@ -102,7 +102,10 @@ class RecordPrinter:
             )
 
     def _at_event_time(self, record: Record, explanation: Explanation) -> Record:
-        """Replace the record's timestamp with its event time. Print a hint for the first undated record."""
+        """Return a copy of the record with its event time as the timestamp.
+
+        A record without an event time keeps its arrival time. The user is notified the first time this happens.
+        """
         event = _event_of(record, explanation.event_time_fields)
         if not (self._has_undated or explanation.has_undated) and "true" in event.values("@undated"):
             self._has_undated = True
@@ -134,7 +137,10 @@ class RecordPrinter:
             output.lines("\t".join(map(_in_pipe, cells)) for cells in rows.values())
 
     def _cells_of(self, event: Event) -> _Cells:
-        """Return the values of the selected fields. Print a one-time hint if the record is unparsed or undated."""
+        """Return the values of the selected fields.
+
+        A notice is printed for the first record that cannot be parsed, and for the first that has no event time.
+        """
         for flag in list(self._flag_hints):
             if flag not in self._fields and "true" in event.values(flag):
                 self._output.note(self._flag_hints.pop(flag))
@@ -152,7 +158,7 @@ def _in_pipe(values: Sequence[str]) -> str:
 
 
 def _event_of(record: Record, event_time_fields: Sequence[str] = ()) -> Event:
-    """Wrap the record in the view used for query evaluation."""
+    """Wrap the record in an :class:`Event`, which exposes its fields as queries see them."""
     from replicad.query.event import Event, time_fields_with  # noqa: PLC0415 - would slow down startup
 
     return Event(record, time_fields_with(event_time_fields))

@@ -40,12 +40,13 @@ Examples:
 def command(session: Session, *, config_file: Path, name: str, key_file: Path | None) -> None:
     """Abandon this node's history and adopt another node's.
 
-    Use this command after a fork, when a node has a different log ID, or when a node shut down because it was a
-    duplicate instance. First stop all nodes that share the history you are abandoning. Then run the command on the
-    node's host, as root or as the daemon user.
+    Use this command if the log has forked, if this node's log ID differs from the cluster's, or if this node shut down
+    because it detected another instance of itself. First stop all nodes that share the history you are abandoning. Then
+    run the command on this node's host, as root or as the daemon user.
 
-    Records that NODE has not committed are quarantined, and the old file is kept as log.db.replaced-TIME. The node then
-    starts with an empty log and replicates from the master. It cannot vote until it is in sync.
+    Local records that NODE has not committed are quarantined, and the old log file is kept as log.db.replaced-TIME.
+    When you restart this node, it starts with an empty log and replicates from the master. It cannot vote until it is
+    in sync.
     """
     from replicad.admin.peers import repair_client  # noqa: PLC0415
     from replicad.admin.reset import follow  # noqa: PLC0415 - slow to import

@@ -48,7 +48,9 @@ def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str 
     if text is None:
         return None
     if not re.fullmatch(r"[0-7][0-9a-fA-F]{15}", text) or int(text, 16) == 0:
-        raise click.BadParameter("expected the 16 hex digits printed by the first restore", context, parameter)
+        raise click.BadParameter(
+            "expected the log ID (16 hex digits) that was printed when the first node was restored", context, parameter
+        )
     return int(text, 16)
 
 
@@ -99,12 +101,12 @@ def command(
 ) -> None:
     """Restore a node's log from a backup after losing the entire cluster.
 
-    Stop all nodes and restore the same file on each of them. The first restore prints a new log ID, which you pass to
-    the others with --log-id. Then start all nodes. Records newer than the backup are lost, and their offsets are
-    reused.
+    Stop all nodes and restore the same backup file on every node. On the first node, the command prints a new log ID;
+    pass this ID with --log-id on the remaining nodes. Then start all nodes. Records newer than the backup are lost, and
+    their offsets are reused.
 
-    The file is first checked as in replicad-cli verify, and all of its records must be covered by checkpoints. An
-    existing log is never overwritten, so move it to another directory before you restore.
+    The backup must pass the same checks as in replicad-cli verify, and all of its records must be covered by
+    checkpoints. The command never overwrites an existing log, so move any existing log to another directory first.
     """
     output = Output(session)
     config = load_for_tool(config_file)

@@ -52,12 +52,16 @@ def post_again(
         raise Failure(
             f"{count_text(count, 'message')} not posted: the ID is already in the log with different content",
             exit_code=ExitCode.CONFLICT,
-            remedy="print the entry with `replicad-cli quarantine show` and post these messages under new IDs",
+            remedy="view the quarantine entry with `replicad-cli quarantine show` and post these messages under new "
+            "IDs",
         )
 
 
 def _confirm_deleted(begin: int) -> None:
-    """Ask before reposting records below the start offset, since the log can no longer deduplicate them."""
+    """Ask for confirmation before reposting records from below the log's start offset.
+
+    Retention has deleted that part of the log, so the cluster can no longer detect whether they are duplicates.
+    """
     text = f"The log starts at offset {begin}, so these records may have been committed and later deleted."
     confirm(f"{text}\nPost them again?", "yes")
 

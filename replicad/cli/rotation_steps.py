@@ -40,7 +40,7 @@ def run_step(name: str, session: Session, config_file: Path, key_file: Path | No
 
 
 def _show(view: KeyView, output: Output) -> None:
-    """Print the keys, the node's config entry and the next step."""
+    """Print the node's signing keys, its config entry, and instructions for the next rotation step."""
     entry = view.entry
     step = next_step(view)
     text = [f"key file:    {view.files.path}, key {view.current.key_id}"]

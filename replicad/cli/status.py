@@ -87,7 +87,7 @@ Examples:
 def command(session: Session, timeout_s: float) -> None:
     """Show the state of all nodes.
 
-    One address is enough, because the other nodes are discovered from it.
+    You only need to specify one node's address; the other nodes are discovered automatically.
 
     When run as root on a node's host, the command can authenticate with the node's certificate, so no token is needed.
     """
@@ -233,7 +233,7 @@ def _consumers_text(rows: Sequence[Row]) -> str:
 
 
 def _verdict_text(verdict: Verdict, output: Output) -> str:
-    """Format the verdict line. For a critical verdict, the remedy appears in the error message instead."""
+    """Format the verdict line. If the verdict is critical, omit the remedy, because the error message includes it."""
     condition = output.style(verdict.condition, fg=_COLORS[verdict.condition])
     remedy = f"; {verdict.remedy}" if verdict.condition is Condition.WARNING else ""
     return f"{condition}: {escape_text(verdict.message + remedy)}\n"

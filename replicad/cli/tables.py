@@ -1,7 +1,7 @@
 """Table layout and cell formatting.
 
-Field names and values are untrusted, so they are escaped to keep them from controlling the terminal or being mistaken
-for other values.
+Field names and values are untrusted. They are escaped so that they cannot inject terminal control sequences or be
+mistaken for other values.
 """
 
 from __future__ import annotations

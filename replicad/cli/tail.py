@@ -148,7 +148,10 @@ def outage_reporter(output: Output) -> OnOutage:
 
 @contextlib.contextmanager
 def _stop_on_closed_output() -> Iterator[None]:
-    """Raise OutputClosed as soon as the reader closes the pipe, since the next write may be hours away."""
+    """Abort the ``with`` block with OutputClosed as soon as the output pipe is closed by its reader.
+
+    Otherwise, ``tail`` would not notice until it printed the next record, which could take hours.
+    """
     loop = asyncio.get_running_loop()
     descriptor = _output_pipe()
     if descriptor is None:
@@ -168,9 +171,10 @@ def _stop_on_closed_output() -> Iterator[None]:
 
 
 def _output_pipe() -> int | None:
-    """Return the descriptor of standard output if it is a write-only pipe, otherwise None.
+    """Return the file descriptor of standard output if it is a write-only pipe, or None otherwise.
 
-    Other descriptors can become readable while still connected, so readability would not imply that they were closed.
+    The caller treats a read event on the descriptor as a sign that the other end has closed. This is reliable only for
+    write-only pipes, because other descriptors can become readable while still connected.
     """
     try:
         descriptor = sys.stdout.fileno()

@@ -44,7 +44,8 @@ def _streams(_ctx: click.Context, _parameter: click.Parameter, patterns: tuple[s
         return None
     if SYSTEM_STREAM in patterns:
         raise click.BadParameter(
-            f"cannot grant the {SYSTEM_STREAM} stream: it contains information about all streams; remove it"
+            f"cannot grant access to the {SYSTEM_STREAM} stream, because it contains information about all streams; "
+            "omit this stream"
         )
     try:
         return Streams.of(patterns)
@@ -67,7 +68,8 @@ file_option = click.option(
 def command() -> None:
     """Create, list and revoke access tokens.
 
-    The tokens file stores only token hashes. Changes take effect when the nodes reload their config.
+    These commands operate on a tokens file, which stores hashes rather than the tokens themselves. Changes take effect
+    when the nodes reload their config.
     """
 
 
@@ -154,7 +156,7 @@ def create(
     """
     if not is_name(name) or name in RESERVED_NAMES:
         raise click.UsageError(
-            f"{name!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -; "
+            f"{name!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -; the following names are "
             f"reserved: {', '.join(RESERVED_NAMES)}"
         )
     if all_streams:
@@ -247,7 +249,8 @@ Examples:
 def revoke(session: Session, name: str, every: bool, path: Path) -> None:
     """Revoke all but the newest of a principal's tokens.
 
-    When the nodes reload, they also cancel any running requests that use the revoked tokens.
+    The revocation takes effect when the nodes reload their config. At that point, they also cancel any running requests
+    that use a revoked token.
     """
     revoked, lost_roles, changed_streams = revoke_tokens(path, name, keep_newest=not every)
     output = Output(session)

@@ -168,7 +168,10 @@ def _chosen_copy(
     cluster: str | None,
     policy_files: tuple[Path, ...],
 ) -> CopyToVerify:
-    """Determine the path, cluster name and public keys of the copy. Raises click.UsageError if any are missing."""
+    """Determine which copy of the log to verify, along with its cluster name and public keys.
+
+    Raises click.UsageError if the options do not provide enough information.
+    """
     if config is not None:
         return CopyToVerify(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
     if data_dir is None:
@@ -187,7 +190,10 @@ def _chosen_copy(
 
 
 def _keyring(key_lines: tuple[str, ...]) -> Keyring:
-    """Build a keyring from the --key values. Each is VKEY, or VKEY@UNTIL if it is valid only up to an offset."""
+    """Build a keyring from the --key values.
+
+    Each value has the form VKEY, or VKEY@UNTIL for a key that is valid only up to offset UNTIL.
+    """
     keys: dict[str, dict[str, TrustedKey]] = {}  # keyed by node name, then VKEY
     for number, key_line in enumerate(key_lines, start=1):
         vkey, at_sign, until_text = key_line.partition("@")  # "@" cannot occur in node names or base64
@@ -201,14 +207,15 @@ def _keyring(key_lines: tuple[str, ...]) -> Keyring:
         node_keys = keys.setdefault(verifier.name, {})
         if verifier.line in node_keys and node_keys[verifier.line] != key:
             raise click.UsageError(
-                f"--key number {number}: this {verifier.name} key was already specified with a different @UNTIL offset"
+                f"--key number {number}: this key for {verifier.name} was already specified with a different @UNTIL "
+                "offset"
             )
         node_keys[verifier.line] = key
     return Keyring({node: list(node_keys.values()) for node, node_keys in keys.items()})
 
 
 def _text(result: CopyVerification, seconds: float) -> str:
-    """Describe whether the copy is valid and how much of it was checked."""
+    """Describe whether the copy of the log is valid and how much of it was checked."""
     report = result.report
     batches = "1 batch" if report.batches == 1 else f"{report.batches} batches"
     verified = (

@@ -93,8 +93,9 @@ _cached_lane_key = lru_cache(LaneKey)  # every post needs a key, and most share 
 class AsyncClient:
     """An asynchronous client for a replicad cluster.
 
-    The client locates the master, retries failed requests and keeps its connections open. Share one client across the
-    program, within a single event loop. A forked child process can keep using it in its own event loop.
+    The client locates the master, retries failed requests and keeps its connections open. Create one client and share
+    it throughout your program, but use it from only one event loop. After a fork, the child process can use the
+    inherited client in a new event loop.
 
     In addition to the errors that it documents, every method can raise :class:`BadRequest` for an invalid argument,
     :class:`Unauthorized` for invalid credentials, :class:`Forbidden` for a missing role or stream permission,
@@ -168,7 +169,10 @@ class AsyncClient:
         os_fork.reset_in_child(self, AsyncClient._reset)
 
     def _reset(self) -> None:
-        """Initialize the per-process state. A forked child must not use its parent's connections or pending posts."""
+        """Initialize the per-process state.
+
+        This is repeated after a fork, because the child must not use its parent's connections or pending posts.
+        """
         settings = self._settings
         self._rng = Random()  # noqa: S311 - jitter
         self._availability = Availability(settings.addresses)
@@ -262,7 +266,7 @@ class AsyncClient:
     async def _post_if(self, size: int, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
         """Post the message only if the log size equals ``size``.
 
-        This uses a unary RPC, because frames on the post stream cannot carry a condition.
+        This uses a unary RPC, because the streaming RPC used for other posts does not support conditions.
         """
         request = pb.PostRequest(
             id=message_id or PROCESS_IDS.one(),
@@ -293,7 +297,8 @@ class AsyncClient:
             timeout_s: The timeout in seconds, including retries. Default: the client's timeout.
 
         Returns:
-            See :meth:`post`. A record with the same ID, headers and payload is a ``duplicate`` regardless of author.
+            See :meth:`post`. ``duplicate`` is true if the log already contains a record with the same ID, headers and
+            payload, even from a different author.
 
         Raises:
             BadRequest: The record has been decrypted or is a system record.
@@ -307,7 +312,8 @@ class AsyncClient:
         """
         if record.decrypted:
             raise BadRequest(
-                f"cannot repost decrypted record {record.id!r}; read it using a client without encryption keys"
+                f"cannot repost decrypted record {record.id!r}; read the record using a client without encryption "
+                "keys, so that it stays encrypted"
             )
         poster = self._poster or self._start_poster()
         key = self._lane_key(write_concern, timeout_s)
@@ -332,9 +338,11 @@ class AsyncClient:
     ) -> AsyncGenerator[Results, None]:
         """Post messages in bulk. You must **check each result**.
 
-        Messages are posted as you iterate over the results. Discarding the iterator unread posts nothing and emits a
-        RuntimeWarning. Offsets can be out of order if messages had to be resent. An error specific to one message
-        (BadRequest, TooLarge, IdConflict, or Forbidden for its stream) does not stop later messages from being posted.
+        Messages are posted only as you iterate over the results. If you never iterate, nothing is posted and a
+        RuntimeWarning is emitted. If messages have to be resent, they may be stored out of order.
+
+        An error specific to one message (BadRequest, TooLarge, IdConflict, or Forbidden for the message's stream) is
+        returned as that message's result and does not stop later messages from being posted.
 
         Args:
             messages: Payloads, or :class:`NewMessage` objects to set an ID or headers. The client reads ahead of the
@@ -348,8 +356,8 @@ class AsyncClient:
             error that :meth:`post` would raise.
 
         Raises:
-            ServiceError: The list just yielded contains an error that is not specific to one message. Later messages
-                may be in the log.
+            ServiceError: An error occurred that is not specific to one message. It is raised after the list containing
+                it has been yielded. Later messages may already be in the log.
 
         Example:
             >>> async for results in client.post_many(["one", NewMessage("two", id=""), "three"]):
@@ -386,7 +394,8 @@ class AsyncClient:
     def _submit(self, key: LaneKey, stream: str, part: Part) -> asyncio.Future[Results]:
         """Submit one frame of ``post_many`` input and return a future for its results.
 
-        If ``part`` is the error for an invalid message, the future is already resolved with that error.
+        If a message failed validation, ``part`` is its BadRequest error instead of a frame. In that case, nothing is
+        sent, and the future resolves immediately with the error as its only result.
         """
         if isinstance(part, BadRequest):
             rejected: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
@@ -421,8 +430,8 @@ class AsyncClient:
             The record, decrypted as described for :meth:`list`.
 
         Raises:
-            NotFound: The master confirmed that the record does not exist. If the ID is that of a log shipper event, the
-                error lists the IDs under which the event is stored. Use ``list(id=id)`` to read those records.
+            NotFound: The master confirmed that the record does not exist. If ``id`` is a log shipper's event ID, the
+                error lists the record IDs derived from it. Use ``list(id=id)`` to read those records.
 
         Example:
             >>> posted = await client.post({"total": 42}, id="order-18")
@@ -491,8 +500,9 @@ class AsyncClient:
             BadRequest: The query is invalid. The error's ``offset`` is the zero-based character position of the
                 problem.
             OffsetExpired: Retention has deleted the next record. You can resume at the error's ``offset``.
-            Unavailable: No node responded within the client's timeout, the token's streams changed during the read, or
-                the next record is corrupt on all nodes. In the last case, you can resume at the error's ``offset``.
+            Unavailable: No node responded within the client's timeout, the token's stream permissions changed during
+                the read, or the next record is corrupt on all nodes. In the last case, you can resume at the error's
+                ``offset``.
             PeerError: A node skipped or repeated a record.
 
         Example:
@@ -602,8 +612,9 @@ class AsyncClient:
             Each matching record, decrypted as described for :meth:`list`.
 
         Raises:
-            Unavailable: No node is reachable initially, the next record is corrupt on all nodes, or the token's streams
-                have changed. Once the tail has started, the client waits out any outage.
+            Unavailable: No node is reachable initially, the next record is corrupt on all nodes, or the token's stream
+                permissions have changed. If the cluster becomes unreachable after reading has started, the client waits
+                for it to recover instead of raising this error.
             ReplicadError: See :meth:`list` for other errors.
 
         Example:
@@ -632,8 +643,8 @@ class AsyncClient:
             from_offset: The offset to start at. Default: the oldest record that the node retains.
             last: Start with the last N records instead of at ``from_offset``.
             level: "committed" or "local".
-            waits: Called with an error when an outage outlasts the client's timeout, and with None when a node responds
-                again.
+            waits: A callback for reporting outages. It is called with the error if the cluster is unavailable for
+                longer than the client's timeout, and with None when the cluster recovers.
             dropped: See :meth:`list_batches`.
             explained: See :meth:`list`.
             **filters: See :meth:`list`.
@@ -694,7 +705,8 @@ class AsyncClient:
             **filters: See :meth:`list`. ``clock`` also applies to ``every``.
 
         Raises:
-            BadRequest: The query is invalid, or there are more than 100,000 rows before ``top`` or ``rarest`` applies.
+            BadRequest: The query is invalid, or the result exceeds 100,000 rows before being limited by ``top`` or
+                ``rarest``.
             ReplicadError: See :meth:`list` for other errors.
 
         Example:
@@ -785,7 +797,8 @@ class AsyncClient:
             response = await self._nodes_at(addresses).call(rpcs.OUTCOME, request, timeout_s=deadline - loop.time())
         except (NotMaster, Unavailable) as error:
             raise Unavailable(
-                f"no master responded, and the ID was not found on another node ({error.message})"
+                "cannot determine the outcome of the post: no master responded, and the ID was not found on another "
+                f"node ({error.message})"
             ) from error
         time_ms = response.time.ToMilliseconds()
         return Outcome(request.id, response.offset, response.epoch, time_ms, response.committed, response.nodes)
@@ -816,13 +829,14 @@ class AsyncClient:
                 past non-matching records. Position records never match.
 
         Returns:
-            A subscription that yields lists of records. The errors below are raised when you use it.
+            A subscription that yields lists of records. The errors below are raised by the subscription, not by this
+            call.
 
         Raises:
             NotFound: The consumer does not exist.
             Forbidden: This client's principal does not own the consumer.
             BadRequest: The consumer is ``plain``, the client has a default stream, and ``stream`` was not specified.
-            IdConflict: Another instance has committed, or an admin has reset the consumer.
+            IdConflict: Another process has committed a position for this consumer, or an admin has reset it.
             ReplicadError: See :meth:`tail`.
 
         Example:
@@ -876,11 +890,12 @@ class AsyncClient:
         Args:
             name: 1 to 64 characters from ``a-z 0-9 . _ -``, starting with a letter or digit.
             place: The initial position: "start", "end", an offset or a timezone-aware datetime.
-            owner: The principal allowed to advance the position, which needs the ``reader`` role. Default: admins only.
-            warn_after_s: Report a warning in the status while a record has been waiting longer than this many seconds.
-                Default: three hours.
-            plain: Declare that the consumer is not an archiver. If it is listed in ``retention.wait_for``, its position
-                alone then allows records to be deleted.
+            owner: The principal allowed to advance the position. It must have the ``reader`` role. By default, only
+                admins can advance the position.
+            warn_after_s: Show a warning in the cluster status if a record remains unconsumed for more than this many
+                seconds. Default: three hours.
+            plain: Declare that the consumer is not an archiver. If such a consumer is listed in ``retention.wait_for``,
+                retention waits only for its position to pass the records, not for a deletion approval.
 
         Returns:
             The new consumer.
@@ -1014,7 +1029,7 @@ class AsyncClient:
             stream: See :meth:`post`. The record at ``offset`` must belong to this stream.
             cosigners: The number of nodes that must cosign. Default: as required by ``policy``, or a majority.
             all_voters: Wait up to 2 s for the remaining voters to cosign. Recommended for receipts that you store.
-            bare: Omit the salt, so that the receipt proves neither the payload nor the headers.
+            bare: Omit the record's salt, so that the receipt cannot be used to verify the payload or headers.
             policy: The policy text to verify signatures against. If omitted, the responding node is trusted.
 
         Returns:
@@ -1069,7 +1084,7 @@ class AsyncClient:
 
         Raises:
             VerificationError: Verification failed. The error's ``check`` is "consistency" if the log was rewritten.
-            Unavailable: Too few nodes cosigned or, with a policy, the cosignatures are older than ten minutes.
+            Unavailable: Too few nodes cosigned, or ``policy`` is set and the cosignatures are over ten minutes old.
             KeyFileError: The policy is invalid.
 
         Example:
@@ -1093,7 +1108,8 @@ class AsyncClient:
             cosigners: The number of cosignatures that the policy requires. Default: a majority of the voters.
 
         Returns:
-            The policy text. Fetch it while you trust the cluster, and store it elsewhere.
+            The policy text. Later verification depends on it, so fetch it at a time when you trust the cluster, and
+            store it outside the cluster.
 
         Raises:
             VerificationError: The returned policy is invalid or requires too few cosignatures.
@@ -1143,8 +1159,8 @@ class AsyncClient:
 
         Args:
             address: HOST:PORT of the node.
-            accept_data_loss: Proceed even without a quorum of the earlier voter sets recorded in the log. All
-                voters in the node's config must respond. Records that exist only on other nodes are lost.
+            accept_data_loss: Proceed even if the earlier voter sets recorded in the log cannot form a quorum. All
+                voters in the node's current config must respond. Any record that none of these voters has is lost.
             timeout_s: The time limit for the promotion, in seconds. Default: the client's timeout.
 
         Returns:

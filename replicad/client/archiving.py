@@ -29,11 +29,13 @@ class StoredBatches(NamedTuple):
 
 
 def stored_batches(client: Client, from_offset: int, *, with_edge: bool = False) -> StoredBatches:
-    """Return committed batches, starting with the one that contains the offset. The caller must verify them.
+    """Return committed batches, starting with the batch that contains the given offset.
+
+    The caller is responsible for verifying the batches.
 
     Raises:
         ServiceError: The request failed.
-        PeerError: The node sent the wrong batches.
+        PeerError: The node returned batches other than those requested.
     """
     request = internal.StoredRequest(from_offset=from_offset, with_edge=with_edge)
     response = run_with_nodes(client, lambda nodes: nodes.call(rpcs.BATCHES, request))

@@ -17,8 +17,8 @@ _logger.addHandler(logging.NullHandler())  # stay silent unless the application 
 class Availability:
     """Tracks whether a client can reach its cluster.
 
-    If a post has failed, the outage lasts until a post succeeds. A successful read is not enough, because nodes serve
-    reads even when there is no master.
+    After a failed post, the cluster is considered unavailable until another post succeeds. A successful read does not
+    show that the cluster has recovered, because nodes serve reads even when there is no master.
     """
 
     def __init__(self, addresses: Sequence[str]) -> None:

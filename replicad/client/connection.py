@@ -1,9 +1,11 @@
 """gRPC connections to nodes, with gRPC errors translated to :class:`replicad.errors.ServiceError`.
 
-A :class:`Connection` makes individual attempts against one node; node selection and retries are in
-:mod:`replicad.client.nodes`. Only method paths and raw bytes are passed to gRPC, so a forked process, which cannot use
-gRPC, can relay the same RPCs through a helper process (:mod:`replicad.client.fork.relay`). ``never_free`` prevents a
-forked child from freeing its parent's gRPC objects.
+A :class:`Connection` sends requests to a single node and does not retry them. :mod:`replicad.client.nodes` handles node
+selection and retries.
+
+A forked process cannot use gRPC, which affects this module in two ways. First, RPCs are expressed only as method paths
+and raw bytes, so that a forked process can relay them through a helper process (:mod:`replicad.client.fork.relay`).
+Second, gRPC objects are passed to ``never_free``, so that a child never frees the objects inherited from its parent.
 """
 
 from __future__ import annotations
@@ -101,7 +103,8 @@ class Connection:
     async def ready(self) -> Self:
         """Wait until connected and return self. Raises Unavailable.
 
-        The attempt continues even if the caller stops waiting; otherwise it might never complete on a slow link.
+        If the caller is canceled, the connection attempt continues in the background. Otherwise, on a slow network,
+        every attempt might be canceled before it could complete.
         """
         if not self.is_ready:
             if self._connecting is None or self._connecting.done():
@@ -115,7 +118,7 @@ class Connection:
         return self
 
     async def _connect(self) -> str:
-        """Connect and return "" on success, or else the reason for the failure."""
+        """Try to connect. Return an empty string on success, or a description of the failure."""
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
@@ -247,7 +250,7 @@ def closed_error(address: str) -> Unavailable:
 async def first_ready(connections: Sequence[Connection], timeout_s: float | None = None) -> Connection:
     """Return ``connections[0]`` if it is ready, otherwise whichever connection becomes ready first.
 
-    If none does, raises Unavailable with the failure reason for ``connections[0]``.
+    If all connection attempts fail, raise the Unavailable error from ``connections[0]``.
     """
     if connections[0].is_ready:
         return connections[0]
@@ -319,7 +322,10 @@ class Connections:
         await asyncio.gather(*(connection.close() for connection in dropped))
 
     def _retire(self) -> None:
-        """Retire the current connections, letting their RPCs finish, and close any that were retired earlier."""
+        """Stop using the current connections for new RPCs, but leave them open so that running RPCs can finish.
+
+        Any connections left open by the previous call are closed.
+        """
         for connection in self._retired:
             closing = asyncio.get_running_loop().create_task(connection.close())
             self._closing.add(closing)
@@ -354,9 +360,10 @@ _CONNECTION_LOST = re.compile("Stream removed|Socket closed|recvmsg|sendmsg|Canc
 
 
 def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
-    """Return the service error from a failed RPC's trailer, or derive one from the gRPC status.
+    """Convert a gRPC error to a ServiceError.
 
-    The error's ``applied`` attribute is reliable only if the error came from the trailer.
+    If the node included an error in the RPC's trailing metadata, return that error. Otherwise, derive one from the gRPC
+    status code, in which case its ``applied`` attribute is not reliable.
     """
     if error := error_of_call(exc):
         return error

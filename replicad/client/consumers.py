@@ -1,10 +1,11 @@
 """Read the log as a named consumer and advance its position.
 
-A consumer's position is the offset of the next record to process. Because it is stored in the log itself, as a position
-record, the client writes it only every few seconds. Each write includes the consumer's last known version and fails if
-someone else has changed the consumer since.
+A consumer's position is the offset of the next record to process. Saving a new position appends a record to the log, so
+the client saves it only every few seconds. Each write includes the last consumer version that the client saw, and fails
+if the consumer has been modified in the meantime.
 
-In this module, to "commit" means to mark records as processed. Only ``commit_size`` refers to replication.
+In this module, to "commit" means to mark records as processed. The exception is ``commit_size``, which has its usual
+replication meaning.
 """
 
 from __future__ import annotations
@@ -118,7 +119,7 @@ class _Position:
                 return
 
     async def write_if_due(self) -> None:
-        """Send the position if a write is due. A transient error defers the write to a later call."""
+        """Save the consumer's position if a write is due. After a transient error, a later call retries the write."""
         loop = asyncio.get_running_loop()
         due_at = self._check_at if self.is_written else self._write_at
         if loop.time() < due_at:
@@ -134,7 +135,10 @@ class _Position:
 
 
 class AsyncSubscription:
-    """Yields a consumer's records in lists. Use it from a single task; see :meth:`AsyncClient.consume`."""
+    """An async iterator over lists of a consumer's records, returned by :meth:`AsyncClient.consume`.
+
+    A subscription must not be shared between tasks.
+    """
 
     def __init__(
         self,
@@ -181,24 +185,25 @@ class AsyncSubscription:
     async def commit(self, record: Record | None = None) -> None:
         """Mark records as processed.
 
-        The position is written at most every five seconds. If the cluster is unavailable, the write is deferred.
+        The new position is saved to the cluster at most once every five seconds. If the cluster is unavailable, the
+        position is saved later.
 
         Args:
             record: The last record processed. Default: the last record in the most recently returned list.
 
         Raises:
-            IdConflict: Another instance has committed, or an admin has reset the consumer.
+            IdConflict: Another process has committed a position for this consumer, or an admin has reset it.
         """
         end = min(record.offset + 1, self._returned) if record else self._returned
         self._position.processed = max(self._position.processed, end)
         await self._position.write_if_due()
 
     async def flush(self) -> None:
-        """Write the committed position immediately and check that the consumer has not been modified.
+        """Save the committed position immediately and check that no one else has modified the consumer.
 
         Raises:
-            IdConflict: Another instance has committed, or an admin has reset the consumer.
-            ServiceError: The position could not be written.
+            IdConflict: Another process has committed a position for this consumer, or an admin has reset it.
+            ServiceError: The position could not be saved.
         """
         await self._position.write()
 
@@ -218,9 +223,9 @@ class AsyncSubscription:
         consumer = await position.fetch()
         if consumer.plain and self._has_default_stream:  # a stray environment variable must not lose records
             raise BadRequest(
-                f"consumer {consumer.name} would skip all records outside the default stream {self._match.streams},"
-                " and retention may delete skipped records because the consumer is marked `plain`; specify the stream"
-                f" explicitly or unset {STREAM_VARIABLE}"
+                f"consumer {consumer.name} would skip all records outside the default stream {self._match.streams}, "
+                "and because the consumer is marked `plain`, retention could then delete them unread; specify the "
+                f"stream explicitly or unset {STREAM_VARIABLE}"
             )
         self._returned = consumer.position
         # Write the unchanged position to check permissions. A caller that cannot commit must fail now, or it would

@@ -1,11 +1,13 @@
 """Aggregate Count and Fields responses for the client library and the gateway.
 
-Each request covers a range of offsets, and successive requests may go to different nodes. Counts are nevertheless
-exact:
+A count is split into several requests, each for a range of offsets, and the requests may go to different nodes. These
+rules keep the result exact:
 
-1. The first response pins the end offset. Later requests make the node wait until it has caught up to that offset.
-2. Each request specifies its first offset, so it fails instead of skipping records that retention has deleted.
-3. ``top`` is applied to the totals, because the most frequent value overall need not lead in any single response.
+1. The first response fixes the end offset. A node that serves a later request must first catch up to that offset.
+2. Each request specifies its first offset explicitly. If retention has deleted those records, the request fails instead
+   of skipping them.
+3. ``top`` is applied only to the final totals, because the most frequent value overall may not be the most frequent in
+   any single response.
 4. Partial counts are never returned after an error.
 """
 
@@ -160,7 +162,7 @@ def count_request(
     try:
         request.by.extend([by] if isinstance(by, str) else by or ())
     except (TypeError, ValueError) as exc:
-        raise BadRequest(f"by must be a field name or a list of two field names, not {by!r}") from exc
+        raise BadRequest(f"`by` must be a field name or a list of two field names, not {by!r}") from exc
     return request
 
 
@@ -174,7 +176,8 @@ def _bucket_ms(every: timedelta | str) -> int:
         raise BadRequest(f"every={every!r} is not a calendar period; specify whole weeks or years, or use days")
     if text.endswith("w") and not every_ms % YEAR_MS:
         raise BadRequest(
-            f"every={every!r} would be interpreted as a number of calendar years; use years or fewer weeks"
+            f"every={every!r} equals a whole number of 366-day years, so it would be interpreted as calendar years; "
+            "specify the period in years, or use fewer weeks"
         )
     return every_ms
 
@@ -222,7 +225,7 @@ def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slic
         if number and not has_field:
             raise BadRequest(f"{name} requires a field to rank; specify it with `by`")
     if top and rarest:
-        raise BadRequest("top and rarest cannot be combined; specify only one")
+        raise BadRequest("`top` and `rarest` cannot be combined; specify only one")
     if rarest:
         return slice(-1, -1 - rarest, -1)  # least frequent first
     return slice(top)
@@ -268,9 +271,10 @@ def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) 
 
 
 def _check_advance(response: pb.CountResponse, left: range) -> None:
-    """Raise PeerError if a response did not make valid progress through ``left``, the offsets still to be counted.
+    """Raise PeerError if a response's ``next_offset`` is invalid for ``left``, the range still to be counted.
 
-    The final response must stop at the end of the range. Any other response must stop strictly inside it.
+    In the final response, ``next_offset`` must equal the end of the range. In any earlier response, it must lie
+    strictly between the start and the end.
     """
     is_valid = response.next_offset in left[1:] if response.has_more else response.next_offset == left.stop
     if not is_valid:
@@ -283,7 +287,8 @@ def _check_advance(response: pb.CountResponse, left: range) -> None:
 def _following(request: _Request, *, size: int, before_offset: int) -> _Request:
     """Return a follow-up request that makes the node wait until its log contains ``size`` records.
 
-    This keeps the result consistent if a different node serves the request. See also :meth:`Range.within`.
+    Without the wait, failing over to a lagging node could produce an inconsistent result. See also
+    :meth:`Range.within`.
     """
     following = copy(request)
     following.before_offset = before_offset
@@ -328,14 +333,17 @@ class _Sums:
         return BadRequest(f"the result has more than {limit}; {', or '.join(remedies)}")
 
     def missing(self) -> int:
-        """Return the number of records that contain none of the ``by`` fields, or 0 without ``by``."""
+        """Return the number of records that contain none of the ``by`` fields, or 0 if the count is not grouped."""
         if not self._request.by:
             return 0
         no_values = (None,) * len(self._request.by)
         return sum(count for (_, values), count in self._counts.items() if values == no_values)
 
     def ranking(self) -> list[Values]:
-        """Return all values, most frequent first. The order is independent of how the range was split into requests."""
+        """Return all field values, most frequent first.
+
+        Ties are broken by value, so the order does not depend on how the count was split into requests.
+        """
         totals = Counter[Values]()
         for (_, values), count in self._counts.items():
             totals[values] += count
@@ -400,13 +408,13 @@ async def with_deleted_hint(counts: Counts, request: pb.CountRequest, read_page:
 
 
 async def with_further_hints(result: _Result, match: Filter, read_page: ReadPage) -> _Result:
-    """Run short probe searches and add any resulting hints to the result's explanation."""
+    """Run short follow-up searches to find what the result may be missing, and add hints to its explanation."""
     hints = await further_hints(match, result.explanation, read_page, is_empty=not result.total, offsets=result.offsets)
     return replace(result, explanation=with_hints(result.explanation, hints))
 
 
 def counts_json(counts: Counts) -> dict[str, object]:
-    """Return the JSON representation used by the CLI and the gateway."""
+    """Convert a count result to the JSON format used by the CLI and the gateway."""
     return {
         "total": counts.total,
         "by": list(counts.by),
@@ -427,7 +435,7 @@ def _row_json(row: CountRow) -> dict[str, object]:
 
 
 def fields_json(recent: RecentFields) -> dict[str, object]:
-    """Return the JSON representation used by the CLI and the gateway."""
+    """Convert a field listing to the JSON format used by the CLI and the gateway."""
     return {
         "total": recent.total,
         "fields": [{"name": field.name, "count": field.count, "example": field.example} for field in recent.fields],

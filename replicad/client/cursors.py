@@ -56,12 +56,13 @@ class Range:
     def within(self, log_size: int) -> Range:
         """Return the range clipped to ``log_size``. A range that is already clipped is returned unchanged.
 
-        Clipping guarantees that the read terminates even if posts outpace it. If the read fails over to a lagging node,
-        that node waits to catch up instead of finishing early. It must wait for all ``log_size`` records, not just
-        those in the range, because a later record can determine whether earlier ones match an ID filter.
+        Fixing the end of the range ensures that the read terminates even if records are posted faster than they are
+        read. It also means that after a failover, a lagging node waits to catch up instead of ending the read early.
 
-        For example, a search for ID ``a`` returns ``a~1`` at offset 5 only if no record has the exact ID ``a``. A node
-        that has not yet received ``a`` at offset 90 would wrongly return ``a~1``.
+        The node must wait for all ``log_size`` records, even those beyond the range, because a later record can affect
+        whether an earlier one matches an ID filter. For example, a search for ID ``a`` returns ``a~1`` at offset 5 only
+        if no record has the exact ID ``a``. A node that has not yet received ``a`` at offset 90 would wrongly return
+        ``a~1``.
         """
         if self.knows_log_size:
             return self
@@ -70,7 +71,7 @@ class Range:
 
 
 class Cursor(ABC):
-    """Returns each record in a range exactly once, in order."""
+    """Tracks the progress of a read, so that each record in the range is returned exactly once and in order."""
 
     rpc: rpcs.Rpc[Any, Any]  # the method to send requests to
 
@@ -109,7 +110,7 @@ class Cursor(ABC):
         return self.left == 0 or not self._has_more or self.next_offset >= self.range.end
 
     def stale_size(self, data: bytes) -> int | None:
-        """Return the responding node's commit size if the node is stale, otherwise None. Raises PeerError."""
+        """Return the node's commit size if its response is marked as stale, or None otherwise. Raises PeerError."""
         if self.range.level == "local":
             return None
         response = self._parse(data)
@@ -142,15 +143,15 @@ class Cursor(ABC):
         return taken
 
     def call_ended(self, address: str) -> None:
-        """Handle the normal end of an RPC. Raises Unavailable if the read is a tail, because a tail should not end."""
+        """Handle an RPC that ended without an error. For ``tail``, this is unexpected, so raise Unavailable."""
         if self.range.follow:
             raise Unavailable(f"{address} closed the tail stream")
 
     def try_skip_deleted(self, error: OffsetExpired) -> bool:
         """Try to skip records that retention has deleted. Return False if the read must fail instead.
 
-        Skipping is not allowed if the caller specified an offset, or if it would leave a gap between the records
-        already returned and the next ones.
+        The read must fail if the caller asked for a specific offset, or if skipping would leave a gap in the middle of
+        the results.
         """
         read_range = self.range
         begin = error.offset or 0
@@ -164,21 +165,21 @@ class Cursor(ABC):
         return True
 
     def failed(self, error: ServiceError, now: float) -> None:
-        """Save the error if it reports that the next record is corrupt."""
+        """Handle a failed RPC. If the node reported that the next record is corrupt, remember the error."""
         if self.corruption is None and isinstance(error, Unavailable) and error.offset is not None:
             self.corruption = error
             self.corruption_at = now
 
     def _check_next(self, offset: int, *, may_skip: bool) -> None:
-        """Raise PeerError if the offset moves backwards, or skips ahead without ``may_skip``."""
+        """Raise PeerError if the offset moves backwards, or if it skips ahead and ``may_skip`` is false."""
         if offset < self.next_offset or (offset > self.next_offset and not may_skip):
             raise PeerError("gap", f"expected offset {self.next_offset}, but the node sent {offset}")
 
 
 class BulkRead(Cursor):
-    """Downloads blocks as stored, which is far cheaper for the node than a search.
+    """A cursor that downloads stored blocks unchanged, which is far cheaper for the node than running a search.
 
-    For ``list``, the node can skip records that arrived outside the requested time range. For ``tail``, it cannot.
+    The node can skip records that arrived outside the requested time range, but only for ``list``, not for ``tail``.
     """
 
     def __init__(self, read_range: Range) -> None:
@@ -275,7 +276,10 @@ class Search(Cursor):
         return response.size if isinstance(response, public.ListResponse) else 0
 
     def _parse(self, data: bytes) -> Page:
-        """Decode a page. Raises Unavailable if the node ignored the query, because the results would be wrong."""
+        """Decode a page of search results.
+
+        Raises Unavailable if the node is too old to apply the whole filter, because its results would be wrong.
+        """
         page: Page = super()._parse(data)
         check_explained(self._filter, page)
         return page
@@ -284,7 +288,7 @@ class Search(Cursor):
         return not self._parse(data).records  # the response echoes the query, so its size is no guide
 
     def _accept(self, data: bytes) -> Page:
-        """Decode a page and update the cursor's streams, range and explanation."""
+        """Decode a page of search results and update the cursor's ``streams``, ``range`` and ``explanation``."""
         page = self._parse(data)
         if self.streams is None:
             self.streams = tuple(page.explanation.streams)
@@ -308,7 +312,7 @@ class Search(Cursor):
 
 
 class SearchBackwards(Search):
-    """Reads pages newest first. ``next_offset`` is the lowest offset processed so far."""
+    """A search cursor that returns records newest first. ``next_offset`` is the lowest offset processed so far."""
 
     def __init__(self, read_range: Range) -> None:
         super().__init__(read_range)

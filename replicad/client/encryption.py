@@ -47,8 +47,8 @@ class Sealed(NamedTuple):
 class Encryption:
     """A client's Fernet keys, newest first. The first key is used for encryption, and all are tried for decryption.
 
-    A content tag binds a message's ID and headers to its payload. If any of them has been modified, the record is not
-    decrypted.
+    Each encrypted message carries an HMAC (the content tag) over its ID, headers and payload. If the ID, headers or
+    payload have been modified, the tag no longer matches and the record is not decrypted.
 
     Create an instance with :meth:`from_keys`, :meth:`from_file` or :meth:`from_environment`.
 
@@ -166,7 +166,7 @@ class Encryption:
 
 
 class _Key:
-    """A Fernet key and the content tag key derived from it."""
+    """A Fernet key, together with the derived HMAC key that is used to compute content tags."""
 
     __slots__ = ("_hmac", "decrypt_error", "fernet")
 
@@ -201,7 +201,7 @@ def ciphertext_bytes(payload_bytes: int) -> int:
 
 @lru_cache(maxsize=256)  # many messages have the same headers
 def _split_headers(headers: bytes) -> tuple[bytes, bytes]:
-    """Split the encoded headers at the position where the encryption header belongs in sort order."""
+    """Split the encoded headers into those that sort before the encryption header and those that sort after it."""
     if not headers:
         return b"", b""
     decoded = decode_headers(headers)

@@ -1,7 +1,8 @@
 """Explain a search result: how the node interpreted the query, and what the result may be missing.
 
-In an audit, an empty result caused by a misspelled field or the wrong clock is worse than an error. This module merges
-the explanations from a node's responses and derives hints from them. Some hints require a *probe*, a short additional
+A search can silently match nothing because a field is misspelled, or because it filters on arrival time when event time
+was intended (or vice versa). In an audit, that is worse than an error. To warn the user, this module merges the
+explanations from a node's responses and derives hints from them. Some hints require a *probe*, a short additional
 search for a single record.
 """
 
@@ -92,8 +93,9 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
     check_same_streams(message.streams, earlier=explanation.streams)
     if message.uses_event_time and tuple(message.event_time_fields) != explanation.event_time_fields:
         raise Unavailable(
-            f"the search started with search.event_time set to {list(explanation.event_time_fields)}, but this node"
-            f" uses {list(message.event_time_fields)}; retry once all nodes use the same setting",
+            "cannot continue the search: it started with search.event_time set to "
+            f"{list(explanation.event_time_fields)}, but this node uses {list(message.event_time_fields)}; retry once "
+            "all nodes use the same setting",
             variant=ErrorVariant.EVENT_TIME_DIFFERS,
         )
     explanation = _without_refuted(explanation, message)
@@ -120,7 +122,7 @@ def _decode(message: pb.Explanation) -> Explanation:
 
 
 def check_same_streams(streams: Sequence[str], *, earlier: Sequence[str]) -> None:
-    """Raise Unavailable if two responses cover different streams, because their combined result would be wrong."""
+    """Raise Unavailable if two search responses are limited to different streams and so cannot be combined."""
     if tuple(streams) != tuple(earlier):
         raise streams_changed_error()
 
@@ -199,7 +201,7 @@ def for_offsets(hint: Hint, offsets: range) -> Hint:
 
 
 def explanation_json(explanation: Explanation) -> dict[str, object]:
-    """Return the JSON representation used by the CLI and the gateway."""
+    """Convert a search explanation to the JSON format used by the CLI and the gateway."""
     return {
         "query": explanation.query,
         "clock": explanation.clock,
@@ -212,7 +214,10 @@ def explanation_json(explanation: Explanation) -> dict[str, object]:
 
 
 def check_explained(match: pb.Filter, response: Response) -> None:
-    """Raise Unavailable if the node may have ignored part of the filter, which makes the response unusable."""
+    """Raise Unavailable unless the response confirms that the node applied the whole filter.
+
+    A node that runs an older release may ignore part of the filter and return the wrong records.
+    """
     if not response.HasField("explanation"):
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
@@ -225,14 +230,17 @@ def old_release_error() -> Unavailable:
     The error is retryable, because another node may already have been upgraded.
     """
     return Unavailable(
-        "the node or its master runs a release before 0.5, which does not support queries, counts, streams or event"
-        " times; upgrade the nodes",
+        "the node or its master runs a release older than 0.5, which does not support queries, counts, streams or "
+        "event times; upgrade the nodes",
         variant=ErrorVariant.OLD_RELEASE,
     )
 
 
 async def may_miss_deleted(match: Filter, begin: int, read_page: ReadPage) -> bool:
-    """Return whether deleted records below the start offset ``begin`` might have matched. Raises ServiceError."""
+    """Return whether the search might have matched records that retention has deleted.
+
+    ``begin`` is the log's start offset. Raises ServiceError.
+    """
     if begin and match.since_ms and match.clock == "arrival":  # only arrival times are ordered by offset
         request = pb.ListRequest(from_offset=begin, limit=1, filter=pb.Filter(include_system=True))
         with suppress(OffsetExpired):
@@ -248,16 +256,19 @@ def deleted_hint(begin: int, details: str) -> Hint:
 
 
 def expiry_reason(error: OffsetExpired) -> str:
-    """Return the error message without its first clause, which refers to an offset that the user did not request."""
+    """Extract the explanation from an OffsetExpired error message.
+
+    The message's first clause is omitted because it mentions an offset that the user did not explicitly request.
+    """
     _, _, reason = error.message.partition(": ")
     return reason or error.message
 
 
 async def retention_hint(begin: int, read_page: ReadPage) -> str:
-    """Return a node's description of where the log starts and where to find older records.
+    """Return a message that explains where the log starts and where to find older records.
 
-    The description is taken from an OffsetExpired error, because a stream-limited token cannot read the oldest record
-    to find its date.
+    This deliberately requests a deleted offset and reuses the text of the node's OffsetExpired error. The client cannot
+    look up the oldest record's date itself, because a stream-limited token may not have access to that record.
     """
     with suppress(ServiceError):
         try:
@@ -304,7 +315,7 @@ async def further_hints(
 async def _unsearchable_hint(
     match: Filter, explanation: Explanation, offsets: range, read_page: ReadPage
 ) -> Hint | None:
-    """Return a hint if the range contains, or may contain, records whose content the query cannot inspect."""
+    """Return a hint if the offset range contains, or may contain, records whose content cannot be searched."""
     if not all(field.startswith("@header.") for field in explanation.fields):
         query = "@encrypted:true OR @unparsed:true"
         records = "encrypted or unparsed records, whose fields cannot be searched"
@@ -327,7 +338,7 @@ async def _unsearchable_hint(
 
 
 async def _has_match(match: Filter, offsets: range, read_page: ReadPage) -> bool | None:
-    """Return whether any record in the range matches, or None if the probe is inconclusive."""
+    """Run a short search to check whether any record in the range matches. Return None if it is inconclusive."""
     before_offset = offsets.stop
     with suppress(ServiceError):
         for _ in range(PROBE_CALLS):

@@ -32,8 +32,9 @@ class UuidV7Source:
     9562, section 6.2, method 1). IDs from the same millisecond therefore share their first 24 characters, which makes
     bulk generation fast.
 
-    The methods are thread-safe and never block, because a signal handler may re-enter them. An overlapping call uses a
-    temporary generator, whose IDs are unique but unordered relative to the others.
+    The methods are thread-safe. They never wait for a lock, because a signal handler that re-entered them would
+    deadlock. Instead, if the generator is already in use, the call falls back to a temporary generator, whose IDs are
+    unique but may be out of order.
     """
 
     def __init__(

@@ -1,9 +1,10 @@
 """The background thread that runs a blocking client's event loop.
 
-A caller wraps a coroutine in a :class:`Call`, queues it, wakes the loop and waits on the call's flag.
-``asyncio.run_coroutine_threadsafe`` does the same, but uses locks. A signal handler or ``__del__`` that re-entered the
-client would deadlock on a lock held by its own thread. This module therefore never blocks on a lock, which makes the
-order of assignments significant. See :mod:`replicad.net.threads` for the rules.
+A caller wraps a coroutine in a :class:`Call`, queues it, wakes the loop and waits for the call to complete.
+
+``asyncio.run_coroutine_threadsafe`` is unsuitable for this because it uses locks: a signal handler or ``__del__``
+method that re-entered the client could deadlock on a lock that its own thread already holds. This module never blocks
+on a lock, so its thread safety depends on the order of assignments. See :mod:`replicad.net.threads` for the rules.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ CLOSE_TIMEOUT_S = 2.0  # how long close() waits for running calls; exceeds the m
 
 
 class Call(Generic[T]):
-    """A coroutine that runs in a :class:`LoopThread`. One thread may wait for it."""
+    """A coroutine that runs in a :class:`LoopThread`. At most one thread may wait for its result."""
 
     def __init__(self, thread: LoopThread, coroutine: Coroutine[object, object, T]) -> None:
         self._thread = thread
@@ -79,7 +80,7 @@ class Call(Generic[T]):
 
 
 def _unknown_outcome(text: str) -> Unavailable:
-    """Return an Unavailable error with ``applied`` set to unknown, for a call that may already have posted."""
+    """Return an Unavailable error with ``applied`` set to unknown, since the call may have posted a message."""
     error = Unavailable(text)
     error.applied = Applied.UNKNOWN
     return error
@@ -140,13 +141,16 @@ class LoopThread:
             ended.wait_yielding()
 
     def _stop(self) -> None:
-        """Stop ``run_forever``. A second close() must not stop the loop again during shutdown."""
+        """Stop the event loop unless it is already shutting down, so that a second close() cannot interrupt cleanup."""
         loop = self._loop
         if loop is not None and self._serves:
             loop.stop()
 
     def _take_calls(self) -> None:
-        """Start all queued calls. After close(), reject them instead, which is safe from any thread."""
+        """Start all queued calls, or reject them if close() has been called.
+
+        After close(), this method is safe to call from any thread.
+        """
         with suppress(IndexError):  # queue empty; checking before popleft() would race with other threads
             while True:
                 call = self._calls.popleft()
@@ -195,7 +199,8 @@ class LoopThread:
 class _Loop(asyncio.SelectorEventLoop):
     """An event loop that ignores callbacks scheduled after it has been closed.
 
-    gRPC may schedule such a callback from another event loop when a connection attempt completes late.
+    This is needed because a gRPC connection attempt can complete after the loop has closed, in which case gRPC may
+    still schedule the callback from another event loop.
     """
 
     def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]

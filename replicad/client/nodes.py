@@ -65,7 +65,7 @@ MAX_DOUBLINGS = 6  # maximum timeout doublings: enough for the largest record (6
 
 
 class Nodes:
-    """Sends requests to one node until it fails, then moves on to the next."""
+    """Routes requests to a cluster. It keeps using the same node until that node fails, then tries the next one."""
 
     def __init__(
         self,
@@ -102,9 +102,9 @@ class Nodes:
         self._tail_silence_s = tail_silence_s
 
     def others(self) -> list[Nodes]:
-        """Return a separate :class:`Nodes` for each address except the current one.
+        """Return one single-node :class:`Nodes` instance for each address except the current one.
 
-        The total timeout of each is set to this instance's per-attempt timeout.
+        Each new instance uses this instance's per-attempt timeout as its total timeout.
         """
         addresses = [address for address in self.route.addresses if address != self.route.current]
         return [Nodes([address], self._connections, timeout_s=self._attempt_s) for address in addresses]
@@ -182,8 +182,8 @@ class Nodes:
     ) -> ResponseT:
         """Send a request that needs cosignatures, honoring ``request.timeout_ms`` if it is set.
 
-        The master is told to give up slightly before the attempt times out. The client then receives the master's
-        error, which lists the nodes that did not cosign.
+        The master is given a slightly shorter timeout than the RPC itself. This way, instead of a generic timeout, the
+        client receives the master's error, which lists the nodes that did not cosign.
         """
 
         def attempt(connection: Connection, left_s: float) -> Awaitable[ResponseT]:
@@ -227,7 +227,7 @@ class Nodes:
     async def post(self, request: pb.PostRequest, *, token: str | None = None) -> pb.PostResponse:
         """Post one message in a unary RPC, honoring ``request.timeout_ms`` if it is set.
 
-        Raises ServiceError, whose ``applied`` attribute accounts for all attempts.
+        Raises ServiceError on failure. The error's ``applied`` attribute reflects all attempts, not just the last one.
         """
 
         async def send(connection: Connection, wait_s: float) -> pb.PostResponse:
@@ -274,8 +274,9 @@ class Nodes:
     async def post_frame(self, frame: PostFrame, *, master: str, token: str | None = None) -> list[PostResult]:
         """Like :meth:`post_batch`, but use the library's internal encoding, which is much cheaper per message.
 
-        Only the master accepts this encoding; ``master`` is its last known address. For any other node, the frame is
-        converted to the public encoding and forwarded by that node, so the master need not be directly reachable.
+        Only the master accepts this encoding, so it is used only when connected to ``master``, the master's last known
+        address. Otherwise, the frame is sent in the public encoding, and the receiving node forwards it to the master.
+        The master therefore does not need to be directly reachable.
         """
 
         async def send(connection: Connection, wait_s: float) -> list[PostResult]:
@@ -346,11 +347,13 @@ class Nodes:
     async def read(
         self, cursor: Cursor, *, token: str | None = None, on_outage: OnOutage = lambda _: None
     ) -> RecordBatches:
-        """Yield the cursor's records across as many RPCs as needed. Raises ServiceError, PeerError.
+        """Yield the cursor's records in lists, using as many RPCs as needed. Raises ServiceError, PeerError.
 
-        Empty lists signal that the read is still alive. The read fails if no node responds within the timeout, except
-        that a tail waits indefinitely after its first response. Any read fails if no node can supply an intact copy of
-        a corrupt record within the timeout.
+        An empty list serves as a heartbeat.
+
+        The read fails if no node responds within the timeout. The exception is ``tail``, which waits indefinitely once
+        it has received its first response. However, even ``tail`` fails if a record is corrupt and no node supplies an
+        intact copy within the timeout.
         """
         loop = asyncio.get_running_loop()
         outage = _Outage(on_outage, self._availability, self._timeout_s)
@@ -478,10 +481,10 @@ class _StaleNodes:
         self._used_until: dict[str, float] = {}  # event loop time until which each stale node is accepted
 
     def leave_if_stale(self, address: str, stale_size: int | None) -> bool:
-        """Move on to another node if this one is stale and another may be more up to date.
+        """Switch to another node if the node at ``address`` is stale and another may be more up to date.
 
-        Returns True if the caller should discard the response and retry. ``stale_size`` is the node's commit size, or
-        None if the node is in sync.
+        ``stale_size`` is the node's commit size if it is stale, or None if it is in sync. Return True after a switch,
+        in which case the caller should discard the response and retry.
         """
         now = asyncio.get_running_loop().time()
         if stale_size is None:
@@ -507,7 +510,7 @@ class _StaleNodes:
 
 
 class _Outage:
-    """Reports once when a read has been failing for ``timeout_s``, and once when it recovers."""
+    """Reports an outage once a read has been failing for ``timeout_s`` seconds, and later reports the recovery."""
 
     def __init__(self, on_outage: OnOutage, availability: Availability, timeout_s: float) -> None:
         self._on_outage = on_outage
@@ -538,9 +541,9 @@ def _seconds_or_none(timeout_ms: int) -> float | None:
 
 
 async def _post_to_master(connection: Connection, frame: bytes, token: str | None, wait_s: float) -> FrameResult | None:
-    """Send an encoded frame on a dedicated stream and return its result. Raises ServiceError, PeerError.
+    """Post an encoded frame over its own gRPC stream and return the result. Raises ServiceError, PeerError.
 
-    Returns None if the node is not the master, in which case nothing was applied.
+    Return None if the node is not the master, in which case no message was appended to the log.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + wait_s
@@ -564,7 +567,10 @@ async def _post_to_master(connection: Connection, frame: bytes, token: str | Non
 
 
 async def _response(stream: ResponseStream, address: str, wait_s: float) -> bytes | None:
-    """Return the next response, or None at the end. A timeout raises Unavailable, with TimeoutError as its cause."""
+    """Return the next response, or None at the end of the gRPC stream.
+
+    On timeout, raises Unavailable with TimeoutError as its cause.
+    """
     try:
         async with asyncio.timeout(wait_s):
             return await read_response(stream, address)

@@ -1,8 +1,8 @@
-"""A cache of the client's roles and streams.
+"""A cache of the roles and streams granted to the client's principal.
 
-Nodes can write an audit record for every denied request, and such records alarm operators. The client therefore checks
-its permissions before using a method that some tokens may not call. This only guides the choice of method: the nodes
-still authorize every request.
+Nodes can write an audit record for every denied request, so attempting a forbidden RPC could needlessly alarm
+operators. The client therefore checks its permissions before using a restricted RPC. The cache only helps the client
+choose an RPC; the nodes still authorize every request.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Fetch and verify receipts, checkpoints and the policy.
 
-The responding node may lie, so every response is checked against the request.
+The responding node is not trusted, so every response is checked against the request.
 
-If verification fails, the client tries the other nodes, so that a single node cannot raise a false alarm. However, a
-valid response does not override a conflicting checkpoint that the voters have signed, because both sides of a fork
-produce valid responses. The other node must prove that the rejected checkpoint and the caller's checkpoint belong to
-the same log.
+If verification fails, the client tries the other nodes, so that a single node cannot raise a false alarm. However, if
+the voters have signed the rejected checkpoint, a valid response from another node is not enough, because the log may
+have forked. In that case, the other node must also prove that the rejected checkpoint is consistent with the caller's
+checkpoint.
 """
 
 from __future__ import annotations
@@ -95,8 +95,9 @@ def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
             raise
         raise OutdatedPolicyError(
             OUTDATED,
-            "the response is consistent, but is signed by too few of the policy's keys; if the operator confirms that "
-            "keys or voters have changed, get a new policy; otherwise the response did not come from your cluster",
+            "the response is consistent, but is signed by too few of the policy's keys; ask the operator whether the "
+            "keys or voters have changed: if so, get a new policy, and if not, the response did not come from your "
+            "cluster",
         ) from error
 
 
@@ -177,10 +178,10 @@ async def checkpoint(
 
 
 async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second: Checkpoint) -> Nodes | None:
-    """Ask the nodes in turn to prove that one checkpoint extends the other.
+    """Ask the other nodes in turn to prove that the two checkpoints are consistent.
 
-    Returns the first node that responds if its proof is valid. Returns None if that proof is invalid or no node
-    responds.
+    Only the first response is considered. If its proof is valid, return the node that sent it. Return None if the proof
+    is invalid or no node responds.
     """
     older, newer = sorted((first, second), key=lambda checkpoint: checkpoint.size)
     for other in others:
@@ -195,7 +196,10 @@ async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second:
 
 
 def _is_cosigned_before(first: Checkpoint, second: Checkpoint, policy: Policy | None) -> bool:
-    """Return whether ``first`` predates ``second`` according to the timestamps of every node that cosigned both."""
+    """Return whether ``first`` was cosigned before ``second``.
+
+    The checkpoints must have at least one cosigner in common, and all common cosigners must agree on the order.
+    """
     if policy is None:
         return False
     try:
@@ -222,7 +226,9 @@ async def _proof_between(nodes: Nodes, older: Checkpoint, newer: Checkpoint) -> 
         if start is older and newest.size == newer.size:
             return proof
         if newest.size <= newer.size:
-            raise Unavailable(f"cannot prove consistency: the node's checkpoint covers only {newest.size} records")
+            raise Unavailable(
+                f"cannot prove consistency: the node's latest checkpoint is too old (only {newest.size} records)"
+            )
         hashes.update(proof_nodes(proof, old_size=start.size, size=newest.size))
     return consistency_from_nodes(hashes, older.size, newer.size)
 
@@ -257,8 +263,8 @@ def _check_age(cosigned_at_s: int) -> None:
     age_s = time.time() - cosigned_at_s
     if age_s > MAX_AGE_S:
         raise Unavailable(
-            f"the checkpoint was cosigned {age_s:.0f} s ago, so the log may have changed since: either a node is "
-            "replaying an old response or the clocks differ; try another node and compare the clocks"
+            f"the checkpoint is stale (cosigned {age_s:.0f} s ago): either a node is replaying an old response or the "
+            "client and node clocks differ; try another node and compare the clocks"
         )
 
 
@@ -276,5 +282,7 @@ async def policy(nodes: Nodes, cosigners: int, *, token: str | None = None) -> s
     except KeyFileError as exc:
         raise VerificationError("format", f"the node sent an {exc}") from exc
     if required < (cosigners or 1):
-        raise VerificationError("quorum", f"the node sent a policy that requires only {required} cosignatures")
+        raise VerificationError(
+            "quorum", f"the node sent a policy that requires only {required} cosignatures, fewer than requested"
+        )
     return text

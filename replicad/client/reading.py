@@ -104,8 +104,8 @@ class _BulkReadRejected(Exception):
 def _handling_new_stream_limit(nodes: Nodes, cursor: Cursor) -> Iterator[None]:
     """Handle a bulk read that is denied because the token has become stream-limited.
 
-    Raises _BulkReadRejected if the read can still restart as a search, or Unavailable if it has already received a
-    response.
+    If the read has not received a response yet, raise _BulkReadRejected so that it restarts as a search. Otherwise
+    raise Unavailable.
     """
     try:
         yield
@@ -185,9 +185,9 @@ async def _read(
 
 
 class Explainer:
-    """Passes a search's explanation to the ``on_explained`` callback, running probe searches for additional hints.
+    """Reports a search's :class:`Explanation` to the ``on_explained`` callback.
 
-    If there is no callback, no probes are run.
+    To find additional hints, this class runs extra searches, called probes. Probes are skipped if there is no callback.
     """
 
     def __init__(self, read_page: ReadPage, cursor: Cursor, on_explained: OnExplained | None) -> None:
@@ -245,7 +245,7 @@ class Explainer:
             cursor.explanation = with_hints(explanation, hints)
 
     async def _probe_passed(self) -> None:
-        """Probe the offsets that the tail has read since the last probe, and update the hints."""
+        """Update a tail's hints by running probe searches over the offsets read since the previous probe."""
         cursor = self._cursor
         explanation = cursor.explanation
         passed = range(self._probed_to, cursor.next_offset)
@@ -331,11 +331,11 @@ async def record_with_id(record_id: str, read_page: ReadPage) -> Record:
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
     kept = f" from offset {page.begin} on ({await retention_hint(page.begin, read_page)})" if page.begin else ""
-    raise NotFound(f"no committed record with this ID{kept}; a post that is still in flight may commit later")
+    raise NotFound(f"no committed record with this ID{kept}; if the post is still in flight, it may commit later")
 
 
 def _needs_search(read_range: Range) -> bool:
-    """Return whether the read requires a search, because a bulk read would download many non-matching records."""
+    """Return whether the read must use a search because a bulk read cannot apply its filter or sort order."""
     match = read_range.filter
     has_conditions = match.query or match.id or match.author or match.headers or match.texts or match.streams.is_limited
     if has_conditions or match.clock == "event" or read_range.newest_first:
@@ -346,7 +346,7 @@ def _needs_search(read_range: Range) -> bool:
 
 
 async def _log_size(nodes: Nodes, read_range: Range, *, may_bulk_read: bool) -> int:
-    """Return the log size that is visible at the range's read level."""
+    """Return the log size as seen at the requested read level."""
     # Reading past the end returns no records, but the node still waits for min_offset and reports its size.
     beyond_end = Range(MAX_INT64 - 1, read_range.level, min_offset=read_range.min_offset)
     if not may_bulk_read:

@@ -16,7 +16,7 @@ _make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
 
 
 def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
-    """Return each message's outcome. Raises PeerError unless the result contains exactly one per message."""
+    """Return the outcome of each message. Raises PeerError if the outcomes do not match the messages one-to-one."""
     outcomes: list[PostResult | None] = [None] * len(ids)
     for run in result.runs:
         start = run.first_index
@@ -34,7 +34,7 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
 
 
 def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:
-    """Return the results for a run of messages that are consecutive in both the frame and the log."""
+    """Return one :class:`Posted` per message for adjacent messages that were stored at consecutive offsets."""
     offsets = range(run.first_offset, run.first_offset + run.count)
     return list(map(_make_posted, zip(ids, offsets, repeat(run.duplicate), repeat(nodes), strict=False)))
 

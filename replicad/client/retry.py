@@ -52,7 +52,7 @@ def may_retry(error: ServiceError, left_s: float = 0.0) -> bool:
 
 
 def expects_master(error: ServiceError) -> bool:
-    """Return whether the error comes from a live node that knows of a master or expects one soon."""
+    """Return whether the error shows that the node is up and either knows the master or expects one to be elected."""
     return isinstance(error, NotMaster) or (isinstance(error, Unavailable) and bool(error.retry_after_s))
 
 

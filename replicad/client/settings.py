@@ -67,8 +67,8 @@ def make_settings(
     remote = [address for address in unique if not is_local(address)]
     if token and tls is None and remote:
         raise ValueError(
-            f"the token would be sent to {remote[0]} unencrypted; specify the nodes' CA bundle with --ca or"
-            f" {CA_VARIABLE}, or connect through a local tunnel"
+            f"TLS is required, because the token would be sent to {remote[0]} unencrypted; specify the nodes' CA "
+            f"bundle with --ca or {CA_VARIABLE}, or connect through a local tunnel"
         )
     return ClientSettings(
         addresses=unique,
@@ -91,7 +91,10 @@ def client_stream(stream: StreamChoice, env: Mapping[str, str] = os.environ) -> 
 
 
 def checked_address(address: str) -> str:
-    """Validate a HOST:PORT address, since gRPC would silently wrap ports above 65535. Raises ValueError."""
+    """Validate a HOST:PORT address. Raises ValueError.
+
+    Without this check, a port number above 65535 would silently wrap around in gRPC.
+    """
     if split_address(address) is None:
         raise ValueError(
             f"address {address!r} is not HOST:PORT with a port from 1 to 65535; for example, use 127.0.0.1:50052"
@@ -111,13 +114,18 @@ def checked_token(token: str) -> str:
 
 
 def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsFiles | None:
-    """Return the TLS files, or None if TLS is off. Raises ValueError for an incomplete combination."""
+    """Return the TLS file paths, or None if TLS is disabled.
+
+    Raises ValueError if only one of ``certificate`` and ``key`` is set, or if they are set without ``ca``.
+    """
     if bool(certificate) != bool(key):
         present = "certificate" if certificate else "key"
         missing = "key" if certificate else "certificate"
-        raise ValueError(f"a {present} requires a {missing}; pass --{missing} FILE or set REPLICAD_{missing.upper()}")
+        raise ValueError(
+            f"a client {present} requires a {missing}; pass --{missing} FILE or set REPLICAD_{missing.upper()}"
+        )
     if certificate and not ca:
-        raise ValueError(f"a certificate requires the nodes' CA bundle; pass --ca FILE or set {CA_VARIABLE}")
+        raise ValueError(f"a client certificate requires the nodes' CA bundle; pass --ca FILE or set {CA_VARIABLE}")
     return TlsFiles(str(ca), str(certificate), str(key)) if ca else None
 
 
@@ -148,7 +156,7 @@ def checked_number(name: str, value: N) -> N:
 
 
 def checked_last(last: int | None, from_offset: int | None) -> int | None:
-    """Validate ``last``. Raises BadRequest if it is combined with ``from_offset``."""
+    """Validate the ``last`` argument of a read. Raises BadRequest if ``from_offset`` is also specified."""
     if last is not None and from_offset:
         raise BadRequest(f"from_offset={from_offset} and last={last} cannot be combined; specify only one")
     return checked_number("last", last)

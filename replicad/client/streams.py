@@ -1,10 +1,10 @@
-"""Apply a client's stream to IDs and filters. See :mod:`replicad.log.streams` for background.
+"""Apply the selected stream to message IDs and read filters. See :mod:`replicad.log.streams` for background.
 
-A method's ``stream`` argument overrides the client's stream, which in turn overrides the environment. Nodes never
-modify IDs, because an encrypted message's content tag covers the ID. The client therefore adds the stream prefix
-itself, before encrypting.
+A method's ``stream`` argument overrides the client's default stream, which in turn overrides the environment. Nodes
+never modify IDs, because the ID is an input to an encrypted message's content tag. The client therefore adds the stream
+prefix itself, before encrypting.
 
-An empty stream name is always an error. It typically comes from an unset variable and must not select all streams.
+An empty stream name is always rejected. Otherwise an unset variable could accidentally select all streams.
 """
 
 from __future__ import annotations
@@ -69,10 +69,10 @@ def looking_up(key: str, *, stream: str) -> Iterator[str]:
 
 
 def require_all_streams(principal: Principal, *, work: str) -> None:
-    """Raise Forbidden if the principal is stream-limited. ``work`` names the operation that needs the whole log."""
+    """Raise Forbidden if the principal is stream-limited. ``work`` describes the operation in the error message."""
     if principal.streams:
         raise Forbidden(
-            f"{principal.name} is limited to {streams_text(principal.streams)}: {work} needs access to all records;"
-            " use a token that is not stream-limited",
+            f"{principal.name} is limited to {streams_text(principal.streams)}, but {work} needs access to all "
+            "records; use a token that is not stream-limited",
             variant=ErrorVariant.LIMITED,
         )

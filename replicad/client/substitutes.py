@@ -1,8 +1,10 @@
-"""Substitute IDs for messages whose ID has been taken by another writer.
+"""Generate a substitute ID when another writer has already used a message's ID.
 
-All writers share one ID space, some IDs are predictable, and the log rejects a different message with an existing ID.
-Without substitutes, a malicious writer could suppress an event by posting something else under its ID first. Used by
-the logging handler and ``post --lines``.
+All writers share one ID space, and the log rejects a message whose ID is already in use for different content. Without
+substitute IDs, a malicious writer could therefore suppress an event by predicting its ID and posting something else
+under that ID first.
+
+This module is used by the logging handler and ``post --lines``.
 """
 
 from __future__ import annotations
@@ -14,8 +16,8 @@ _KEY = secrets.token_bytes(32)
 
 
 def substitute_id(taken: str) -> str:
-    """Return an ID that starts with ``taken`` and that other programs cannot predict.
+    """Return a replacement ID, consisting of ``taken`` and a suffix that other programs cannot predict.
 
-    The result is stable within this process, so retries are deduplicated.
+    Within one process, the same ID always produces the same replacement, so retries are still deduplicated.
     """
     return f"{taken}.{blake2s(taken.encode(), key=_KEY, digest_size=12).hexdigest()}"

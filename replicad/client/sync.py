@@ -265,12 +265,15 @@ class Client:
     # --- the thread -------------------------------------------------------------------------------------------------
 
     def _start(self, coroutine: Coroutine[object, object, T]) -> Call[T]:
-        """Start the coroutine in the client's thread, or raise an error if that thread can never run it."""
+        """Start the coroutine in the client's background thread.
+
+        Raises an error if the thread is gone, for example after a fork or during interpreter shutdown.
+        """
         if os.getpid() != self._pid:  # the thread does not exist in this process
             coroutine.close()
             raise RuntimeError(
-                "this client belongs to the parent process: the program forked without Python's fork hooks; enable"
-                " them or import replicad after the fork"
+                "this client belongs to the parent process and cannot be used in the child, because the program "
+                "forked without running Python's fork hooks; enable the hooks, or import replicad after the fork"
             )
         if sys.is_finalizing():  # the thread is no longer running
             coroutine.close()
@@ -366,15 +369,18 @@ class Subscription:
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
     """Post a message, waiting at most ``wait_s`` seconds, or indefinitely if ``wait_s`` is None.
 
-    Unlike the client's own timeout, this limit applies even if the background thread is blocked. A strict AuditHandler
-    needs this because its caller may hold a lock that the thread is waiting for.
+    Unlike the client's own timeout, ``wait_s`` is enforced even if the client's background thread is blocked. A strict
+    AuditHandler could otherwise deadlock, because its caller may hold a lock that the background thread needs.
     """
     post = client._client.post(message.payload, id=message.id, headers=message.headers)
     client._start(post).result(wait_s)
 
 
 def run_with_nodes(client: Client, work: Callable[[Nodes], Coroutine[object, object, T]]) -> T:
-    """Run ``work`` in the client's thread and return its result, for calls that are not part of the public API."""
+    """Run ``work`` in the client's background thread and return its result.
+
+    This is used for operations that the public client API does not expose.
+    """
     return client._start(work(client._client._nodes)).result()
 
 
@@ -404,16 +410,19 @@ class _Prefetcher:
 
 
 def _check_process(pid: int) -> None:
-    """Raise RuntimeError unless the current process has this PID.
+    """Raise RuntimeError unless the current process ID is ``pid``.
 
-    An iterator depends on its process's thread and connections, neither of which is usable in a forked child.
+    This prevents a forked child from using an iterator that depends on the parent's background thread and connections.
     """
     if os.getpid() != pid:
-        raise RuntimeError("this iterator belongs to the parent process; call the client's method again in the child")
+        raise RuntimeError(
+            "this iterator belongs to the parent process and cannot be used after a fork; create a new iterator in "
+            "the child process"
+        )
 
 
 async def _post_part(submit: Submit, part: Part) -> list[PostResult]:
-    """Post a frame. ``submit`` must be called in the client's thread."""
+    """Post a frame. This coroutine exists because ``submit`` must be called in the client's background thread."""
     return await submit(part)
 
 

@@ -37,7 +37,10 @@ class _FileVersion(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM file paths. ``certificate`` and ``key`` are both set, or both "" if the client uses a token."""
+    """The paths of a client's PEM files. ``certificate`` and ``key`` are either both set or both empty.
+
+    They are empty if the client authenticates with a token.
+    """
 
     ca: str  # the CA bundle for verifying node certificates
     certificate: str = ""
@@ -45,7 +48,10 @@ class TlsFiles:
 
 
 class ClientTls:
-    """A client's gRPC credentials. If updated files are invalid or mismatched, the old credentials stay in use."""
+    """A client's gRPC TLS credentials.
+
+    If the TLS files are replaced with invalid or mismatched ones, the previous credentials remain in use.
+    """
 
     def __init__(
         self, files: TlsFiles, *, check_interval_s: float = CHECK_INTERVAL_S, clock: Callable[[], float] = time.time
@@ -62,7 +68,8 @@ class ClientTls:
     def __getstate__(self) -> tuple[TlsFiles, Pem]:
         """Pickle the contents of the TLS files for the helper process.
 
-        The helper may be unable to read the files itself if the program has dropped privileges.
+        The paths alone are not enough: if the program has dropped privileges, the helper may be unable to read the
+        files.
         """
         return self._files, self._pem
 

@@ -46,10 +46,9 @@ class ReloadPlan:
 
 
 def plan(running: Config, in_file: Config) -> ReloadPlan:
-    """Determine which changes in ``in_file`` a reload can apply.
+    """Determine which changes in the config file a reload can apply.
 
-    Raises ConfigError if applying only those changes would produce an invalid config. The entire reload is then
-    rejected.
+    If the reloadable changes alone would produce an invalid config, this raises ConfigError and nothing is reloaded.
     """
     changes = list[Change]()
     config: Config = _merge_section(Config, running, in_file, (), changes)
@@ -71,9 +70,10 @@ def plan(running: Config, in_file: Config) -> ReloadPlan:
 
 
 def _principal_changes(running: Config, in_file: Config) -> Iterator[Change]:
-    """Report tokens file changes by principal name, so that operators can confirm a revocation in the log.
+    """Yield a Change that lists the principals added to or removed from the tokens file, if there are any.
 
-    ``runs_with`` lists only removed entries and ``in_file`` only added entries. A modified entry appears in both.
+    Principals are listed by name so that operators can confirm that a revocation took effect. Removed principals appear
+    in the Change's ``runs_with`` field, added principals in its ``in_file`` field, and modified principals in both.
     """
     removed = set(running.principals) - set(in_file.principals)
     added = set(in_file.principals) - set(running.principals)

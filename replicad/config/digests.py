@@ -1,7 +1,7 @@
 """Digests of the settings that must be identical on all nodes.
 
-Nodes exchange these digests in their pings. A node that disagrees with most of its peers reports the affected group of
-settings. This catches mistakes such as revoking a token on only two of three nodes.
+Nodes exchange these digests in their pings. If a node's digest differs from that of most of its peers, the node reports
+which group of settings differs. This catches mistakes such as revoking a token on only two of three nodes.
 """
 
 from __future__ import annotations
@@ -15,10 +15,12 @@ EVENT_TIME_GROUP = "search.event_time"
 
 
 def digests_of(config: Config) -> tuple[str, ...]:
-    """Return NAME=DIGEST for each group of settings.
+    """Return a NAME=DIGEST string for each group of settings.
 
-    Only nodes may see the digests, because one is derived from the shared token. A future release that computes a
-    digest differently must also rename it. Addresses are omitted because they may differ between hosts.
+    The digests must be sent only to other nodes, because the AUTH_TOKEN digest is derived from a secret. Node addresses
+    are excluded because they may legitimately differ between hosts.
+
+    If you change how a digest is computed, change its name too, so that it is not compared with an older release's.
     """
     timeouts = config.timeouts
     keys = [

@@ -107,7 +107,7 @@ def _environments(env: Mapping[str, str], optional: Sequence[str]) -> Iterator[M
 def load_for_tool(path: str | Path, *, as_node: bool = True) -> Config:
     """Load the config for a command that does not need the node's private keys, port or token. Raises ConfigError.
 
-    Pass ``as_node=False`` if the node's identity is irrelevant too.
+    Pass ``as_node=False`` if the command does not depend on the node's name either.
     """
     return load_config(path, signs=False, dials=False, unused=("PORT", "AUTH_TOKEN") if as_node else OVERRIDES)
 
@@ -115,10 +115,10 @@ def load_for_tool(path: str | Path, *, as_node: bool = True) -> Config:
 def load_as_unit(
     path: Path, unit: str, *, credential_stores: Sequence[str] = CREDENTIAL_STORES, unused: Sequence[str] = ()
 ) -> Config:
-    """Load the config as the daemon would see it in a systemd unit, for tools that run outside the unit.
+    """Load the config as the daemon sees it under systemd, for tools that run outside the daemon's unit.
 
-    Key paths point to the files that systemd would load as credentials. ``unit`` is empty if the daemon does not run
-    under systemd. Raises ConfigError.
+    If systemd supplies a private key as a credential, the returned config points to the credential's source file. Pass
+    an empty ``unit`` if the daemon does not run under systemd. Raises ConfigError.
     """
     if not unit:
         return load_config(path, unused=unused)
@@ -174,7 +174,7 @@ def _with_absolute_paths(config: Config, directory: Path) -> Config:
 
 
 def _is_example(value: object) -> bool:
-    """Return whether all public keys are still placeholders, in which case other errors are not worth reporting."""
+    """Return whether this is the example config, with all of its public keys still set to placeholders."""
     if not isinstance(value, Mapping) or not isinstance(value.get("nodes"), list):
         return False
     public_keys = [node.get("public_key") for node in value["nodes"] if isinstance(node, Mapping)]
@@ -275,9 +275,9 @@ def _line_of(fault: Fault, lines: Mapping[sections.Path, int]) -> int:
 
 
 class _Loader(yaml.SafeLoader):
-    """A SafeLoader that does not expand aliases, which can form cycles or blow up to gigabytes.
+    """A SafeLoader that does not expand YAML aliases, because they can form cycles or expand to gigabytes.
 
-    Each alias becomes a value of unknown type, which :class:`_Document` reports with its line number.
+    Each alias is loaded as a value of unknown type, so that :class:`_Document` reports an error with its line number.
     """
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
@@ -311,7 +311,7 @@ class _Document:
         return [self._value(item, (*path, index)) for index, item in enumerate(node.value)]
 
     def _mapping(self, node: yaml.MappingNode, path: sections.Path) -> dict[str, object]:
-        """Convert a mapping to a dict and report duplicate keys, which PyYAML would silently overwrite."""
+        """Convert a YAML mapping to a dict. Duplicate keys are errors, whereas PyYAML silently keeps the last value."""
         values: dict[str, object] = {}
         for key_node, value_node in node.value:
             name = path_part(key_node.value) if isinstance(key_node, yaml.ScalarNode) else "?"

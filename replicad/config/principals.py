@@ -39,7 +39,7 @@ class Roles(Key):
         if not isinstance(value, list | tuple) or not value:
             raise BadValue(
                 f"invalid value: {shown(value)}",
-                f"use a list of one or more of {', '.join(words)}, such as [reader, writer]",
+                f"specify a non-empty list of roles, such as [reader, writer]; valid roles: {', '.join(words)}",
             )
         for word in value:
             if word not in words:
@@ -61,7 +61,8 @@ class StreamList(Key):
         # them.
         if not isinstance(value, list | tuple) or not value:
             raise BadValue(
-                f"invalid value: {shown(value)}", "use a list such as [billing], or omit the key to allow all records"
+                f"invalid value: {shown(value)}",
+                "specify a list of streams, such as [billing], or omit the key to allow access to all records",
             )
         try:
             streams = Streams.of(value)
@@ -70,7 +71,8 @@ class StreamList(Key):
             raise BadValue(f"invalid value: {wrong}", remedy) from exc
         if streams.includes(SYSTEM_STREAM):
             raise BadValue(
-                f"cannot grant the {SYSTEM_STREAM} stream, which contains information about all streams", "remove it"
+                f"cannot grant access to the {SYSTEM_STREAM} stream, because it contains information about all streams",
+                "remove it",
             )
         return streams
 
@@ -87,7 +89,9 @@ class TokenHash(Text):
     def read(self, value: object) -> str:
         remedy = "create a new token with `replicad-cli tokens create`"
         if isinstance(value, str) and value.startswith(TOKEN_PREFIX):
-            raise BadValue("expected a hash but found a token (not shown)", f"it may have been exposed, so {remedy}")
+            raise BadValue(
+                "expected a hash but found a token (not shown)", f"the token may have been exposed, so {remedy}"
+            )
         if not isinstance(value, str) or re.fullmatch(r"sha256:[0-9a-f]{64}", value) is None:
             raise BadValue("must be sha256: followed by 64 lowercase hex digits", remedy)
         return value
@@ -178,7 +182,7 @@ class Principal:
         return self.hash or self.certificate
 
     def expired(self, now_s: float) -> bool:
-        """Return whether the entry has expired at Unix time ``now_s``. An ``expires_at`` of 0 never expires."""
+        """Return whether this tokens file entry has expired at Unix time ``now_s``. False if ``expires_at`` is 0."""
         return bool(self.expires_at) and now_s >= self.expires_at
 
 
@@ -198,9 +202,9 @@ class TokensFile:
 
 
 def parse_tokens(mapping: object, *, nodes: Iterable[str] = ()) -> tuple[Principal, ...]:
-    """Build the principals from a tokens file's parsed YAML. Raises InvalidError listing every error.
+    """Build the principals from the parsed tokens file. Raises InvalidError, which lists every error.
 
-    ``nodes`` contains the configured node names, which other principals must not use.
+    ``nodes`` contains the configured node names, which are reserved and cannot be used as principal names.
     """
     if not isinstance(mapping, Mapping):
         raise InvalidError([Fault((), "the file is not a mapping of keys to values", "start with `principals:`")])
@@ -219,9 +223,9 @@ _NO_TOKEN = Complaint(
 
 
 def _check_entries(entries: list[Draft], nodes: frozenset[str]) -> Iterator[Fault]:
-    """Check the constraints within and between entries.
+    """Validate each tokens file entry as a whole, and check that the entries are consistent with each other.
 
-    Invalid values have already been reported and are absent from the entries, so checks that need them are skipped.
+    If a value was already reported as invalid, it is missing from its entry, and checks that depend on it are skipped.
     """
     first_with_credential: dict[str, int] = {}  # the index of the first entry with each hash or certificate
     first_with_name: dict[str, int] = {}
@@ -273,7 +277,7 @@ def _check_no_impersonation(entry: Draft, path: Path, nodes: frozenset[str]) -> 
 
 
 def _check_limited_roles(entry: Draft, path: Path) -> Iterator[Fault]:
-    """Check that a stream-limited entry does not have a role that would bypass the limit."""
+    """Check that a stream-limited principal has no role that would let it bypass its stream restriction."""
     other_roles = entry.get("roles", frozenset()) - LIMITED_ROLES
     if other_roles and entry.get("streams", ALL_STREAMS).is_limited:
         wrong = f"cannot be combined with the {' or '.join(sorted(other_roles))} role"
@@ -281,7 +285,7 @@ def _check_limited_roles(entry: Draft, path: Path) -> Iterator[Fault]:
 
 
 def _check_same_rates(entries: list[Draft], first: int, index: int) -> Iterator[Fault]:
-    """Check that the entry at ``index`` has the same rate limits as the ``first`` entry with that name."""
+    """Check that the tokens file entries at ``first`` and ``index``, which share a name, have equal rate limits."""
     for key in ("rate", "rate_bytes"):
         if key in entries[first] and key in entries[index] and entries[first][key] != entries[index][key]:
             wrong = f"value differs from principals[{first}], which has the same name"

@@ -1,4 +1,7 @@
-"""Principal roles. This module is separate so that clients can load the RPC table without the config parser."""
+"""The roles that a principal can have.
+
+They are defined in a separate module so that clients can import the RPC table without importing the config parser.
+"""
 
 from enum import StrEnum
 

@@ -29,7 +29,7 @@ _ORDERED = (
 
 
 def check(draft: Draft) -> list[Fault]:
-    """Return an error for every rule that the draft breaks."""
+    """Run all cross-key checks on the draft config and return one error per violation."""
     rules = (
         _check_nodes,
         _check_this_node,
@@ -46,9 +46,10 @@ def check(draft: Draft) -> list[Fault]:
 
 
 def read_environment(draft: Draft, env: Mapping[str, str]) -> tuple[Draft, list[Fault]]:
-    """Return the fields that the environment overrides, and an error for each invalid variable.
+    """Return the config fields that environment variables override, and an error for each invalid variable.
 
-    Empty variables are rejected, so that a script that fails to set the token cannot disable authentication.
+    A variable that is set but empty is invalid. Otherwise a script that accidentally exports an empty AUTH_TOKEN could
+    disable authentication.
     """
     overrides: Draft = {}
     faults = []
@@ -69,23 +70,27 @@ def read_environment(draft: Draft, env: Mapping[str, str]) -> tuple[Draft, list[
 def _listen_at(listen: str | None, port: str) -> str | None:
     """Return ``listen`` with its port replaced, or None if it is not a valid address. Raises BadValue."""
     if not is_port(port):
-        raise BadValue(f"{shown(port)} is not a port number", "set a number from 1 to 65535, or unset it")
+        raise BadValue(
+            f"{shown(port)} is not a port number", "set the variable to a number from 1 to 65535, or unset it"
+        )
     split = split_address(listen) if listen else None
     return join_address(split.host, int(port)) if split else None
 
 
 def _checked_token(token: str) -> str:
     """Return the token if it is long enough and valid in a request header. Raises BadValue."""
-    remedy = f"set {TOKEN_CHARS_MIN} to {TOKEN_CHARS_MAX} printable ASCII characters without spaces, or unset it"
+    remedy = (
+        f"use {TOKEN_CHARS_MIN} to {TOKEN_CHARS_MAX} printable ASCII characters without spaces, or unset the variable"
+    )
     if not TOKEN_CHARS_MIN <= len(token) <= TOKEN_CHARS_MAX:
-        raise BadValue(f"the token is {len(token)} characters long", remedy)
+        raise BadValue(f"the token has an invalid length ({len(token)} characters)", remedy)
     if re.fullmatch(r"[!-~]+", token) is None:
         raise BadValue("the token contains whitespace or characters that are not printable ASCII", remedy)
     return token
 
 
 def _check_nodes(draft: Draft) -> Iterator[Fault]:
-    """Check that names, addresses and keys are unique, and that each key is named after its node."""
+    """Check that node names, addresses and public keys are unique, and that each key carries its node's name."""
     keys = []
     for field in ("nodes", "former_nodes"):
         for index, node in enumerate(draft.get(field, ())):
@@ -115,7 +120,7 @@ def _public_keys_with_paths(node: Draft, path: Path) -> Iterator[tuple[Path, str
 
 
 def _values_with_paths(draft: Draft, of: str, field: str) -> list[tuple[Path, str]]:
-    """Return the path and value of ``field`` for each entry in the list ``draft[of]``, skipping empty values."""
+    """Return the config path and value of ``field`` for each item of the list ``draft[of]``, unless it is empty."""
     return [((of, index, field), node[field]) for index, node in enumerate(draft.get(of, ())) if node.get(field)]
 
 
@@ -164,7 +169,7 @@ def _bare_key(line: str) -> str:
 
 
 def _listen_addresses(draft: Draft) -> list[tuple[Path, str]]:
-    """Return the addresses that the node listens on, with their paths."""
+    """Return each address that the node listens on, with the path of the config key that sets it."""
     addresses: list[tuple[Path, str]] = [
         (("listen",), draft.get("listen", "")),
         (("tls", "mutual_listen"), (draft.get("tls") or {}).get("mutual_listen", "")),
@@ -180,7 +185,10 @@ def _check_metrics(draft: Draft) -> Iterator[Fault]:
 
 
 def _check_loopback(draft: Draft) -> Iterator[Fault]:
-    """Require loopback addresses unless TLS is enabled, because tokens and records would be sent in cleartext."""
+    """Check that all addresses are loopback addresses if TLS is disabled.
+
+    Otherwise tokens and records would be sent over the network in cleartext.
+    """
     if draft.get("tls") is not None:
         return
     for path, address in [*_listen_addresses(draft), *_values_with_paths(draft, "nodes", "address")]:
@@ -195,7 +203,7 @@ def _check_loopback(draft: Draft) -> Iterator[Fault]:
 
 
 def _check_mutual_addresses(draft: Draft) -> Iterator[Fault]:
-    """Check that every node has a unique ``mutual_address`` if TLS is enabled, and that none has one otherwise."""
+    """Check each node's ``mutual_address``: it must be set and unique with TLS, and must be omitted without TLS."""
     tls = draft.get("tls")
     mutual_addresses = _values_with_paths(draft, "nodes", "mutual_address")
     if tls is None:
@@ -223,7 +231,7 @@ def _check_mutual_addresses(draft: Draft) -> Iterator[Fault]:
 
 
 def _check_expiry_days(draft: Draft) -> Iterator[Fault]:
-    """Check that certificate expiry notices start no later than the warnings."""
+    """Check that ``tls.warn_days`` does not exceed ``tls.notice_days``."""
     tls = draft.get("tls") or {}
     if "warn_days" in tls and "notice_days" in tls and tls["warn_days"] > tls["notice_days"]:
         wrong = f"tls.warn_days ({tls['warn_days']}) exceeds tls.notice_days ({tls['notice_days']})"
@@ -243,7 +251,7 @@ def _check_write_concern(draft: Draft) -> Iterator[Fault]:
 
 
 def default_failover_s(heartbeat_s: float) -> float:
-    """Return the default for timeouts.failover, which is valid regardless of the other timeouts."""
+    """Return the default for ``timeouts.failover``, raised to HEARTBEATS_MIN heartbeat intervals if necessary."""
     return max(Timeouts().failover_s, HEARTBEATS_MIN * heartbeat_s)
 
 

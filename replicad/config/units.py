@@ -49,7 +49,10 @@ def parse_duration(value: object) -> float:
 
 
 def parse_period(text: str, *, max_s: float = MAX_PERIOD_S) -> float:
-    """Convert a positive duration to seconds. The unit is required because ``400`` could easily mean days."""
+    """Convert a positive duration to seconds.
+
+    The unit is required, because a bare number such as ``400`` might be intended as days rather than seconds.
+    """
     with suppress(ValueError):
         seconds = parse_duration(text)
         if _has_unit(text) and 0.001 <= seconds <= max_s:

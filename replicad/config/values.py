@@ -89,7 +89,7 @@ class Text(Key):
         if not value.strip():
             raise BadValue("value is empty", "set a value")
         if len(value) > TEXT_CHARS:
-            raise BadValue(f"value is {len(value)} characters long", f"use at most {TEXT_CHARS} characters")
+            raise BadValue(f"value is too long ({len(value)} characters)", f"use at most {TEXT_CHARS} characters")
         return value
 
 
@@ -135,7 +135,7 @@ class FieldNames(Names):
 
 
 class Fingerprint(Text):
-    """An ID key fingerprint. Errors do not echo an invalid value, because it may be the key itself."""
+    """The fingerprint of an ID key. Error messages omit the value, in case the secret key was entered by mistake."""
 
     def read(self, value: object) -> str:
         if not isinstance(value, str) or not re.fullmatch("sha256:[0-9a-f]{16}", value):
@@ -154,7 +154,7 @@ class PathText(Text):
         if not text.isprintable():
             raise BadValue(f"{shown(text)} contains control characters", "write the path on one line")
         if text.startswith("~"):
-            raise BadValue(f"{shown(text)}: ~ is not expanded", "use the full path")
+            raise BadValue(f"{shown(text)}: ~ is not expanded to the home directory", "use the full path")
         return text
 
     def form(self) -> str:
@@ -205,7 +205,7 @@ class Choice(Key):
 
 
 class Choices(Choice):
-    """A subset of ``words``, deduplicated and returned in declaration order."""
+    """A list of values chosen from ``words``. The result is deduplicated and sorted in the order of ``words``."""
 
     def read(self, value: object) -> Any:
         if not isinstance(value, list | tuple):
@@ -267,7 +267,7 @@ class BoundedNumber(Key):
     what: ClassVar[str]  # the type name used in messages
 
     def parse(self, value: object) -> Any:
-        """Parse the number, or raise a ValueError whose message is the remedy."""
+        """Convert a YAML value to a number, or raise a ValueError that explains how to correct the value."""
         raise NotImplementedError
 
     def read(self, value: object) -> Any:

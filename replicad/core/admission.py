@@ -132,7 +132,7 @@ class Posts:
         return self._resolve(post, stored_size)
 
     def _admit_all(self, post: Post) -> None:
-        """Admit a post whose messages are all new, as one run."""
+        """Admit a post whose messages are all new, assigning them consecutive offsets."""
         messages = post.messages
         post.runs.append(Run(0, len(messages), self.next_offset, duplicate=False))
         self._enqueue(messages, post.author)
@@ -205,9 +205,10 @@ class Posts:
         return post.on_disk | self.ids.offsets_of(post.messages.ids)
 
     def _admit_each(self, post: Post, offsets: dict[str, int]) -> list[Effect]:
-        """Admit a post one message at a time.
+        """Admit a post, classifying each message as new, a duplicate or a conflict.
 
-        ``offsets`` must contain all of the post's existing IDs, and their records must already have been read.
+        For every ID in the post that is already in use, ``offsets`` must contain the record's offset, and the record
+        must already have been read.
         """
         messages = post.messages
         new_indexes: list[int] = []
@@ -254,10 +255,10 @@ class Posts:
                 self._guesses.charge(post.author, offset, now=post.arrived_at)
 
     def _size_mismatch(self, expected_size: int) -> ServiceError:
-        """Return the error for a conditional post whose expected offset is not the next offset.
+        """Return the error for a conditional post whose ``expected_size`` does not match the next free offset.
 
-        The error is retryable if the offset belongs to a queued message. That message may still be rejected, in which
-        case a delayed attempt of this post would succeed.
+        If the expected offset is assigned to a message that is still queued, the error is retryable. The queued message
+        may yet be rejected, which would free the offset and let a later attempt of this post succeed.
         """
         first_queued_offset = self.next_offset - sum(len(part.messages) for part in self._queue)
         if first_queued_offset <= expected_size < self.next_offset:
@@ -285,10 +286,10 @@ class Posts:
         return self._resolve(post, stored_size)
 
     def read_failed(self, ticket: int, text: str, *, in_record: bool = False) -> list[Effect]:
-        """Fail a post whose duplicate check could not be completed. None of its messages is treated as new.
+        """Fail a post because its duplicate check could not be completed. None of its messages is appended.
 
-        The outcome is reported as unknown if any of the IDs was found in the log, because the post may be a retry of
-        one that was already stored. This includes an ID that points to a corrupt record, as indicated by ``in_record``.
+        Unless the lookup showed that all IDs are new, the outcome is reported as unknown, because an earlier attempt
+        may have stored the messages. ``in_record`` means that an ID was found but its record is corrupt.
         """
         post = self._held.pop(ticket, None)
         if post is None:
@@ -331,7 +332,7 @@ class Posts:
         return parts
 
     def stored(self, size: int) -> list[Effect]:
-        """Resume the parked posts that were waiting for records below ``size`` to be stored."""
+        """Resume the posts whose duplicate check was waiting for records below offset ``size`` to reach the disk."""
         self.ids.trim(stored_size=size)
         if not self._parked:
             return []
@@ -391,7 +392,7 @@ class Posts:
         return []
 
     def author_of(self, ticket: int) -> str:
-        """Return the author of a post that is waiting for a disk read, or "" for any other ticket."""
+        """Return the author of the post identified by ``ticket`` if it is waiting for a disk read, or "" otherwise."""
         return self._held[ticket].author if ticket in self._held else ""
 
     def next_deadline(self) -> float:
@@ -441,9 +442,10 @@ class Posts:
         return []
 
     def _reject_parked(self, error: ServiceError, tip: int) -> list[Effect]:
-        """Reject the posts that were waiting to be compared with a rejected message.
+        """Reject the posts whose duplicate check was waiting for a queued message that has now been rejected.
 
-        The outcome is unknown for IDs that are already in a batch, because the batch may still be stored.
+        If a message's ID is already in a batch, its outcome is reported as unknown, because the batch may still be
+        stored.
         """
         rejected = [parked.post for parked in self._parked if parked.needed_size > tip]
         self._keep_parked([parked for parked in self._parked if parked.needed_size <= tip])
@@ -478,7 +480,7 @@ def _nodes_with(end: int, sizes: Sequence[int]) -> int:
 
 
 def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -> None:
-    """Extend the last run with a message if possible; otherwise start a new run."""
+    """Add a message to the last :class:`Run` in ``runs``, or start a new Run if it does not continue that one."""
     if runs:
         last = runs[-1]
         is_next = index == last.first_index + last.count and offset == last.first_offset + last.count
@@ -553,8 +555,9 @@ def _same_message(messages: Messages, index: int, other: int) -> bool:
 def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author: str) -> bool:
     """Return whether a message has the same payload and headers as a stored record, regardless of author.
 
-    A retry that was re-encrypted has a different payload. It still matches if the headers do, because they include a
-    tag of the plaintext. Since anyone can copy a tag, this exception applies only to the stored record's author.
+    Encrypted messages are a special case, because encrypting a message again changes its payload. Their headers include
+    a tag derived from the plaintext, so equal headers count as a match. Since anyone can copy a tag, this applies only
+    if the message and the record have the same author.
     """
     version, _, _, _, length, payload_digest, stored_headers_digest, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
     payload = messages.payloads[index]

@@ -49,7 +49,7 @@ class Backlog:
         self._bytes.take(author, messages.size_bytes)
 
     def give(self, author: str, messages: Messages) -> None:
-        """Release the charge for messages that will not be batched."""
+        """Remove messages from the author's backlog because they will never be added to a batch."""
         self.cost.give(author, _cost_bytes(messages))
         self._bytes.give(author, messages.size_bytes)
 
@@ -58,7 +58,7 @@ class Backlog:
         self._appended.append((end, author, _cost_bytes(messages), messages.size_bytes))
 
     def committed(self, size: int, now: float) -> None:
-        """Release the charges for records below offset ``size`` and update the estimated commit rate."""
+        """Remove the records below offset ``size`` from their authors' backlogs and update the commit rate estimate."""
         if not self._appended:
             return
         self._pace_bytes *= math.exp((self._pace_at - now) / PACE_S)

@@ -60,15 +60,19 @@ class PrefixSearch:
 
 
 class RootSearch:
-    """A :class:`PrefixSearch` against one peer: requests both roots at each size and compares them.
+    """Runs a :class:`PrefixSearch` against one peer by comparing the local and remote Merkle roots at each size.
 
-    Roots that are in memory or in the peer's Promise are not requested.
+    A root is requested only if it is not already available in memory or in the peer's Promise.
     """
 
     __slots__ = ("_own_root", "_peer_root", "_promise", "_search", "_session", "low", "peer", "steps")
 
     def __init__(self, peer: str, session: int, promise: Promise, *, low: int, high: int) -> None:
-        """Search between sizes ``low`` and ``high``. Local disk reads are tagged with ``session``."""
+        """Prepare a search between the log sizes ``low`` and ``high``.
+
+        ``session`` identifies the replication stream. It is attached to disk reads so that stale results can be
+        discarded.
+        """
         self.peer = peer
         self.low = low
         self.steps = 0  # comparisons that had to wait for a root

@@ -20,7 +20,7 @@ QUICK_PROBES = 3
 
 
 class DiskWatch:
-    """Runs one probe at a time and keeps ``state`` up to date."""
+    """Tracks the disk's health in ``state`` by timing small synced writes (probes), one at a time."""
 
     def __init__(self) -> None:
         self.state = DiskState.OK
@@ -31,7 +31,10 @@ class DiskWatch:
         self._quick_probes = 0  # fast probes since the last slow or failed one
 
     def check(self, now: float, settings: CoreSettings) -> list[Effect]:
-        """Start a probe if one is due, or assess the running probe, which may never complete on a hung disk."""
+        """Start a disk probe if one is due. If a probe is already running, check how long it has been pending.
+
+        Waiting for the probe's result is not enough, because it may never complete on a hung disk.
+        """
         if self._probe_started_at != NEVER:
             waited_s = now - self._probe_started_at
             self._downgrade(waited_s, settings, f"a synced write has been pending for {waited_s:.0f} s")
@@ -71,7 +74,7 @@ class DiskWatch:
             self._probe_started_at = min(now, self._probe_started_at + paused_s)
 
     def _downgrade(self, took_s: float, settings: CoreSettings, detail: str) -> None:
-        """Downgrade the state if a probe of this duration warrants it. Never upgrades the state."""
+        """Mark the disk as slow or stalled if the probe's duration warrants it. This never improves ``state``."""
         is_slow = took_s >= settings.check_s and self._slow_s + took_s >= SLOW_CHECKS * settings.check_s
         if took_s >= settings.stalled_s:
             self.state = DiskState.STALLED

@@ -42,7 +42,7 @@ from replicad.log.voters import VoterList
 
 @dataclass(frozen=True, slots=True)
 class StorePromise:
-    """Persist the promise for this epoch and the membership. Completes with :class:`PromiseStored`."""
+    """Persist this node's promise for ``epoch``, along with ``membership``. Completes with :class:`PromiseStored`."""
 
     epoch: int
     master: str
@@ -105,7 +105,7 @@ class ProbeDisk:
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """This node's committed records differ from the master's. Reject reads until the node is back in sync."""
+    """Reject reads until this node is back in sync, because its committed records differ from the master's."""
 
     master: str
 
@@ -120,7 +120,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Hangup:
-    """Close the stream to this peer after flushing pending frames. The node that opened it will reconnect."""
+    """Flush pending frames and close the stream to this peer. Whichever node opened the stream will reconnect."""
 
     peer: str
     reason: str
@@ -128,7 +128,7 @@ class Hangup:
 
 @dataclass(frozen=True, slots=True)
 class ReadBatches:
-    """Read complete batches from disk. Completes with :class:`BatchesRead` for the same peer and session."""
+    """Read complete batches from disk. Completes with a :class:`BatchesRead` that echoes ``peer`` and ``session``."""
 
     peer: str
     session: int
@@ -139,7 +139,7 @@ class ReadBatches:
 
 @dataclass(frozen=True, slots=True)
 class ReadRoot:
-    """Read the root at ``size``, which must be on disk. Completes with :class:`RootRead`."""
+    """Read the Merkle root of the first ``size`` records, which must be on disk. Completes with :class:`RootRead`."""
 
     peer: str
     session: int
@@ -200,7 +200,7 @@ class SwitchoverEnded:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Exit the process because operator intervention is required. ``event`` names the log event."""
+    """Exit the process because operator intervention is required. ``event`` is the name of the log event to emit."""
 
     event: str
     text: str
@@ -223,7 +223,7 @@ class Lead:
 
     @property
     def needs_all(self) -> bool:
-        """Whether this campaign may count recovering voters. Doing so requires a promise from every voter."""
+        """Whether this campaign needs a promise from every voter. Only such a campaign may count recovering voters."""
         return self.bootstrap or self.accept_data_loss
 
 
@@ -272,7 +272,7 @@ class StateChanged:
 
 @dataclass(frozen=True, slots=True)
 class LogEvent:
-    """Emit a log event. Events are logged per state change, never per message."""
+    """Emit a diagnostic log event. Use this only for state changes, never for individual messages."""
 
     level: str  # debug | info | warning | error
     event: str  # a stable name that monitoring may match
@@ -330,7 +330,10 @@ class Withdraw:
 
 @dataclass(frozen=True, slots=True)
 class Confirm:
-    """Confirm for a linearizable read that this node is still the master. Completes with :class:`Confirmed`."""
+    """A request to confirm that this node is still the master, made before serving a linearizable read.
+
+    Completes with :class:`Confirmed`.
+    """
 
     ticket: int
 
@@ -346,7 +349,8 @@ class Promote:
 class Unfit:
     """Reports whether this node is eligible to become master.
 
-    ``reason`` is "" if it is. An ineligible node can be promoted only if the operator accepts data loss.
+    ``reason`` explains why the node is ineligible, or is "" if it is eligible. An ineligible node can be promoted only
+    if the operator accepts data loss.
     """
 
     reason: str
@@ -467,7 +471,10 @@ class PortChecked:
 
 @dataclass(frozen=True, slots=True)
 class CertificateChecked:
-    """Whether this node's certificate has expired. If so, existing connections keep working but new ones fail."""
+    """Reports whether this node's certificate has expired.
+
+    With an expired certificate, existing connections keep working but new connections fail.
+    """
 
     has_expired: bool
 

@@ -40,9 +40,10 @@ def pre_vote_reply(settings: CoreSettings, log: LocalLog, now: float, *, epoch: 
 
 
 def caller_rejection(settings: CoreSettings, log: LocalLog, frame: PreVote | Prepare) -> Refused | None:
-    """Return a rejection if the caller is unknown or belongs to a different cluster or log; otherwise None.
+    """Return a rejection if the peer is unknown or belongs to a different cluster or log, or None to accept it.
 
-    An empty node does not belong to any log yet. These rejections are unrelated to epochs, so ``promised_epoch`` is 0.
+    Log IDs are compared only if both nodes have a log. The rejection's ``promised_epoch`` is always 0, because these
+    checks do not involve epochs.
     """
     if isinstance(frame, PreVote):
         caller = frame.node
@@ -80,7 +81,7 @@ def epoch_rejection(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
 
 
 def behind_start_offset_text(node: str, begin: int) -> str:
-    """Explain that this node cannot become master because ``node`` has deleted records that it needs."""
+    """Return the message for a candidate that is missing records that the peer ``node`` has already deleted."""
     return (
         f"this node is missing records below offset {begin}, which {node} has deleted: "
         f"run `replicad-cli promote {node}`"

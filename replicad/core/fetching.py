@@ -126,9 +126,10 @@ class Fetcher:
         return []
 
     def _end_search(self, source: _Source, search: RootSearch) -> list[Effect]:
-        """If the search has finished, truncate the local log to the common prefix.
+        """If the search for the common prefix has finished, truncate the local log to that prefix.
 
-        :meth:`handle` receives the result of DropTail, and the next :meth:`advance` sends the first Fetch.
+        Truncation is asynchronous: :meth:`handle` receives its result, after which :meth:`advance` sends the first
+        Fetch.
         """
         log = self._log
         agreed = search.agreed
@@ -150,7 +151,7 @@ class Fetcher:
         return [DropTail(agreed, f"{search.peer} has a more recent log that diverges at offset {agreed}")]
 
     def _supplied(self, peer: str, batches: Collection[Batch]) -> list[Effect]:
-        """Store the fetched batches. At the first invalid batch, stop and close the source's stream."""
+        """Store the fetched batches. If a batch is invalid, stop and disconnect from the worker that sent it."""
         effects: list[Effect] = []
         try:
             if not batches:
@@ -165,7 +166,7 @@ class Fetcher:
         return effects
 
     def interrupt(self, reason: str) -> list[Effect]:
-        """Stop fetching and close the source's stream. The source may be selected again once it reconnects."""
+        """Stop fetching and disconnect from the source worker, which may be selected again once it reconnects."""
         if self.source is None:
             return []
         worker = self.source.worker

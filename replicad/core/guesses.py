@@ -1,8 +1,10 @@
-"""Limit how fast a principal can test guesses against another author's record (ADR 0060).
+"""Limit how fast a principal can guess the content of another author's record (ADR 0060).
 
-Posting under an existing ID reveals whether the content matches. Each mismatch fills a leaky bucket for that principal
-and record, and admission skips the comparison while the bucket is full. A comparison that never ran cannot leak through
-timing, metrics or later responses. A principal's own records need no limit, because it can fetch their receipts.
+Posting a message under an existing ID reveals whether the message matches the stored record. Mismatches are therefore
+rate-limited with a leaky bucket per principal and record. While the bucket is full, the master skips the comparison
+entirely, so that the result cannot leak through timing, metrics or later responses.
+
+A principal's own records are exempt, because it can already read them by fetching their receipts.
 """
 
 from __future__ import annotations

@@ -71,9 +71,9 @@ def rank_of(reason: str) -> int:
 
 
 def is_warning(reason: str) -> bool:
-    """Return whether a problem can persist for days without affecting replication.
+    """Return whether a problem is only a warning, meaning that it can persist for days without affecting replication.
 
-    The verdict never cites such a problem as the reason why a node lags or the cluster rejects posts.
+    The cluster's health verdict therefore never cites a warning as the cause of replication lag or rejected posts.
     """
     return rank_of(reason) >= rank_of(Reason.DAMAGED)
 
@@ -88,7 +88,7 @@ class Problem(NamedTuple):
     private_text: str = ""  # details for `systemctl status`; never sent to clients
 
     def with_values(self, **values: str | int) -> Problem:
-        """Return a copy of this problem with the given values."""
+        """Return a copy of this problem with its ``values`` field replaced by the keyword arguments."""
         return self._replace(values=tuple((name, str(values[name])) for name in sorted(values)))
 
     def value(self, name: str) -> str:
@@ -99,7 +99,8 @@ class Problem(NamedTuple):
 def rejected_files(reason: Reason, text: str, *, node: str, errors: str) -> Problem:
     """Return the problem to report when a node rejects files supplied by the operator.
 
-    ``errors`` never leaves the host, because it may quote the files and problems are visible to all readers.
+    Problems are visible to all readers, but ``errors`` may quote the contents of the files. It is therefore stored as
+    ``private_text``, which never leaves the host.
     """
     remedy = f"on {node}, fix the errors in the {reason} log events; then run `systemctl reload replicad`"
     return Problem(reason.value, text, remedy, private_text=errors)
@@ -144,9 +145,9 @@ class Observed:
         return [other for other in others if other != node and other not in links_down]
 
     def failed_callers(self, node: str, settings: CoreSettings) -> list[str]:
-        """Return the voters that cannot reach ``node``, if there are so many that ``node`` must be at fault.
+        """Return the voters that cannot connect to ``node``, but only if the remaining voters are not a majority.
 
-        The result is empty as long as ``node`` and the voters that can reach it form a majority.
+        In that case, ``node`` itself is considered to be at fault. Otherwise the result is empty.
         """
         failed = [voter for voter in settings.voter_list if node in self.reports.get(voter, _NO_FAULT).links_down]
         if settings.voters - len(failed) >= settings.commit_quorum:
@@ -154,7 +155,10 @@ class Observed:
         return failed
 
     def fault_of(self, node: str, settings: CoreSettings) -> str:
-        """Return a fault that makes ``node`` unsuitable as master, or "". Clients cannot trigger these faults."""
+        """Describe the fault that makes ``node`` unsuitable as master, or return "" if there is none.
+
+        Only disk, certificate and connectivity faults are considered, none of which a client can trigger.
+        """
         if disk := self.disk_of(node):
             return f"its disk is {disk}"
         if self.has_expired(node):

@@ -51,7 +51,10 @@ class _Conflict(NamedTuple):
 
 
 class Instances:
-    """Tracks peer processes. A process is rejected only if an older instance of its node responds to a ping."""
+    """Tracks peer processes in order to detect duplicate instances of a node.
+
+    A process is rejected as a duplicate only if an older process with the same node name still responds to a ping.
+    """
 
     def __init__(self) -> None:
         self._processes: dict[str, _Process] = {}  # by stream
@@ -123,7 +126,10 @@ class Instances:
         return self._reject(conflict, settings.node, now) if conflict else []
 
     def _register(self, peer: str, process: _Process, *, deadline: float) -> list[Effect]:
-        """Record the process behind a stream. If another process has the same node name, ping the older one."""
+        """Record which remote process a stream belongs to.
+
+        If another process has the same node name, ping the older of the two to find out whether it is still running.
+        """
         # A process can have two streams. Deduplicate with a dict, which unlike a set preserves order.
         others = dict.fromkeys(other for other in self._processes.values() if other.conflicts_with(process))
         self._processes[peer] = process
@@ -136,7 +142,7 @@ class Instances:
         return effects
 
     def _reject(self, conflict: _Conflict, node: str, now: float) -> list[Effect]:
-        """Tell the younger process to stop, since the older one responded. ``node`` is the local node's name."""
+        """Tell the younger of two duplicate instances to stop. ``node`` is the local node's name."""
         older = conflict.older
         streams = self._streams(conflict.younger)
         if not streams:
@@ -152,7 +158,7 @@ class Instances:
         ]
 
     def _expire(self, now: float) -> list[Effect]:
-        """Resolve the conflicts in which the older process has disconnected or failed to respond."""
+        """Treat a suspected duplicate instance as a restart if the older process has disconnected or timed out."""
         effects: list[Effect] = []
         for number, conflict in list(self._conflicts.items()):
             streams = self._streams(conflict.older)
@@ -162,14 +168,14 @@ class Instances:
         return effects
 
     def _may_be_copy(self, peer: str) -> bool:
-        """Return whether the stream belongs to the younger process in an unresolved conflict."""
+        """Return whether the stream belongs to a process that is suspected of duplicating a running node."""
         return any(conflict.younger == self._processes.get(peer) for conflict in self._conflicts.values())
 
     def _streams(self, process: _Process) -> list[str]:
         return [peer for peer, owner in self._processes.items() if owner == process]
 
     def _close(self, streams: list[str], reason: str) -> list[Effect]:
-        """Close these streams and discard their frames, whether held or still in flight."""
+        """Close these streams and discard their frames, including frames that are buffered or have yet to arrive."""
         for peer in streams:
             self._forget(peer)
         self._closing.update(streams)

@@ -54,7 +54,7 @@ class RecentBatches:
         return self._by_offset.get(offset)
 
     def root_at(self, size: int) -> bytes | None:
-        """Return the root at ``size`` if a cached batch ends there."""
+        """Return the Merkle root at log size ``size``, or None if no cached batch ends at that size."""
         for batch in reversed(self._batches):
             if batch.end == size:
                 return batch.root
@@ -120,7 +120,7 @@ class LocalLog:
         return self.lists.history if self.lists else ""
 
     def appended(self, append: Append, tree: Tree) -> None:
-        """Add a batch in memory. ``tree`` already includes its records."""
+        """Add a batch to the in-memory log. ``tree`` must already include the batch's records."""
         if append.batch.epoch > self.last_epoch:
             self.epoch_offset = append.batch.first_offset
             self.lists = append.lists
@@ -176,9 +176,9 @@ class LocalLog:
 
 
 def _parse_epoch_record(record: EpochRecord | None) -> tuple[int, EpochLists | None]:
-    """Return the record's offset and voter lists.
+    """Return an epoch record's offset and voter lists.
 
-    The record was validated before it was stored, so a parse failure raises CorruptionError.
+    Raises CorruptionError if the record cannot be parsed, since it was valid when it was stored.
     """
     if record is None:
         return NO_EPOCH_OFFSET, None

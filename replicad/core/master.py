@@ -310,7 +310,10 @@ class Master:
         return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:
-        """Resume a post's duplicate check. A duplicate of an old record may already meet its write concern."""
+        """Resume a post's duplicate check with the result of the ID lookup.
+
+        The post may complete immediately, because the records that it duplicates may already meet its write concern.
+        """
         effects = self.posts.ids_found(event.ticket, event.offsets, stored_size=self.log.stored_size)
         return effects + self._respond_to_posts()
 
@@ -374,12 +377,12 @@ class Master:
 
     @property
     def _storing_voters(self) -> int:
-        """The number of voters, including this node, that can store a record before a post times out."""
+        """The number of voters, including this node, that can store a new record within the post timeout."""
         return 1 + sum(worker.is_storing for worker in self._replication.voting)
 
     @property
     def has_majority(self) -> bool:
-        """Whether the epoch is open and a majority is storing records without timing out."""
+        """Whether the epoch is open and a majority of voters can store new records within the post timeout."""
         return self.state not in (State.OPENING, State.DEPOSED) and self._storing_voters >= self.settings.commit_quorum
 
     @property
@@ -415,9 +418,9 @@ class Master:
     def _shrink_backlog(self) -> None:
         """Release records from the backlog so that their authors can post more (:mod:`replicad.core.backlog`).
 
-        Records are normally released when they commit. If commits are stuck, they are released once stored locally, so
-        that posts with a write concern below a majority can proceed. Worker lag alone must not trigger this, or a
-        writer could induce lag and then run ahead without limit.
+        Records are normally released when they commit. If commits have stalled, records are released as soon as they
+        are stored locally, so that posts with a write concern below a majority can proceed. Lagging workers alone do
+        not count as a stall; otherwise a writer could escape the backlog limit by making the workers lag.
         """
         log = self.log
         settings = self.settings
@@ -497,9 +500,9 @@ class Master:
         return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        """Record whether the disk is full.
+        """Record whether an :class:`Unfit` event reports a full disk.
 
-        Corruption is ignored here, because a master with corrupt records can still serve the intact ones.
+        The event can also report corruption, which the master ignores because it can still serve its intact records.
         """
         self._is_disk_full = event.no_space
         return []
@@ -535,7 +538,7 @@ class Master:
     # --- other nodes -------------------------------------------------------------------------------
 
     def _frame(self, event: FrameArrived) -> list[Effect]:
-        """Handle a frame. Outgoing streams are named after their workers; all other streams are incoming."""
+        """Handle a frame, which may be a response from a worker or a request on an incoming stream."""
         frame = event.frame
         worker = self.workers.get(event.peer)
         if worker is None:
@@ -599,10 +602,10 @@ class Master:
         return [log_event, *effects, follow]
 
     def _superseded(self, epoch: int, master: str) -> list[Effect]:
-        """Step down because a peer has promised an equal or higher ``epoch`` to ``master``.
+        """Step down because a peer has promised ``epoch``, which is equal to or higher than this master's epoch.
 
-        If no other node can be the master of that epoch, this node promises the epoch to itself, which allows it to
-        campaign for a higher one later.
+        If ``epoch`` is higher and was promised to another node, follow that node (``master``). Otherwise this node
+        promises the epoch to itself, so that it can campaign for a higher one later.
         """
         if epoch > self.epoch and master not in ("", self.settings.node):
             text = f"this master's epoch {self.epoch} is superseded: epoch {epoch} is promised to {master}"
@@ -629,7 +632,7 @@ class Master:
         return self._step_down("an operator accepted data loss", Lead(self.epoch, voters, accept_data_loss=True))
 
     def _take_next_voters(self) -> list[Effect]:
-        """Open a new epoch with the configured voters once a majority of them has recovered."""
+        """Complete a membership change by opening a new epoch once a majority of the new voters is in sync."""
         ready = [self.settings.node, *(worker.name for worker in self.workers.values() if worker.is_ready)]
         if not has_majority(self._next_voters, ready) or self.state is not State.OPEN:
             return []
@@ -671,7 +674,7 @@ class Master:
         return self.successor or switchover.best(self.settings, self._replication.voting)
 
     def _hand_over(self) -> list[Effect]:
-        """Start a switchover because the disk is still full, provided the other voters can run without this node."""
+        """Start a switchover because the disk remains full. Do nothing if no worker is able to take over."""
         self._hand_over_at = self._now + 2 * self.settings.failover_s  # the next attempt, if this one fails
         to = self.successor
         if not to:
@@ -729,7 +732,8 @@ class Master:
     def _must_drain_posts(self) -> bool:
         """Return whether the switchover should wait for in-flight posts to commit and be acknowledged.
 
-        It does not wait for a slow or full disk, because the target already has the records and clients will retry.
+        The switchover does not wait for posts that are held up by a slow or full local disk, because the target node
+        already has their records and the clients will retry.
         """
         if self._observed.disk_of(self.settings.node) in (DiskState.SLOW, DiskState.STALLED):
             return False

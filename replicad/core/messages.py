@@ -36,7 +36,7 @@ class RootQuery:
 
 @dataclass(frozen=True, slots=True)
 class Truncate:
-    """The logs agree up to ``size``. The worker must move its later records to quarantine."""
+    """Tells a worker to quarantine its records from offset ``size`` onward. The logs match below that offset."""
 
     size: int
 
@@ -118,14 +118,14 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """In a switchover, the master of ``epoch`` tells a worker to take over without waiting for a timeout."""
+    """Sent by the master of ``epoch`` during a switchover to make a worker campaign without waiting for a timeout."""
 
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """A node's state, from which the requester decides whether to campaign."""
+    """The response to PreVote. It describes the node's state so that the requester can decide whether to campaign."""
 
     node: str
     promised_epoch: int
@@ -146,7 +146,10 @@ class PreVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """The response to Prepare, sent once both the promise and the log described here are on disk."""
+    """The response to Prepare, which describes the worker's log.
+
+    It is sent only after both the promise and the records that it reports are on disk.
+    """
 
     node: str
     last_epoch: int
@@ -175,7 +178,7 @@ class Truncated:
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """The worker has all of the master's records below ``size`` on disk."""
+    """A worker's acknowledgment that all of the master's records below offset ``size`` are on its disk."""
 
     size: int
     probe: int

@@ -84,9 +84,9 @@ class _ClockWatch:
         return []
 
     def recent_jump(self, settings: CoreSettings) -> str:
-        """Describe a recent jump, or return "" if there was none or it has been reverted.
+        """Describe a recent wall clock jump, or return "" if there was none or it has been reverted.
 
-        This is needed only when there is no peer clock to compare with.
+        This is a fallback for detecting clock problems when no peer clock is available for comparison.
         """
         jump_s = self._offset_s - self._accepted_offset_s
         return _jump_text(jump_s) if abs(jump_s) >= settings.clock_jump_s else ""
@@ -228,7 +228,7 @@ class Monitor:
                 self._has_expired = event.has_expired
 
     def _skip_pause(self, paused_s: float) -> None:
-        """Avoid blaming the disk or the links for time during which this process was paused."""
+        """Adjust the timers after a process pause, so that it is not mistaken for a disk or network fault."""
         self._check_at = self._now
         self._disk.skip_pause(paused_s, self._now)
         for peer in self._peers.values():
@@ -276,7 +276,10 @@ class Monitor:
     # --- links -------------------------------------------------------------------------------------
 
     def _check_link(self, name: str, peer: _Peer) -> list[Effect]:
-        """Expire a stale report and mark a silent link as down. If the silence persists, force a reconnect."""
+        """Check the link to one peer, and discard the peer's health report if it is stale.
+
+        If the peer has stopped responding, mark the link as down. If it stays unresponsive, force a reconnect.
+        """
         settings = self._settings
         if self._now >= peer.reported_at + REPORT_CHECKS * settings.check_s:
             peer.report = None
@@ -303,7 +306,7 @@ class Monitor:
         return [self._ping(name)] if is_up else []
 
     def _ping(self, name: str) -> Effect:
-        """Send the next ping and start the response timer, unless it is already running."""
+        """Send the next ping. Start the response timer unless it is still running for an earlier ping."""
         peer = self._peers[name]
         padding = PADDING if peer.pings % PADDED_EVERY == 0 else b""
         peer.pings += 1
@@ -338,7 +341,7 @@ class Monitor:
         return tuple(name for name, peer in self._peers.items() if peer.is_down or peer.is_closed)
 
     def _ping_arrived(self, stream: str, ping: Ping) -> list[Effect]:
-        """Store the sender's report. A ping request triggers a response; a response marks the link as up."""
+        """Store the health report in a ping. Respond if the ping is a request; otherwise mark the link as up."""
         sender = self._instances.node_of(stream) or stream
         peer = self._peers.get(sender)
         if peer is None:  # the stream belongs to a rejected node
@@ -359,10 +362,10 @@ class Monitor:
         return []
 
     def _clock_ahead_s(self, response: Ping) -> float:
-        """Return the smallest clock skew consistent with a ping response; negative if the sender is behind.
+        """Estimate how many seconds the peer's clock is ahead of the local clock (negative if it is behind).
 
-        The sender read its clock at some point during the round trip, so a correct clock can appear to be behind by up
-        to the round-trip time, but never ahead.
+        The peer read its clock at some point during the ping's round trip, so even a correct clock can appear to be
+        behind by up to the round-trip time. The estimate is the smallest skew consistent with the response.
         """
         ahead_ms = response.time_ms - self._wall_ms
         if ahead_ms > 0:
@@ -462,9 +465,9 @@ class Monitor:
             yield Problem(Reason.CLOCK_DIFFERS.value, text, f"on the host with the wrong time: {SYNCHRONIZE}")
 
     def _others_can_call(self, name: str) -> bool:
-        """Return whether any other peer can reach node ``name``.
+        """Return whether any other peer reports that it can reach node ``name``.
 
-        If no other peer has a current report, return whether ``name`` itself has recently sent one.
+        If no other peer has sent a recent health report, ``name`` is considered reachable if it has sent one itself.
         """
         third_nodes = [node for node in self.observed.reports if node not in (name, self._settings.node)]
         if not third_nodes:
@@ -507,7 +510,8 @@ def _digest_of(digests: Collection[str], group: str) -> str | None:
 def _is_outvoted(differing: Collection[str], *, among: Collection[str]) -> bool:
     """Return whether this node differs from more than half of the peers in ``among``.
 
-    Both sides of a mismatch can see it, and this rule keeps the majority side from reporting it.
+    A clock or settings mismatch is visible from both sides. This test prevents the nodes in the majority from reporting
+    it as their own problem.
     """
     return 2 * len(differing) > len(among)
 

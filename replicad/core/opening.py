@@ -94,7 +94,7 @@ class Opening:
 
     @property
     def cannot_fetch(self) -> str:
-        """Why this node cannot obtain the most recent log and must give up, or ""."""
+        """The reason why this node cannot obtain the most recent log and must abandon the epoch, or "" if none."""
         return self._fetcher.failure
 
     def start(self, now: float) -> list[Effect]:
@@ -130,9 +130,9 @@ class Opening:
         return self._fetcher.handle(event)
 
     def _update_progress(self, now: float) -> None:
-        """Update ``progress_at`` if any progress measure has reached a new maximum.
+        """Update ``progress_at`` if a progress counter, such as the number of promises, has reached a new maximum.
 
-        Comparing with the maximum prevents a worker that keeps reconnecting from looking like progress.
+        A mere increase is not enough, because a worker that keeps reconnecting would then be mistaken for progress.
         """
         if self._fetcher.is_truncating:  # the log is shrinking, so the old marks would be out of reach for a long time
             self._high_marks = {}
@@ -194,7 +194,10 @@ class Opening:
         return effects + self._try_begin(counted, now)
 
     def _try_begin(self, counted: set[str], now: float) -> list[Effect]:
-        """Start the epoch if every voter list in force has enough promises. The local log must be the most recent."""
+        """Start the epoch if a majority of every voter list in force has promised.
+
+        Call this only after fetching any missing records, so that the local log is the most recent one.
+        """
         in_force = self._log.lists_in_force(self._voters)
         if len(in_force) > MAX_IN_FORCE:
             self.detail = voters_text.too_many(in_force)
@@ -212,12 +215,12 @@ class Opening:
         return self._begin(lists, waived=without_majority)
 
     def _is_confirmed(self, lists: Collection[VoterList], counted: set[str]) -> bool:
-        """Return whether enough promises are known to have been on disk simultaneously.
+        """Return whether the promises that form a majority are known to have been on disk at the same time.
 
-        If one worker suffices, no probe is needed, because this node's promise was on disk when that worker promised.
+        If this node and one worker form a majority, this is always true, because this node stored its promise first.
 
-        With several workers, one could promise, lose its disk before the next one promises, and then follow an earlier
-        master again. A response to a probe sent after all the promises rules this out.
+        If several workers are needed, one worker could lose its disk before the next has promised, and go back to
+        following an earlier master. To rule this out, the workers must respond to a probe sent after the last promise.
         """
         if any(_has_all_majorities(lists, {self._node, name}) for name in counted):
             return True
@@ -229,7 +232,7 @@ class Opening:
         return _has_all_majorities(lists, confirmed)
 
     def _probe(self, now: float) -> list[Effect]:
-        """Send a new probe if a promise has arrived since the last probe. A probe confirms only earlier promises."""
+        """Send a new probe if a promise has arrived since the last probe, which cannot confirm that promise."""
         sessions = {name: self._replication.workers[name].session for name in self._promises}
         if all(self._probed_sessions.get(name) == session for name, session in sessions.items()):
             return []
@@ -258,9 +261,10 @@ class Opening:
     def _sources(self, counted: set[str]) -> list[Promise]:
         """Return the promises of the nodes whose logs this master may adopt.
 
-        A master resumed from a memory snapshot writes different records at offsets that its epoch has already used,
-        until it detects the rollback and starts recovering. Within one epoch, a recovering node's log must therefore
-        not win by being longer.
+        A recovering node is excluded if its log ends in the same epoch as this node's log or that of a voter that
+        counts toward the majority. Its log cannot be trusted even if it is longer: a master that is resumed from a VM
+        memory snapshot writes different records at offsets already used in its epoch, until it detects the rollback and
+        starts recovering.
         """
         promises = self._promises.values()
         counted_epochs = {promise.last_epoch for promise in promises if promise.node in counted}
@@ -283,7 +287,10 @@ class Opening:
         return [log_event, *effects, *self._fetcher.advance()]
 
     def _skip_stuck_source(self, now: float) -> list[Effect]:
-        """Abandon a source that promised but sends nothing, such as a former master with a broken link or disk."""
+        """Stop fetching from a worker that sends no records, provided that the other nodes form a majority.
+
+        Such a worker may be a former master with a broken link or disk, for example.
+        """
         source = self._fetcher.source
         if source is None or self._fetcher.is_writing or self.lead.needs_all:
             return []

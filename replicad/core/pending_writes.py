@@ -26,7 +26,10 @@ class PendingWrites:
         self.retry_at = NEVER  # when to retry the failed writes
 
     def add(self, append: Append, now: float) -> None:
-        """Track a new batch. The timer is not reset if an earlier write is pending, since that write may be hung."""
+        """Track a new batch write.
+
+        The progress timer is reset only if no earlier write is pending. Otherwise new batches could mask a hung write.
+        """
         if not self.batches:
             self.progress_at = now
         self.batches.append(append)
@@ -43,7 +46,7 @@ class PendingWrites:
         return True
 
     def retry(self, commit_size: int) -> list[Effect]:
-        """Resubmit all batches, because the runtime also discards the writes queued behind a failed one."""
+        """Resubmit all pending batches, because the runtime discards every queued write when one write fails."""
         self.retry_at = NEVER
         return [StoreBatch(append, commit_size) for append in self.batches]
 

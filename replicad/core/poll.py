@@ -37,7 +37,7 @@ class Poll:
         self._connected.add(peer)
 
     def down(self, peer: str) -> None:
-        """Forget a stream and its reply, because the peer may be dead and must not count toward a majority."""
+        """Discard a disconnected peer's reply, because the peer may be down and must not count toward a majority."""
         self._connected.discard(peer)
         self._awaiting_reply_since.pop(peer, None)
         self._replies.pop(peer, None)
@@ -57,7 +57,7 @@ class Poll:
     # --- replies -----------------------------------------------------------------------------------
 
     def responded(self, peer: str) -> None:
-        """Record that a peer replied instead of rejecting this node. Call this even for stale replies."""
+        """Clear a peer's reply timer and any earlier rejection. Call this for every reply, even a stale one."""
         self._awaiting_reply_since.pop(peer, None)
         self._rejections.pop(peer, None)
 
@@ -92,10 +92,11 @@ class Poll:
         return peer in self._rejections and self._rejections[peer].reason == "unknown"
 
     def rejection_messages(self, *, has_records: bool) -> list[str]:
-        """Describe the rejections for the status output.
+        """Return status messages that explain why peers have rejected this node.
 
-        An empty node that its peers do not recognize is reported as not listed yet. A node with records may have been
-        removed instead, so its peers' messages are shown verbatim.
+        If this node's log is empty and a peer does not recognize it, the message says that the peer's config does not
+        list it yet. If the log has records, this node may have been removed instead, so the peer's own message is
+        shown.
         """
         texts = []
         not_listing = []

@@ -52,7 +52,7 @@ class Health(StrEnum):
 
 
 class Lag(Enum):
-    """The age of a worker's oldest missing record, classified by the thresholds in CoreSettings."""
+    """How far a worker is behind, based on the age of its oldest missing record. CoreSettings sets the thresholds."""
 
     IN_TIME = "in time"
     BEHIND = "behind"
@@ -105,7 +105,10 @@ class Progress:
 
     @property
     def heard_at(self) -> float:
-        """When this voter was last heard from. PreVotes count too, because Acks can be delayed behind batches."""
+        """The time of the last contact with this worker, or 0.0 while it is recovering.
+
+        PreVotes also count as contact, because Acks can be delayed by queued batches.
+        """
         return 0.0 if self.partial else max(self.last_heard, self.pre_vote_at)
 
     @property
@@ -160,7 +163,7 @@ class Progress:
         self.in_flight_bytes = 0
 
     def down(self, reason: str) -> None:
-        """End the session, or record a failed connection attempt.
+        """Record that the worker has disconnected or that a connection attempt has failed.
 
         ``acked_size`` is not reset, because the acknowledged records are still on the worker's disk.
         """
@@ -176,15 +179,15 @@ class Progress:
         self.in_flight_bytes = 0
 
     def hang_up(self, reason: str) -> Effect:
-        """Close the session from the master's side. The transport will reconnect."""
+        """Close the replication stream to this worker. The transport reconnects automatically."""
         self.down(reason)
         return Hangup(self.name, reason)
 
     def pre_vote_arrived(self, now: float) -> None:
-        """Count a PreVote as contact, but only if the worker is connected or is rejecting batches for lack of space.
+        """Count a PreVote as contact with the worker, but only if the worker is connected or its disk is full.
 
-        A master steps down when it loses contact with a majority (watchdog.py), and PreVotes from a worker that it
-        cannot reach must not prevent that.
+        Otherwise PreVotes from workers that the master cannot reach would keep it from stepping down when it loses its
+        majority (:mod:`replicad.core.watchdog`).
         """
         if self.phase is not Phase.DOWN or self.unfit:
             self.pre_vote_at = now
@@ -220,9 +223,9 @@ class Progress:
         return self.search.request_roots(log) + self._end_search(log)
 
     def own_root_read(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
-        """Continue the search with a root read from the local disk.
+        """Continue the search for the common prefix with a Merkle root read from the local disk.
 
-        An empty ``root`` means that retention has deleted the records, in which case the session is closed.
+        If ``root`` is empty, retention has deleted the records in the meantime, so the replication stream is closed.
         """
         if not root:
             return [self.hang_up(DROPPED)]
@@ -231,13 +234,13 @@ class Progress:
         return self.search.own_root(size, root, log) + self._end_search(log)
 
     def peer_root_arrived(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
-        """Continue the search with a root of the worker's log."""
+        """Continue the search for the common prefix with a Merkle root received from the worker."""
         if self.search is None:
             return []
         return self.search.peer_root(size, root, log) + self._end_search(log)
 
     def _end_search(self, log: LocalLog) -> list[Effect]:
-        """If the search has finished, tell the worker how to make its log a prefix of the master's.
+        """If the common prefix has been found, tell the worker how to align its log with the master's.
 
         The worker handles Truncate in replica.py, and its response is passed to :meth:`truncated`.
         """
@@ -274,7 +277,7 @@ class Progress:
         return [LogEvent("info", "base_sent", text, {"peer": self.name}), Send(self.name, frame)]
 
     def _fork(self) -> list[Effect]:
-        """Reject a worker whose committed records differ. Only an operator can choose between the two logs."""
+        """Reject a worker whose committed records differ from the master's. Only an operator can resolve the fork."""
         committed = self.promise.commit_size if self.promise else 0
         self.fault = fork_text(self.name, committed)
         log_event = LogEvent("error", "fork", self.fault, {"peer": self.name})
@@ -293,7 +296,7 @@ class Progress:
     # --- batches -----------------------------------------------------------------------------------
 
     def feed(self, log: LocalLog) -> list[Effect]:
-        """Send the next batches that fit in the window. Read them from disk if they are not in memory."""
+        """Send as many batches as the flow control window allows, reading them from disk if they are not cached."""
         effects: list[Effect] = []
         while (
             self.phase is Phase.REPLICATING and self.next_offset < log.tip and self.in_flight_bytes < self.window_bytes
@@ -328,7 +331,7 @@ class Progress:
         return Send(self.name, AppendBatch(batch, log.commit_size))
 
     def acknowledged(self, ack: Ack) -> None:
-        """Handle an Ack. A size beyond what was sent is ignored."""
+        """Handle the worker's Ack. The acknowledged size is ignored if it includes records that were never sent."""
         self.probe_acked = max(self.probe_acked, ack.probe)
         self.unfit = ack.unfit
         if self.declared_whole and not ack.partial:

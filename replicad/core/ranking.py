@@ -47,13 +47,13 @@ def campaign_delay_s(settings: CoreSettings, replies: Replies) -> float:
 def bootstrap_delay_s(settings: CoreSettings, this_node: PreVoteReply) -> float:
     """Return how long to wait before retrying the creation of a new log.
 
-    If an operator ran ``init`` on two nodes by mistake, they must retry at different times.
+    The delay varies by node, so that two nodes do not keep colliding if ``init`` was run on both by mistake.
     """
     return RANK_DELAY_HEARTBEATS * settings.heartbeat_s * _jitter(this_node)
 
 
 def _best(candidates: list[PreVoteReply], replies: Replies) -> PreVoteReply:
-    """Return the candidate with the highest rank. All nodes with the same replies get the same result."""
+    """Return the highest-ranked candidate. Given the same replies, every node chooses the same candidate."""
     longest_size = max(reply.size for reply in replies.values())
 
     def sort_key(reply: PreVoteReply) -> tuple[bool, bool, int, int, int, str]:
@@ -65,7 +65,7 @@ def _best(candidates: list[PreVoteReply], replies: Replies) -> PreVoteReply:
 
 
 def _another_campaigns(this_node: PreVoteReply, replies: Replies) -> bool:
-    """Return whether another node has already promised a higher epoch to itself."""
+    """Return whether another node is already campaigning for a higher epoch."""
     return any(
         reply.promised_to == reply.node and reply.promised_epoch > this_node.promised_epoch
         for reply in replies.values()
@@ -75,8 +75,8 @@ def _another_campaigns(this_node: PreVoteReply, replies: Replies) -> bool:
 def _yields_after_tie(this_node: PreVoteReply, replies: Replies) -> bool:
     """Return whether this node should yield to an unreachable rival that campaigned for the same epoch.
 
-    The two nodes cannot compare ranks, so the one whose name sorts first has precedence. Each learns the other's name
-    from the voters' replies.
+    Because the two nodes cannot reach each other to compare ranks, the tie goes to the node whose name sorts first.
+    Each node learns its rival's name from the other voters' replies.
     """
     rivals = {reply.promised_to for reply in replies.values() if reply.promised_epoch == this_node.promised_epoch}
     took_epoch = not this_node.promised_to  # a worker omits the name when reporting a promise to itself

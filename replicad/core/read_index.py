@@ -34,11 +34,11 @@ class ReadIndex:
         return len(self._waiting)
 
     def add(self, ticket: int, *, probe: int, now: float) -> None:
-        """Queue a read until ``probe``, which was just sent, is acknowledged."""
+        """Queue a linearizable read until a majority has acknowledged the heartbeat probe numbered ``probe``."""
         self._waiting.append(_WaitingRead(probe, ticket, now))
 
     def confirm(self, probe: int) -> list[Effect]:
-        """Confirm the reads that are waiting for ``probe`` or an earlier one. A majority must have acknowledged it."""
+        """Confirm the reads waiting for probes up to ``probe``. Call this once a majority has acknowledged it."""
         effects: list[Effect] = []
         while self._waiting and self._waiting[0].probe <= probe:
             effects.append(Confirmed(self._waiting.popleft().ticket, None))

@@ -34,7 +34,7 @@ class RecentIds:
     def all_new(self, ids: Sequence[str]) -> bool:
         """Return whether the IDs are distinct and known to be new without a disk lookup.
 
-        A post never mixes reserved and ordinary IDs.
+        Only the first ID is checked for the reserved prefix, because a post never mixes reserved and ordinary IDs.
         """
         if ids[0].startswith(RESERVED_ID_PREFIX):
             return False
@@ -57,7 +57,7 @@ class RecentIds:
         self._offsets.update(zip(ids, range(first_offset, first_offset + len(ids)), strict=True))
 
     def fetched(self, ids: Sequence[str]) -> None:
-        """Account for IDs fetched from a worker while opening the epoch. Their offsets are not cached."""
+        """Register the IDs of records fetched from a worker, so that duplicate checks look them up on disk."""
         self._raise_floor(ids)
 
     def _raise_floor(self, ids: Sequence[str]) -> None:

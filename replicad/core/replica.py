@@ -64,7 +64,7 @@ _UNNUMBERED = 0
 
 @dataclass(slots=True)
 class MasterSession:
-    """A worker's most recent session with a master. A closed session is kept until a new one starts."""
+    """The state of a worker's latest replication session with a master, kept until the next session starts."""
 
     stream: str  # the name of the master's stream; "" if it is closed or no master has connected yet
     master: str
@@ -79,7 +79,10 @@ class MasterSession:
 
 
 class Replica:
-    """Applies the master's requests to the log. A disk operation may complete after its session has closed."""
+    """Applies the master's requests to the worker's log.
+
+    Disk operations are asynchronous, so they can outlive the replication session that started them.
+    """
 
     def __init__(self, settings: CoreSettings, log: LocalLog, keyring: Keyring, session: MasterSession) -> None:
         self.settings = settings
@@ -92,7 +95,10 @@ class Replica:
 
     @property
     def agrees(self) -> bool:
-        """Whether this log is known to be a prefix of the master's. Persists across sessions within an epoch."""
+        """Whether the local log is known to be a prefix of the master's log.
+
+        Once established, this remains true for the rest of the epoch, even if the master reconnects.
+        """
         return self._agreed_epoch == self.session.epoch
 
     @property
@@ -119,7 +125,11 @@ class Replica:
         return [StoreBatch(append, log.commit_size)]
 
     def _check_epoch(self, batch: Batch) -> None:
-        """Raise PeerError if the batch is from a future epoch, or is from this epoch but not signed by its master."""
+        """Check a batch's epoch and signer. Raises PeerError.
+
+        The batch must not be from a future epoch. If it is from the current epoch, the current master must have signed
+        it.
+        """
         session = self.session
         if batch.epoch > session.epoch:
             raise PeerError(
@@ -134,9 +144,9 @@ class Replica:
             )
 
     def advance_commit(self, master_commit_size: int = 0) -> None:
-        """Advance the commit size toward the master's, up to the size stored locally.
+        """Advance the local commit size to match the master's, but never beyond the records on the local disk.
 
-        Omit the argument when the master's commit size is unchanged but the local state has advanced.
+        If ``master_commit_size`` is omitted, the value previously reported by the master is used.
         """
         session = self.session
         session.master_commit_size = max(session.master_commit_size, master_commit_size)
@@ -158,7 +168,7 @@ class Replica:
         return [ReadRoot(self.session.stream, _UNNUMBERED, query.size)]
 
     def root_read(self, event: RootRead) -> list[Effect]:
-        """Send a root read from disk to the master, if the requesting session is still open."""
+        """Send the requested Merkle root to the master, unless the replication session ended during the read."""
         self._log.pending_root_reads -= 1
         if event.peer != self.session.stream:
             return []
@@ -169,16 +179,17 @@ class Replica:
     def fetch(self, fetch: Fetch) -> list[Effect]:
         """Start reading the records that a new master is missing. The result arrives in :meth:`batches_read`.
 
-        This cannot race with a truncation. A master fetches only while opening its epoch and truncates its workers only
-        afterward, and the worker sends no Promise while an earlier session's truncation is running. Nor does a faulty
-        master call for the guards in :meth:`root_query`: reading batches past the end of the log returns nothing,
-        whereas reading a root there would stop the node.
+        The read cannot race with a truncation, because a master finishes fetching before it truncates any worker's log,
+        and the worker does not send its Promise until any earlier truncation has finished.
+
+        Unlike :meth:`root_query`, this method need not guard against invalid requests. Reading batches past the end of
+        the log simply returns nothing, whereas reading a Merkle root there would stop the node.
         """
         max_bytes = min(fetch.max_bytes, self.settings.read_bytes)
         return [ReadBatches(self.session.stream, _UNNUMBERED, fetch.from_offset, self._log.stored_size, max_bytes)]
 
     def batches_read(self, event: BatchesRead) -> list[Effect]:
-        """Send batches read from disk to the master, if the requesting session is still open."""
+        """Send the requested batches to the master, unless the replication session ended during the read."""
         if event.peer != self.session.stream:
             return []
         return [Send(event.peer, Supply(tuple(event.batches), self._log.stored_size))]
@@ -186,7 +197,7 @@ class Replica:
     # --- truncation --------------------------------------------------------------------------------
 
     def truncate(self, truncate: Truncate) -> list[Effect]:
-        """Quarantine the records that are not in the master's log, or stop the node if any of them is committed.
+        """Quarantine the records that are not in the master's log. If any of them is committed, stop the node instead.
 
         The result of DropTail arrives in :meth:`tail_dropped`.
         """
@@ -204,7 +215,8 @@ class Replica:
         )
         if truncate.size > log.tip:
             raise PeerError(
-                "size", f"the master requested a truncation to {truncate.size} records, but the log has only {log.tip}"
+                "size",
+                f"the master requested a truncation to {truncate.size} records, but the local log has only {log.tip}",
             )
         if truncate.size == log.tip:  # a master with no batch to send signals agreement this way
             return self._confirm_agreement()
@@ -214,7 +226,10 @@ class Replica:
         return [DropTail(truncate.size, reason)]
 
     def tail_dropped(self, event: TailDropped) -> list[Effect]:
-        """Adopt the truncated log, and notify the master if it requested the truncation in this session."""
+        """Update the in-memory log after a truncation.
+
+        The master is notified only if it requested the truncation in the current replication session.
+        """
         log = self._log
         session = self.session
         dropped = log.tip - event.tree.size
@@ -241,15 +256,15 @@ class Replica:
         return []
 
     def expired(self, event: Expired) -> list[Effect]:
-        """Record how many records have expired locally. Installing a log base may discard those records."""
+        """Record how many records have expired locally and may therefore be discarded to install a log base."""
         self._expired_size = event.size
         return []
 
     def install_base(self, frame: InstallBase) -> list[Effect]:
         """Verify the master's log base and start replacing the local log with it.
 
-        The accompanying batch must have a valid signature from a configured node and a root that covers the base. As
-        the oldest retained batch, it may have been signed by an earlier master.
+        The batch sent with the base must be signed by a configured node, and its Merkle root must be consistent with
+        the base. The signer need not be the current master, because this is the oldest batch that the master retains.
         """
         log = self._log
         base = frame.base
@@ -263,13 +278,14 @@ class Replica:
         return self.replace_log(StoreBase(base, append))
 
     def replace_log(self, store_base: StoreBase) -> list[Effect]:
-        """Quarantine any uncommitted records or, if there are none, store the log base.
+        """Replace the local log with a log base, after quarantining any uncommitted records.
 
-        The master has no roots to compare the local records with, so only the checks in this method protect them.
+        The master has deleted the corresponding records and cannot compare them with this node's, so the checks in this
+        method are the only safeguard against data loss.
 
-        If there are uncommitted records, this method runs twice. The first call returns DropTail. When that completes,
-        ``Worker._tail_dropped`` sees ``session.base`` and calls again, unless the session has closed. The second call
-        returns StoreBase, whose result arrives in :meth:`base_stored`.
+        If there are uncommitted records, this method runs twice. The first call returns DropTail. When the truncation
+        completes, ``Worker._tail_dropped`` finds ``session.base`` set and calls this method again, unless the
+        replication session has ended. The second call returns StoreBase, whose result arrives in :meth:`base_stored`.
         """
         log = self._log
         base = store_base.base
@@ -279,11 +295,11 @@ class Replica:
         reset = f"`replicad-cli reset --follow {session.master}`"
         if log.commit_size > (self._expired_size or 0):
             why = (
-                f"its log cannot be replaced because its {log.commit_size} records have not all expired "
+                f"the local log cannot be replaced because its {log.commit_size} records have not all expired "
                 "according to the local retention.keep and clock"
             )
             raise PeerError(
-                "retention", f"{missing}, and {why}: fix the setting or the clock, or run {reset} on this node"
+                "retention", f"{missing}; {why}; correct retention.keep or the clock, or run {reset} on this node"
             )
         # A different history means that committed records may have been lost. The local history comes from the epoch
         # record at `epoch_offset` and counts only if that record is committed. It is "" if the log is empty or predates
@@ -291,8 +307,11 @@ class Replica:
         # master's start offset.
         is_history_committed = log.epoch_offset < log.commit_size
         if is_history_committed and log.history not in ("", base.retain.history):
-            why = "data loss has since been accepted, so this node may hold the only copy of some records"
-            raise PeerError("retention", f"{missing}, and {why}: run {reset} on this node")
+            why = (
+                "the local log cannot be replaced automatically because data loss has since been accepted, so this "
+                "node may hold the only copy of some records"
+            )
+            raise PeerError("retention", f"{missing}; {why}; to replace the log anyway, run {reset} on this node")
         session.base = store_base
         self.is_truncating = True
         self._agreed_epoch = 0  # not a valid epoch: the logs do not agree again until the base is stored
@@ -301,7 +320,10 @@ class Replica:
         return [store_base]
 
     def base_stored(self, event: BaseStored) -> list[Effect]:
-        """Adopt the log that starts at the new base, and notify the master if it sent the base in this session."""
+        """Update the in-memory log after a log base has been stored.
+
+        The master is notified only if it sent the base in the current replication session.
+        """
         log = self._log
         state = event.state
         session = self.session

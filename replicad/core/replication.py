@@ -24,7 +24,10 @@ from replicad.log.limits import FORMAT
 
 
 class Replication:
-    """The sessions with all workers. No Prepare is sent before the master's own promise is on disk."""
+    """Manages the master's replication sessions with all workers.
+
+    Prepare is sent to the workers only after the master's own promise is on disk.
+    """
 
     def __init__(self, settings: CoreSettings, log: LocalLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
         """Set up the replication state for each worker.
@@ -71,7 +74,7 @@ class Replication:
         return latest_first[self.settings.commit_quorum - 1]
 
     def majority_heard_at(self) -> float:
-        """Return when a majority was last heard from. Requires at least two voters."""
+        """Return the time of the last contact with a majority of voters. The cluster must have at least two voters."""
         latest_first = sorted((worker.heard_at for worker in self.voting), reverse=True)
         needed_workers = self.settings.commit_quorum - 1  # this node completes the majority
         return latest_first[needed_workers - 1]
@@ -123,9 +126,10 @@ class Replication:
         return [effect for worker in held for effect in self._compare_logs(worker)]
 
     def _compare_logs(self, worker: Progress) -> list[Effect]:
-        """Start comparing a worker's log with the master's, and set the recovery target if it is recovering.
+        """Start comparing a worker's log with the master's.
 
-        Before losing its disk, the worker may have acknowledged any record now in the log, so it must receive them all.
+        If the worker is recovering, it must catch up to the current end of the log before it counts as recovered,
+        because it may have acknowledged any of those records before it lost its disk.
         """
         if worker.partial:
             self.probe += 1
@@ -134,7 +138,7 @@ class Replication:
         return worker.begin_search(self.log)
 
     def peer_up(self, event: PeerUp, now: float) -> list[Effect]:
-        """Start a session on a new stream to a worker."""
+        """Start a replication session with a worker that has just connected."""
         worker = self.workers.get(event.peer)
         if worker is None:
             return []  # an incoming stream, whose first frame will show its purpose
@@ -142,7 +146,7 @@ class Replication:
         return [self._prepare(worker)] if self.is_promised else []
 
     def peer_down(self, event: PeerDown) -> list[Effect]:
-        """End a worker's session. Failed connection attempts are not logged here."""
+        """End the replication session with a worker, logging a warning only if the worker was connected."""
         worker = self.workers.get(event.peer)
         if worker is None:
             return []
@@ -155,7 +159,7 @@ class Replication:
         return [LogEvent("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
 
     def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
-        """Handle a worker's response, ignoring responses that belong to an earlier phase."""
+        """Handle a worker's response, unless it belongs to an earlier phase of the replication session."""
         match frame:
             case Ack():
                 worker.acknowledged(frame)
@@ -197,11 +201,11 @@ class Replication:
         return effects
 
     def feed(self) -> list[Effect]:
-        """Send each worker the batches that fit in its window."""
+        """Send each worker as many batches as its flow control window allows."""
         return [effect for worker in self.workers.values() for effect in worker.feed(self.log)]
 
     def batches_read(self, event: BatchesRead) -> list[Effect]:
-        """Pass batches read from disk to the worker's session, unless the session has ended since the read started."""
+        """Send batches read from disk to a worker, unless its replication session ended during the read."""
         worker = self.workers[event.peer]
         return worker.batches_read(event.batches, self.log) if event.session == worker.session else []
 
@@ -249,7 +253,7 @@ class Replication:
         return worker.heartbeat(self.log, probe=self.probe, now=now, cannot_commit=not self._can_commit())
 
     def send_probe(self, now: float) -> list[Effect]:
-        """Send a new probe to all workers that have promised."""
+        """Send a heartbeat with a new probe number to every worker that has promised this epoch."""
         self.probe += 1
         return [self._heartbeat(worker, now) for worker in self.workers.values() if worker.promise]
 
@@ -259,7 +263,10 @@ class Replication:
         return min(sent) + self.settings.heartbeat_s if sent else NEVER
 
     def tick(self, now: float, *, announce: bool) -> list[Effect]:
-        """Send due heartbeats and close silent streams. With ``announce``, also send the new commit size."""
+        """Send any heartbeats that are due and disconnect unresponsive workers.
+
+        If ``announce`` is set, also notify the workers of the new commit size.
+        """
         settings = self.settings
         effects: list[Effect] = []
         for worker in self.workers.values():

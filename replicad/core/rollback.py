@@ -1,27 +1,29 @@
-"""Detect that this node's disk was rolled back, for example to a snapshot (docs/understand/adr/0057).
+"""Detect that this node's disk was rolled back, for example to a VM snapshot (docs/understand/adr/0057).
 
 A rolled-back node has forgotten records and promises that it acknowledged. Nothing on its disk reveals this, so
 detection relies on its peers. Each node keeps a rollback counter (``stamp``) that increases every few seconds and,
 given a correct clock, equals the time in milliseconds. Every ping carries the sender's counter and the highest counter
-that the sender has seen from the receiver. If the latter exceeds the receiver's own counter, the receiver was rolled
-back and starts recovering, just like a node with a new disk.
+that the sender has seen from the receiver. If a peer remembers a higher counter than the node itself has, the node was
+rolled back and starts recovering, just like a node with a new disk.
 
 1. A counter is sent only after it is persisted, and the stored value never decreases, so neither a crash nor a wrong
    clock causes a false alarm.
-2. The counter advances only on a ping that shows no rollback, and only while the node is recovered and has a master. An
-   isolated node therefore cannot overtake its lost counter, even if it resumes from a memory snapshot. A disk that was
-   merely unmounted keeps its vote, unless the node has counted toward a majority without it.
-3. The counter that a peer remembers when it first contacts this disk is *excused*, because it refers to one of this
-   node's former disks. A new, rebuilt or converted disk therefore raises no alarm, even if that peer returns much
-   later. A peer records counters only from responses on its single outgoing stream, so no counter from a former disk
-   can reach it after that first contact.
-4. On every stream, the first ping precedes the Prepare, and its response precedes the Promise. Two nodes thus exchange
-   the counters that they remember before either promises anything to the other.
-5. A rollback immediately terminates the state machine and all streams. The next state machine starts once the
+2. A node advances its counter only when it receives a ping that shows no rollback, and only while it is recovered and
+   has a master. An isolated node therefore cannot hide a rollback by counting past its earlier value, even if it
+   resumes from a memory snapshot. If a disk was merely unmounted and is mounted again, the node can still vote, unless
+   it counted toward a majority while running without that disk.
+3. When a peer contacts a node for the first time since the node's disk was set up, the counter that the peer remembers
+   is ignored (*excused*), because it belongs to a former disk. A new, rebuilt or converted disk therefore raises no
+   alarm, even if the peer returns much later. The peer cannot receive a former disk's counter after that first contact,
+   because it records counters only from responses on its single outgoing stream.
+4. On every stream, the first ping precedes the Prepare, and the ping response precedes the Promise. Two nodes thus
+   exchange the counters that they remember before either promises anything to the other.
+5. Detecting a rollback immediately terminates the state machine and all streams. The next state machine starts once the
    recovering state is on disk.
 
-Limitation: a peer reports a remembered counter only to the restored node. If a majority is more than two nodes, both
-can promise to a third node that remembers nothing before they connect to each other. Such an election can lose records.
+Limitation: a peer reports a remembered counter only to the rolled-back node itself. If a majority requires more than
+two nodes, the rolled-back node and the peer can both vote for a third node before they connect to each other. If that
+third node does not remember the counter, the election can lose records.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ class RollbackDetector:
         self._must_become_partial = False  # no state machine runs while this is set
 
     def rollback(self, membership: Membership) -> str:
-        """Describe the rollback from which this node is still recovering, or return ""."""
+        """Describe the disk rollback from which this node is still recovering, or return "" if there is none."""
         return self._latest.rollback if self._must_become_partial or membership.partial else ""
 
     def stamped(self, ping: Ping, membership: Membership, *, to: str) -> Ping:
@@ -65,7 +67,10 @@ class RollbackDetector:
         return replace(ping, log_id=membership.log_id, stamp=self._stored.own, receiver=to, receiver_stamp=heard)
 
     def _join_log(self, log_id: int) -> None:
-        """Forget the peers' counters when the log ID changes, because the same names may now refer to other nodes."""
+        """Forget the peers' rollback counters if the log ID has changed.
+
+        With a different log, the same node names may refer to different nodes.
+        """
         if log_id != self._latest.log_id:
             self._latest = replace(self._latest, log_id=log_id, heard={})
 
@@ -136,7 +141,10 @@ class RollbackDetector:
         return [self._writing]
 
     def written(self, event: StampsStored, log: LocalLog) -> list[Effect]:
-        """Handle a completed write. If it recorded a rollback, the last effect starts the next state machine."""
+        """Handle the completion of a rollback counter write.
+
+        If the write marked this node as recovering, return a Follow effect to start the next state machine.
+        """
         write = self._writing
         self._writing = None
         if write is None or event.no_space:  # retried at a later check
@@ -150,7 +158,10 @@ class RollbackDetector:
 
 
 def _time_text(stamp: int) -> str:
-    """Format a rollback counter as a timestamp. The result may be too late if the node's clock was ever ahead."""
+    """Format a rollback counter as a timestamp.
+
+    Counters never decrease, so the timestamp may be later than the true time if the node's clock was ever ahead.
+    """
     if not stamp:
         return "its first start"
     try:

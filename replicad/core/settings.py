@@ -55,7 +55,7 @@ class CoreSettings:
     def behind_s(self) -> float:
         """The lag in seconds at which a worker no longer counts toward the cluster's fault tolerance.
 
-        If another node failed, posts would have to wait for such a worker to catch up.
+        Such a worker cannot immediately replace a failed node, because posts would have to wait for it to catch up.
         """
         return 2 * self.check_s
 
@@ -96,7 +96,10 @@ class CoreSettings:
         return self.priorities.get(node, 1)
 
     def uptime_ms(self, now: float) -> int:
-        """Return the process uptime. Frames carry this value because ``now`` is meaningless on other nodes."""
+        """Return the process uptime in milliseconds.
+
+        Frames carry the uptime instead of ``now``, because monotonic clock readings are meaningless on other nodes.
+        """
         return int((now - self.started_at) * 1000)
 
     def with_voters(self, voters: VoterList) -> CoreSettings:

@@ -1,8 +1,9 @@
 """Share a limited resource so that no single caller can exhaust it.
 
-A caller may acquire more while it holds less than three quarters of the capacity not held by others. One caller thus
-leaves a quarter free and two leave a sixteenth, and the number of callers need not be known in advance (Choudhury and
-Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
+A caller may acquire more as long as it holds less than three quarters of the capacity that other callers are not using.
+One greedy caller therefore leaves a quarter of the capacity free, and two leave a sixteenth. The rule works without
+knowing the number of callers in advance (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
+switches", 1998).
 """
 
 from __future__ import annotations

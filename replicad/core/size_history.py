@@ -29,7 +29,7 @@ class SizeHistory:
             self._merge(now)
 
     def age_s(self, offset: int, now: float) -> float:
-        """Return the age of the record at ``offset``, or 0.0 if no sample includes it."""
+        """Return the age in seconds of the record at ``offset``, or 0.0 if it is newer than the last size sample."""
         index = bisect_right(self._marks, offset, key=lambda mark: mark.size)
         return now - self._marks[index].at if index < len(self._marks) else 0.0
 

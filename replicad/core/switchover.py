@@ -61,14 +61,17 @@ class OngoingSwitchover:
         return f"{self.to} did not catch up in time"
 
     def ended(self, master: str, why: str) -> SwitchoverEnded:
-        """Return the switchover's result at the end of the epoch. ``master`` has claimed the next epoch."""
+        """Return the result of the switchover once the old master's epoch has ended.
+
+        ``master`` is the node that claimed the next epoch. The switchover succeeded only if that node is the target.
+        """
         if master == self.to and self.is_requested:
             return SwitchoverEnded(self.ticket, master)
         return SwitchoverEnded(self.ticket, "", Unavailable(f"the switchover was interrupted: {why}"))
 
 
 def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
-    """Return the best worker to become master, or "" if every worker is either not ready or has priority 0.
+    """Return the worker best suited to become master, or "" if no ready worker has a nonzero priority.
 
     As in an election, the highest priority wins among the workers that are nearly up to date.
     """
@@ -91,7 +94,11 @@ def successor(settings: CoreSettings, voting: Sequence[Progress], observed: Obse
 
 
 def able_to_lead(settings: CoreSettings, workers: Sequence[Progress], observed: Observed) -> list[Progress]:
-    """Return the workers that have no known fault and can reach enough of ``workers`` to form a majority."""
+    """Return the workers that could become master.
+
+    A worker qualifies if it has a nonzero priority, has no known fault, and can reach enough of the other ``workers``
+    to form a majority.
+    """
     names = [worker.name for worker in workers]
     able = []
     for worker in workers:
@@ -103,9 +110,9 @@ def able_to_lead(settings: CoreSettings, workers: Sequence[Progress], observed: 
 
 
 def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: int) -> str | ServiceError:
-    """Return the target of a switchover, or the error for the operator.
+    """Return the target node for a switchover, or an error that tells the operator why there is none.
 
-    ``to`` is the requested target, or "" for the :func:`best` worker. ``tip`` is the size of the master's log.
+    ``to`` is the requested target, or "" to let :func:`best` choose. ``tip`` is the size of the master's log.
     """
     if not voting:
         return BadRequest("there are no voting workers")

@@ -19,7 +19,7 @@ _VERBS = {"respond": "respond", "promise": "promise the new epoch", "store": "st
 def no_log(silent: Collection[str]) -> str:
     """Return the status message to show when no reachable node has a log.
 
-    ``silent`` lists the voters that have not responded, any of which might have one.
+    ``silent`` lists the voters that have not responded and therefore might still have a log.
     """
     if silent:
         return f"no reachable node has a log: start {', '.join(silent)} with this node listed under `nodes`"
@@ -30,7 +30,7 @@ def no_log(silent: Collection[str]) -> str:
 
 
 def not_listed(nodes: Collection[str]) -> str:
-    """Return the message for peers that reject this node because it is missing from their configs."""
+    """Return a status message saying that these peers do not list this node in their configs yet."""
     return f"{', '.join(sorted(nodes))} {'does' if len(nodes) == 1 else 'do'} not list this node yet"
 
 
@@ -47,11 +47,12 @@ def waived(lists: Collection[VoterList], *, size: int, commit_size: int) -> str:
 def shortfall(
     settings: CoreSettings, lists: Collection[VoterList], need: Need, *, have: Collection[str], partial: Collection[str]
 ) -> str:
-    """Describe the missing voters, or return "" if ``have`` includes a majority of every list.
+    """Describe the missing voters, or return "" if the nodes in ``have`` form a majority of every voter list.
 
-    If the configured list has no majority, the message omits earlier lists, because a longer log may show that they are
-    obsolete. The exception is when the configured list falls short only because some voters are recovering. The message
-    then describes the earlier lists instead, since their voters are the ones that the operator must bring back.
+    If the configured voter list has no majority, the message normally omits earlier voter lists, because a missing
+    voter's log may show that those lists are obsolete. However, if the configured list falls short only because some
+    voters are recovering, the message describes the earlier lists instead, because the operator must bring their voters
+    back.
     """
     configured = settings.voter_list
     without_majority = [voters for voters in lists if not has_majority(voters, have)]

@@ -85,5 +85,5 @@ class Watchdog:
         return deadlines
 
     def _majority_heard_at(self) -> float:
-        """Return when a majority was last heard from, or when this master started if that is later."""
+        """Return the time of the last contact with a majority, or this master's start time, whichever is later."""
         return max(self._replication.majority_heard_at(), self._started_at)

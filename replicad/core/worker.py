@@ -163,7 +163,7 @@ class Worker:
         return self.election.master if self.election.hears_master(now) else ""
 
     def is_replicating(self, now: float) -> bool:
-        """Return whether this node is replicating from a master. Replies to pre-votes alone do not count."""
+        """Return whether this node has an open replication session and has recently heard from the master."""
         has_session = self.state is State.FOLLOWING and bool(self._session.stream)
         return has_session and now < self.last_heard + self.settings.suspect_s
 
@@ -174,7 +174,10 @@ class Worker:
 
     @property
     def can_reach_master(self) -> bool:
-        """Whether the outgoing stream to the master works. Replication uses a separate, incoming stream."""
+        """Whether this node's outgoing stream to the master is working.
+
+        Replication can work even if this is false, because it uses a separate stream that the master opens.
+        """
         return bool(self._observed.reached_by(self.settings.node, [self.master]))
 
     @property
@@ -187,7 +190,7 @@ class Worker:
         return []
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return the initial effects. A cluster's sole voter campaigns immediately."""
+        """Return the initial effects. If this node is the only voter, it campaigns immediately."""
         del wall_ms  # only a master timestamps records
         self._now = now
         self.election.start(now, expects_master=bool(self._promise_holder))
@@ -209,7 +212,7 @@ class Worker:
     # --- the session -------------------------------------------------------------------------------
 
     def _frame(self, event: FrameArrived) -> list[Effect]:
-        """Handle a frame from any stream. Frames in the current session also show that the master is alive."""
+        """Handle a frame. If it arrived on the replication stream, also record that the master is alive."""
         frame = event.frame
         handler = self._session_handlers.get(type(frame))
         if handler is None:
@@ -224,7 +227,7 @@ class Worker:
             return self._end_session(exc.reason, str(exc))
 
     def _other_frame(self, event: FrameArrived) -> list[Effect]:
-        """Handle a frame that is not part of a session."""
+        """Handle a frame that does not belong to the current replication session."""
         peer = event.peer
         match event.frame:
             case Prepare() as prepare:
@@ -243,7 +246,7 @@ class Worker:
         return []
 
     def _prepare(self, peer: str, prepare: Prepare) -> list[Effect]:
-        """Accept a master and promise its epoch, or reject it."""
+        """Handle a Prepare, either by promising to follow its sender in the new epoch or by rejecting it."""
         if rejection := election_rules.caller_rejection(self.settings, self.log, prepare):
             return self._reject(peer, prepare.master, rejection.reason, rejection.text)
         if fault := election_rules.epoch_rejection(prepare, epoch=self.epoch, promised_to=self.master):
@@ -255,7 +258,7 @@ class Worker:
         return effects + self._send_promise()
 
     def _begin_session(self, peer: str, prepare: Prepare) -> list[Effect]:
-        """Start a session on this stream and close the previous master stream."""
+        """Start a replication session on this stream, closing the previous session's stream."""
         effects: list[Effect] = []
         if self._session.stream and self._session.stream != peer:
             effects.append(Hangup(self._session.stream, "replaced by a newer stream"))
@@ -286,7 +289,7 @@ class Worker:
         return effects
 
     def _reject(self, peer: str, master: str, reason: str, text: str) -> list[Effect]:
-        """Reject a Prepare. The response includes this node's promise, so a stale master learns of its successor."""
+        """Reject a Prepare, reporting the promised epoch so that an outdated master learns that it was replaced."""
         log_event = LogEvent("warning", "refused", f"rejected a master: {text}", {"peer": master, "reason": reason})
         return [log_event, Send(peer, Refused(reason, text, self.epoch, self._promise_holder)), Hangup(peer, reason)]
 
@@ -311,9 +314,10 @@ class Worker:
         return self._epoch_on_disk < self.epoch or log.membership != self._membership
 
     def _send_promise(self) -> list[Effect]:
-        """Send Promise, once per session, as soon as the promise and all earlier batches are on disk.
+        """Send the Promise if the promised epoch and all earlier batches are on disk.
 
-        Every write completion handler calls this, because any write may be the last one outstanding.
+        This is called after every completed write, because any write may be the last one outstanding. The Promise is
+        sent only once per replication session.
         """
         if self._is_writing or not self._session.stream or self._session.promise_sent:
             return []
@@ -339,7 +343,7 @@ class Worker:
         ]
 
     def _end_session(self, reason: str, text: str) -> list[Effect]:
-        """Reject the master's last frame, close the session, and wait for a master to reconnect."""
+        """Reject the master's last frame, close the replication session, and wait for a master to reconnect."""
         peer = self._session.stream
         if not peer:
             return []
@@ -354,13 +358,13 @@ class Worker:
         ]
 
     def _peer_up(self, event: PeerUp) -> list[Effect]:
-        """Register an outgoing stream for pre-votes. Only outgoing streams are named after nodes."""
+        """Register a new outgoing stream so that pre-votes can be sent on it. Incoming streams are ignored."""
         if event.peer in self.settings.workers:
             self.election.poll.up(event.peer)
         return []
 
     def _peer_down(self, event: PeerDown) -> list[Effect]:
-        """Forget a stream. If it was the master's, the session ends."""
+        """Handle a closed stream. If the master was replicating over it, end the replication session."""
         self.election.poll.down(event.peer)
         if event.peer != self._session.stream:
             return []
@@ -372,16 +376,17 @@ class Worker:
         return [log_event, StateChanged(self.state, self._detail)]
 
     def _tick(self, _: Tick) -> list[Effect]:
-        """Close the session if the master is silent, because a broken connection may never report an error."""
+        """Disconnect from the master if it has gone silent, because a broken connection may never report an error."""
         if not self._session.stream or self._now < self.last_heard + self.settings.unhealthy_s:
             return []
         reason = f"silent for {self._now - self.last_heard:.1f} s"
         return [Hangup(self._session.stream, reason), *self._peer_down(PeerDown(self._session.stream, reason))]
 
     def _rolled_back(self, event: RolledBack) -> list[Effect]:
-        """Abandon the session and any requested campaign.
+        """Abandon the replication session and any requested campaign after a disk rollback is detected.
 
-        The monitor has already closed the streams and will start the next state machine.
+        No further cleanup is needed, because the monitor has already closed the streams and will start the next state
+        machine.
         """
         self._session.stream = ""
         self.state = State.WAITING
@@ -415,7 +420,7 @@ class Worker:
         return Send(self._session.stream, ack)
 
     def _stored(self, event: Stored) -> list[Effect]:
-        """Acknowledge stored records, or send a Promise that was waiting for an earlier session's writes."""
+        """Handle a completed write by acknowledging the records, or by sending a Promise that the write had delayed."""
         self.log.stored(event.size)
         if not self._session.stream or not self._session.promise_sent:
             return self._send_promise()
@@ -423,14 +428,14 @@ class Worker:
         return [self._ack()]
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
-        """Reset the log to match the disk and close the session. The master will resend the unwritten batches."""
+        """Reset the in-memory log to match the disk and disconnect, so that the master resends the lost batches."""
         self.log.reset(event.tree, event.last_epoch, event.epoch_record)
         if not self._session.promise_sent:  # the batch came from an earlier session
             return self._send_promise()
         return self._end_session("full", event.text)
 
     def _tail_dropped(self, event: TailDropped) -> list[Effect]:
-        """After a truncation, install the pending log base or send the new session's Promise."""
+        """Continue after a truncation: install the pending log base, if any, or send a delayed Promise."""
         effects = self._replica.tail_dropped(event)
         if not self._session.stream or self._session.base is None:
             return effects + self._send_promise()
@@ -440,7 +445,7 @@ class Worker:
             return effects + self._end_session(exc.reason, str(exc))
 
     def _base_stored(self, event: BaseStored) -> list[Effect]:
-        """Switch to the newly stored log base. If a session started during the write, send its Promise now."""
+        """Switch to the newly stored log base. If a master connected during the write, send it the Promise now."""
         return self._replica.base_stored(event) + self._send_promise()
 
     # --- becoming the master -----------------------------------------------------------------------
@@ -479,7 +484,7 @@ class Worker:
         return None
 
     def _promote(self, event: Promote) -> list[Effect]:
-        """Pass an operator's promotion to the election, which polls the other nodes first."""
+        """Handle an operator's request to promote this node. The other nodes are polled before it campaigns."""
         if (error := self.promotion_error(accept_data_loss=event.accept_data_loss)) is not None:
             return [LogEvent("warning", "cannot_become_master", error.message, {})]
         self.election.requested(event, self._now)
@@ -495,9 +500,9 @@ class Worker:
 
     @property
     def _promise_holder(self) -> str:
-        """The node to which this node promised its current epoch, or "" if it promised the epoch to itself."""
+        """The master that this node promised to follow in the current epoch, or "" if that is this node itself."""
         return "" if self.master == self.settings.node else self.master
 
     def _no_master(self) -> Unavailable:
-        """Return the error for requests that this node received while it was still the master."""
+        """Return the error for a request that was meant for the master but is handled after this node stepped down."""
         return Unavailable(f"{self.settings.node} is now a worker", retry_after_s=0.05)

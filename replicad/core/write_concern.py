@@ -24,7 +24,8 @@ def resolve(text: str, *, voters: int) -> int:
     if text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS and 1 <= int(text) <= voters:
         return int(text)
     raise BadRequest(
-        f"write concern {text[:32]!r} is invalid: this cluster has {voters} voters; use 1 to {voters}, majority or all"
+        f"write concern {text[:32]!r} is invalid: this cluster has {voters} voters; use a number from 1 to {voters}, "
+        "majority or all"
     )
 
 

@@ -192,12 +192,15 @@ class Node:
         return task
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        """Stop the node if a background task has failed, rather than keep running partially broken."""
+        """Stop the node if a background task has failed, so that it does not keep running in a degraded state."""
         if not task.cancelled() and (exc := task.exception()) is not None:
             self._fatal(exc)
 
     def _warn_without_tokens(self) -> None:
-        """Warn if no tokens are configured. The node then accepts all clients without TLS, and none with TLS."""
+        """Log a warning if no tokens are configured.
+
+        In that case, the node accepts every client if TLS is disabled and rejects every client if TLS is enabled.
+        """
         if not self._gate.access.principals.is_open:
             return
         if self._tls is None:
@@ -230,7 +233,10 @@ class Node:
             await self._tls.reload()  # last, because it waits for the disk
 
     def _on_ca_removed(self) -> None:
-        """Close connections with untrusted certificates. Peers are redialed one at a time so that posts continue."""
+        """Close the connections whose certificates are no longer trusted after a CA is removed.
+
+        Peer connections are reestablished one at a time so that posts are not interrupted.
+        """
         if self._tls is not None:
             self._gate.open_streams.end_untrusted(self._tls.trusts)
         self._peers.redial("a CA was removed; reconnecting to verify the certificate")
@@ -256,7 +262,7 @@ class Node:
         return Sealer(config.cluster, config.node, self._services.keys.signer.sign, os.urandom)
 
     def _on_role_change(self) -> None:
-        """Skip the reconnect backoff, because a candidate needs prompt responses from its peers."""
+        """Reconnect to peers without waiting for the backoff, because a campaign needs prompt responses."""
         self._peers.reconnect_all()
 
     def _on_rollback(self) -> None:
@@ -440,7 +446,7 @@ def _summary_of(machine: Machine) -> str:
 
 
 def _prevent_next_start(data_dir: Path) -> None:
-    """Mark the data directory of a duplicate node instance so that it cannot restart.
+    """Write a marker file that prevents this node from restarting after it was found to be a duplicate instance.
 
     ``check_one_instance`` in storage/lock.py checks for the marker, and ``replicad-cli reset --follow`` removes it.
     """

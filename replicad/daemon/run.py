@@ -104,8 +104,8 @@ async def _load_and_repair_state(setup: NodeSetup, store: SqliteStore, notifier:
 async def _check_ports(config: Config) -> None:
     """Check for ports that are bound to loopback even though the cluster has nodes on other hosts.
 
-    An explicit loopback address only causes a warning. A hostname that resolves to loopback raises BusyError, because
-    the condition may be temporary during boot.
+    If the config specifies a loopback address explicitly, only log a warning. If a hostname resolves to loopback, raise
+    BusyError so that startup is retried, because name resolution can be temporarily wrong during boot.
     """
     for port in await find_loopback_ports(config):
         if port.is_error:

@@ -1,7 +1,7 @@
 """Rerun `replicad --check-config` with the systemd unit's permissions when it is invoked as root.
 
-Root can read files that the daemon cannot. A transient service with the unit's settings (user, credentials, sandbox,
-drop-ins) has the same view of the files as the daemon.
+A check run as root could wrongly pass, because root can read files that the daemon cannot. The check therefore runs as
+a transient service with the unit's settings (user, credentials, sandbox and drop-ins).
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _LIFECYCLE = re.compile(r"Type|NotifyAccess|Exec\w+|Restart\w*|WatchdogSec|Timeo
 
 
 def check(config: str) -> int | None:
-    """Check the config with its unit's permissions and return the exit code.
+    """Check the config with the permissions of the systemd unit that uses it, and return the exit code.
 
-    Return None if the caller must run the check itself, because the user is not root, no unit uses this config, the
-    unit runs as root, or systemd is unavailable.
+    Return None if the current user is not root, no unit uses this config, the unit runs as root, or systemd is
+    unavailable. The caller must then run the check itself.
     """
     path = Path(config).absolute()
     name = unit_of(path)

@@ -1,4 +1,4 @@
-"""Runs the archiver for ``replicad dev --archive``. Like the gateway, it exits when this process does."""
+"""Run the archiver for ``replicad dev --archive`` as a child process that exits with its parent."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ EVERY = "10s"
 
 @contextlib.contextmanager
 def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]) -> Iterator[None]:
-    """Run an archiver that writes to ``target`` for the duration of the block.
+    """Run an archiver that writes to ``target`` until the ``with`` block exits.
 
     The ``archive`` consumer is created if necessary. Raises OperatorError.
     """

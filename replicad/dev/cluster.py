@@ -63,7 +63,7 @@ class DevCluster:
 
     @property
     def master(self) -> DevNode:
-        """The initial master, configured with ``role: master``. Any node may be elected later."""
+        """The node configured with ``role: master``. It is the initial master but not necessarily the current one."""
         return next(node for node in self.nodes if node.role == "master")
 
     def node(self, name: str) -> DevNode:
@@ -96,11 +96,12 @@ class DevCluster:
     ) -> bool:
         """Start the named nodes (default: all). If ``wait`` is set, block until they are ready.
 
-        If they include the initial master and the entire cluster is now running, also call :meth:`wait_open`. On the
-        first start, that includes waiting for all nodes to recover.
+        If this call starts the initial master and all nodes are then running, it also waits for an active master
+        (:meth:`wait_open`). On the cluster's first start, it additionally waits for all nodes to finish recovering.
+        ``say`` receives progress messages if startup is slow.
 
-        Returns False if ``interrupt_fd`` becomes readable first. ``say`` receives progress messages during a slow
-        start. Raises OperatorError if a node is already running, exits or times out; the other nodes keep running.
+        Returns False if the wait is interrupted by ``interrupt_fd`` becoming readable. Raises OperatorError if a node
+        is already running, exits or times out; the other nodes keep running.
         """
         is_first_start = not exists(self.master.log_file)
         nodes = self._named(names)
@@ -130,9 +131,10 @@ class DevCluster:
         interrupt_fd: int | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> bool:
-        """Wait until there is an active master. If ``whole`` is set, also wait for all running nodes to recover.
+        """Wait for an active master and, if ``whole`` is set, for all running nodes to finish recovering.
 
-        Returns False if ``interrupt_fd`` becomes readable first. Raises OperatorError after ``timeout_s``.
+        Returns False if the wait is interrupted by ``interrupt_fd`` becoming readable. Raises OperatorError if
+        ``timeout_s`` expires.
         """
         grpc_tuning.tune(os.environ)
         from replicad.dev.status import why_not_open  # noqa: PLC0415 - gRPC reads the environment when it is imported

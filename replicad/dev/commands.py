@@ -159,8 +159,8 @@ def dev(launch: Launch, /, *, no_gateway: bool, **options: Any) -> int:
 def start(launch: Launch, *, name: str, directory: Path) -> int:
     """Start one node of a `replicad dev` cluster and wait until it is ready.
 
-    NODE is a node name such as node-1. A node is ready once it becomes or follows a master, or after 3 seconds without
-    a master.
+    NODE is a node name such as node-1. The node is ready once it becomes the master or starts following one. If there
+    is no master, the node is considered ready after 3 seconds.
     """
     cluster = launch.cluster(layout.load(directory))
     node = cluster.node(name)
@@ -225,7 +225,10 @@ def _require_stopped(cluster: DevCluster) -> None:
 def _serve(
     cluster: DevCluster, stop_fd: int, *, gateway: bool, archive: Path | None, then: Callable[[DevCluster], bool] | None
 ) -> None:
-    """Run all programs until a stop signal arrives, then stop the gateway and archiver. The caller stops the nodes."""
+    """Run the nodes, gateway and archiver until a stop signal arrives.
+
+    This function stops only the gateway and the archiver, so the caller must stop the nodes.
+    """
     _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
     with contextlib.ExitStack() as helpers:
         if gateway:  # Start the gateway first: launching it forks, which is unsafe once gRPC has started its threads.
@@ -244,7 +247,10 @@ def _serve(
 
 
 def _reopen(directory: Path, *, nodes: int | None, base_port: int | None, tls: bool | None) -> layout.Layout:
-    """Load an existing cluster and renew expiring certificates. Raises OperatorError on conflicting options."""
+    """Load an existing cluster and renew any certificates that expire soon.
+
+    Raises OperatorError if the command-line options conflict with the cluster's existing setup.
+    """
     files = layout.load(directory)
     if files.tls:
         layout.renew_certificates(files.directory, [node.name for node in files.nodes])
@@ -256,8 +262,8 @@ def _reopen(directory: Path, *, nodes: int | None, base_port: int | None, tls: b
     ):
         if requested is not None and requested != actual:
             raise OperatorError(
-                f"{directory} already contains a cluster with different settings; omit {option} to use it, or create a"
-                " new cluster in another --dir"
+                f"{directory} already contains a cluster with different settings; omit {option} to use the existing "
+                "cluster, or create a new cluster in another --dir"
             )
     return files
 
@@ -330,10 +336,10 @@ def _watch(cluster: DevCluster, known: dict[str, int], stop_fd: int) -> None:
 
 @contextlib.contextmanager
 def _stop_signals() -> Iterator[int]:
-    """Yield a descriptor that becomes readable on SIGINT, SIGTERM or SIGHUP.
+    """Yield a file descriptor that becomes readable on SIGINT, SIGTERM or SIGHUP.
 
-    The signals have no other effect, so they cannot interrupt startup before a node's PID is saved, and a second signal
-    cannot interrupt shutdown.
+    The usual handling of these signals is suppressed. Otherwise a signal could interrupt startup before a node's PID is
+    saved, or a second signal could interrupt shutdown.
     """
     receiver, sender = os.pipe()
     signals = [signal.SIGINT, signal.SIGTERM]

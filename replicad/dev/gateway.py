@@ -1,4 +1,7 @@
-"""Runs the HTTP gateway for ``replicad dev``. It is stateless and exits with this process, so it needs no PID file."""
+"""Run the HTTP gateway for ``replicad dev``.
+
+Unlike a node, the gateway needs no PID file, because it is stateless and exits with its parent process.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +25,9 @@ def running_gateway(
 ) -> Iterator[str]:
     """Run the gateway over plain HTTP on loopback and yield its URL, or "" if its dependencies are missing.
 
-    Falls back to a free port if ``port`` is in use. With ``ends_with_parent``, the process forks, so call this before
-    gRPC starts its threads. Raises OperatorError if the gateway fails to start.
+    If ``port`` is in use, a free port is chosen instead. Raises OperatorError if the gateway fails to start.
+
+    Setting ``ends_with_parent`` requires a fork, so in that case call this function before gRPC starts its threads.
     """
     if missing := missing_gateway_library():
         say(f"no HTTP gateway: {missing}")
@@ -59,9 +63,9 @@ def _report_missing_id_key(layout: Layout, say: Callable[[str], None]) -> None:
 
 
 def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callable[[str], None]) -> bool:
-    """Wait until the gateway is ready. Raises OperatorError if it fails to start.
+    """Wait until the gateway is ready and return True. Raises OperatorError if it fails to start.
 
-    If ``may_be_taken`` is set and the port is in use, return False instead.
+    If it fails because its port is in use and ``may_be_taken`` is set, return False instead of raising.
     """
     try:
         with starting.notifications:

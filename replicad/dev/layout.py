@@ -110,7 +110,7 @@ class Layout:
         return env
 
     def client_options(self) -> list[str]:
-        """Return the command-line options for connecting to this cluster. An empty --ca disables TLS."""
+        """Return the command-line options for connecting to this cluster. Without TLS, ``--ca`` is set to ""."""
         return ["--address", self.client_env()["REPLICAD_ADDRESS"], "--ca", self.ca_file or ""]
 
     def publish_env(self) -> None:
@@ -226,7 +226,8 @@ def load(directory: Path) -> Layout:
 def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
     """Return unused ports on 127.0.0.1.
 
-    They lie below Linux's ephemeral range, so that an outgoing connection cannot take a stopped node's port.
+    The ports are below Linux's ephemeral range, so the kernel cannot assign one to an outgoing connection while its
+    node is stopped.
     """
     with ExitStack() as stack:
         ports: list[int] = []

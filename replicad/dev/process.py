@@ -163,7 +163,7 @@ class Starting:
                 self.status = value
 
     def failed(self, how: str) -> OperatorError:
-        """Build a startup error that includes the node's most recent output from this run."""
+        """Build a startup error that includes the last lines that the node has printed since it was launched."""
         with self.node.log_file.open("rb") as file:
             file.seek(self.log_start)
             lines = file.read().decode(errors="replace").splitlines()
@@ -187,7 +187,8 @@ def spawn(node: DevNode, *, command: Sequence[str], token: str) -> Starting:
 def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_parent: bool = False) -> Starting:
     """Start a program that writes to the node's log file and reports readiness through sd_notify.
 
-    With ``ends_with_parent``, the program receives SIGTERM when the calling thread exits, even due to SIGKILL.
+    If ``ends_with_parent`` is set, the program receives SIGTERM when the calling thread exits, even if the parent
+    process is killed with SIGKILL.
     """
     # Use an abstract socket address, because socket paths are limited to 107 bytes.
     address = f"replicad-dev-{secrets.token_hex(16)}"
@@ -296,9 +297,9 @@ def _check_ports(node: DevNode) -> None:
 
 @contextlib.contextmanager
 def locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
-    """Lock the directory for the duration of the block.
+    """Lock the directory until the ``with`` block exits.
 
-    If ``wait`` is false, raise OperatorError instead of waiting for another process to release the lock.
+    If another process holds the lock, wait for it, or raise OperatorError if ``wait`` is false.
     """
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:

@@ -36,9 +36,11 @@ def status_of(cluster: Layout, node: DevNode) -> Status:
 def why_not_open(cluster: Layout, nodes: list[DevNode], *, whole: bool) -> str:
     """Explain why the cluster is not ready, or return "" if it is.
 
-    The cluster is ready when one of ``nodes`` is an active master and, if ``whole`` is set, all workers count toward
-    its quorums. It is also assumed to be ready if no master responds and some node cannot be queried, because the user
-    may have changed that node's address, certificate or tokens.
+    The cluster is ready when one of ``nodes`` is an active master. If ``whole`` is set, all workers must also be
+    healthy and recovered.
+
+    If no active master is found but some node cannot be queried, the cluster is assumed to be ready. That node could be
+    the master, and the user may simply have changed its address, certificate or tokens.
     """
     by_address = {node.address: node for node in nodes}
 

@@ -163,9 +163,9 @@ class Api:
     async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Post the request body as a single message.
 
-        A request with query parameters other than ``stream`` is treated as a webhook. Webhook senders cannot set custom
-        HTTP headers, so the query string specifies how to derive the record's ID and headers. The metrics report
-        webhooks as a source.
+        If the request has query parameters other than ``stream``, it is treated as a webhook. Webhook senders cannot
+        set custom HTTP headers, so the query string specifies how to derive the record's ID and headers. Webhooks are
+        counted in the same metrics as log shipper requests.
         """
         post = pb.PostRequest()
         is_webhook = requests.is_webhook(request)
@@ -212,9 +212,10 @@ class Api:
     async def _post_for_sender(
         self, token: str, post: pb.PostRequest, *, key: str | None, stream: str
     ) -> pb.PostResponse:
-        """Post a message to ``stream``. If ``stream`` is empty and the token has exactly one stream, use that one.
+        """Post a message to ``stream``, defaulting to the token's stream if it is limited to exactly one.
 
-        ``post.id`` is updated to the final record ID, which is derived from the event ``key`` if one is specified.
+        ``post.id`` is updated to the final record ID. If ``key`` (the sender's identifier for the event) is specified,
+        the record ID is derived from it.
         """
         given_id = post.id
 
@@ -284,7 +285,10 @@ class Api:
     async def _send_counted(
         self, request: web.BaseRequest, token: str, peer: str, count: Callable[[], Awaitable[Iterator[str]]]
     ) -> web.StreamResponse:
-        """Run the aggregation ``count`` and send the result as JSON. On timeout, fail without a partial result."""
+        """Run the aggregation function ``count`` and send its result as JSON.
+
+        If the aggregation times out, the request fails rather than returning a partial result.
+        """
         deadline = asyncio.get_running_loop().time() + self._tuning.count_s
 
         async def count_and_send() -> web.StreamResponse:
@@ -405,7 +409,10 @@ class Api:
         return await send(request, json_response(to_json(status_fields(responses, self.id_key))))
 
     async def _serve_metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Serve the gateway's metrics. The role is checked here because the request never reaches a node."""
+        """Serve the gateway's metrics.
+
+        The gateway checks for the ``monitor`` role itself, because this request is not forwarded to a node.
+        """
         token = requests.token_of(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             require_role(await self._logins.principal(token), Role.MONITOR)
@@ -451,7 +458,7 @@ def _route_of(path: str) -> str:
 async def _send_csv(
     request: web.BaseRequest, page: pb.ListResponse, explanation: Explanation, columns: Sequence[str]
 ) -> web.StreamResponse:
-    """Send a page as CSV, with the page metadata in HTTP headers because CSV cannot carry it."""
+    """Send a page of results as CSV. The page metadata goes in HTTP headers because CSV has no place for it."""
     headers = {**HEADERS, **explanation_headers(explanation), "Content-Type": "text/csv; charset=utf-8"}
     if page.begin:
         headers[BEGIN] = str(page.begin)
@@ -474,7 +481,7 @@ def _csv_chunks(page: pb.ListResponse, columns: Sequence[str]) -> Iterator[bytes
 
 
 def _page_parts(page: pb.ListResponse, explanation: Explanation, parts_of: RecordFormat) -> Iterator[str]:
-    """Yield a page's JSON incrementally, to avoid holding the whole document in memory."""
+    """Yield a page of results as JSON fragments, to avoid holding the whole document in memory."""
     yield '{"records":['
     for index, record in enumerate(page.records):
         if index:

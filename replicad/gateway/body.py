@@ -65,7 +65,7 @@ class Body:
 
     @property
     def window_bytes(self) -> int:
-        """The number of bytes of memory that the decompressors use until the body is fully read."""
+        """The memory, in bytes, that decompression requires while the body is being read."""
         return sum(layer.window_bytes for layer in self._layers)
 
     async def read_all(self, *, timeout_s: float) -> bytes:
@@ -105,7 +105,9 @@ class Body:
                 # zstd keeps a window of recent output in memory, which _transfer() in replicad.gateway.ingest only
                 # accounts for after part() returns. If this inner layer consumed zstd's output without producing any,
                 # part() would not return and the window would grow unaccounted for.
-                raise UnsupportedEncoding("the zstd body contains compressed data; compress it only once")
+                raise UnsupportedEncoding(
+                    "nested compression inside a zstd body is not supported; compress the body only once"
+                )
             if part:
                 self._check_size(layer.content_bytes)
                 return part

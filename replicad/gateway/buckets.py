@@ -52,7 +52,7 @@ async def count_in_buckets(
 
 
 class _Width:
-    """The smallest bucket width at which the timestamps seen so far span at most ``buckets`` buckets."""
+    """Tracks the smallest bucket width that fits all timestamps seen so far within the bucket limit."""
 
     def __init__(self, buckets: int) -> None:
         self.ms = _WIDTHS_MS[0]

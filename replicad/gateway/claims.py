@@ -31,9 +31,9 @@ class _ClaimingConnection(Connection):
 
 
 def _address_of(peer: str) -> str:
-    """Return a peer's full IP address without the IPv6 scope.
+    """Return a peer's IP address without its IPv6 scope ID (the ``%eth0`` suffix).
 
-    In a proxy-supplied address, the scope can be arbitrary text that gRPC would reject.
+    The scope ID is removed because, if the address came from a proxy, it can be arbitrary text that gRPC would reject.
     """
     _kind, _, host_and_port = peer.partition(":")
     host, _, _port = host_and_port.rpartition(":")

@@ -45,9 +45,11 @@ _log = get_logger("replicad.gateway")
 class ClusterClient:
     """Routes the gateway's RPCs to the cluster.
 
-    Posts go to the master. All other RPCs go to the same node until it fails, and that node forwards them to the master
-    as needed. Unverified tokens use separate connections, because a node stops trusting a connection that presents an
-    invalid token.
+    Posts go to the master. All other RPCs go to a single node, which forwards them to the master as needed. If that
+    node fails, the gateway switches to another.
+
+    Tokens that have not been verified yet are sent over separate connections, because a node stops trusting a
+    connection once it receives an invalid token on it.
     """
 
     def __init__(self, addresses: Sequence[str], tuning: GatewayTuning, *, ca_file: str) -> None:
@@ -211,8 +213,8 @@ class ClusterClient:
     async def survey(self, token: str) -> dict[str, StatusResult]:
         """Return the status of every node, keyed by address and starting with the node currently in use.
 
-        Concurrent requests with the same token share one set of RPCs. This is because a node that does not recognize
-        the token delays its responses, and would lock out the gateway if too many were pending.
+        Concurrent requests with the same token share one set of RPCs. Otherwise the gateway could be locked out: if a
+        node does not recognize a token, it delays its responses and blocks callers that have too many pending.
 
         Raises ServiceError if no node returns its status.
         """
@@ -221,7 +223,10 @@ class ClusterClient:
             if fault := self._faults.get(address):
                 raise Unavailable(fault)
             if not (self._has_tls or is_local(address)):
-                raise Unavailable(f"{address}: not queried; without TLS, the gateway sends tokens only to localhost")
+                raise Unavailable(
+                    f"{address}: not queried, because the gateway sends tokens only to localhost unless TLS is "
+                    "configured"
+                )
             connection = self._verified.to(address)
             return status_of(
                 await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)
@@ -246,7 +251,7 @@ def _connections(ca_file: str) -> Connections:
 
 
 def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTuning) -> Nodes:
-    """Create a client with a new route, so that it selects its node independently of other clients."""
+    """Create a :class:`Nodes` client that chooses which node to contact independently of other clients."""
     # No per-attempt timeout is needed, because the health checks abort RPCs to a hung node.
     return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, should_retry=should_retry)
 

@@ -84,7 +84,7 @@ def _option(name: str, variable: str, metavar: str, text: str, default: str = ""
 )
 @click.version_option(__version__, prog_name="replicad-gateway", message="%(prog)s %(version)s")
 def command(**options: Any) -> Settings:
-    """Serve an HTTP/JSON API for a replicad cluster. The gateway acts only with its callers' permissions."""
+    """Serve an HTTP/JSON API for a replicad cluster. Each request runs with the permissions of the caller's token."""
     try:
         return _checked_settings(SimpleNamespace(**options))
     except ValueError as exc:
@@ -92,7 +92,7 @@ def command(**options: Any) -> Settings:
 
 
 def _with_variables(message: str) -> str:
-    """Extend an error message with the environment variable for each option that it mentions.
+    """If an error message mentions command-line options, append the names of the equivalent environment variables.
 
     This helps users of the systemd unit, which configures the gateway only through environment variables.
     """
@@ -114,7 +114,10 @@ def _checked_settings(options: SimpleNamespace) -> Settings:
     if not addresses:
         raise ValueError("--address is empty; specify the nodes as a comma-separated list of HOST:PORT")
     if not options.ca and not all(map(is_local, addresses)):
-        raise ValueError("tokens would be sent to the nodes unencrypted; specify their CA bundle with --ca")
+        raise ValueError(
+            "TLS is required, because tokens would be sent to the nodes unencrypted; specify the nodes' CA bundle "
+            "with --ca"
+        )
     if (listen := split_address(options.listen)) is None:
         raise ValueError(f"--listen {options.listen!r} is not HOST:PORT; for example, use 127.0.0.1:8080 or [::]:8443")
     if bool(options.tls_cert) != bool(options.tls_key):
@@ -122,8 +125,8 @@ def _checked_settings(options: SimpleNamespace) -> Settings:
     listen_host, _ = listen
     if not (options.tls_cert or options.plain_http or is_loopback(listen_host)):
         raise ValueError(
-            f"callers would send their tokens to {options.listen} unencrypted; specify --tls-cert and --tls-key, or"
-            " --plain-http behind a proxy that terminates TLS"
+            f"HTTPS is required, because callers would send their tokens to {options.listen} unencrypted; specify "
+            "--tls-cert and --tls-key, or pass --plain-http if the gateway is behind a proxy that terminates TLS"
         )
     try:
         proxies = tuple(map(ipaddress.ip_network, _items(options.trusted_proxy)))

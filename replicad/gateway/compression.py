@@ -1,8 +1,8 @@
 """Incremental, I/O-free decompression of gzip (RFC 1952), deflate (RFC 1950 and 1951) and zstd (RFC 8878).
 
-A body consists of one or more members (frames, in zstd terms), since concatenated compressed files form a valid file.
-Sizes declared in the body are never trusted. Each step returns at most STEP_BYTES, so the caller can enforce its own
-size limit.
+A request body may consist of several concatenated compressed streams, called *members* (frames in zstd). Sizes declared
+in the body are never trusted. Instead, each decompression step produces at most STEP_BYTES, so the caller can enforce
+its own size limit.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class Decompressor:
         return piece
 
     def _detect_coding(self) -> Coding | None:
-        """Detect the coding from the leading bytes. Return None for uncompressed input."""
+        """Detect the compression format from the leading bytes. Return None for uncompressed input."""
         for coding, magic in _MAGIC.items():
             if magic.match(self._unread):
                 return coding
@@ -139,7 +139,8 @@ class Decompressor:
         self._members += 1
         if self._members > self._max_members:
             raise BadRequest(
-                f"the body has more than {self._max_members} compressed members; compress it as a single stream"
+                f"the body consists of more than {self._max_members} separately compressed members; compress it as a "
+                "single stream"
             )
         if self.coding is Coding.ZSTD:
             return _ZstdFrame()
@@ -201,8 +202,8 @@ class _ZstdFrame:
             if "too much memory" not in str(exc):  # the exception carries no error code
                 raise
             raise BadRequest(
-                f"the zstd body needs a window of more than {ZSTD_WINDOW_BYTES >> 20} MiB; decompress it, or compress"
-                " it without --long and --ultra"
+                f"the zstd body needs a window of more than {ZSTD_WINDOW_BYTES >> 20} MiB, which is not supported; "
+                "send the body uncompressed, or recompress it without zstd's --long and --ultra options"
             ) from exc
         unread[: len(compressed)] = self._decoder.unused_data  # empty until the frame ends
         return content

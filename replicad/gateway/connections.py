@@ -66,12 +66,15 @@ def _address(text: str) -> Address:
 
 
 def _peer_name(address: Address) -> str:
-    """Format an address as a gRPC peer, as net/guard.py expects. The port is irrelevant."""
+    """Format an IP address as the gRPC peer string that net/guard.py expects, using a placeholder port."""
     return f"ipv{address.version}:{join_address(str(address), 0)}"
 
 
 def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[None]:
-    """Return a context manager that raises RequestTimeout DISCONNECT_GRACE_S after the client disconnects."""
+    """Return a context manager that aborts its ``with`` block if the client disconnects.
+
+    After the disconnect, the block has DISCONNECT_GRACE_S seconds to finish before RequestTimeout is raised.
+    """
     return cast(_HttpConnection, request.protocol).while_connected()
 
 
@@ -210,7 +213,7 @@ class _HttpConnection(web.RequestHandler):
 
     @asynccontextmanager
     async def while_connected(self) -> AsyncIterator[None]:
-        """Run the block under a timeout that starts only when the client disconnects."""
+        """Run the ``with`` block under a timeout that starts only when the client disconnects."""
         try:
             async with asyncio.timeout(None) as timeout:
                 self._request_timeout = timeout
@@ -223,7 +226,7 @@ class _HttpConnection(web.RequestHandler):
             self._request_timeout = None
 
     def _end_request_soon(self) -> None:
-        """Set the :meth:`while_connected` timeout to DISCONNECT_GRACE_S, unless it is already running."""
+        """Start the grace period after which :meth:`while_connected` aborts the request, if not already started."""
         if self._request_timeout is not None and self._request_timeout.when() is None:
             self._request_timeout.reschedule(asyncio.get_running_loop().time() + DISCONNECT_GRACE_S)
 

@@ -47,7 +47,10 @@ class _Unrecognized(NamedTuple):
 
 
 class Delivery:
-    """Posts a request's entries in order, filling each batch while the previous one is in flight."""
+    """Posts the log entries in a log shipper's request, in order.
+
+    Entries are posted in batches, and the next batch is filled while the previous one is in flight.
+    """
 
     def __init__(
         self,
@@ -78,7 +81,7 @@ class Delivery:
 
     @property
     def warning(self) -> str:
-        """A warning about unrecognized entries, or "" if there are none."""
+        """A warning about log entries that were not recognized as events, or "" if there are none."""
         first = self.first_unrecognized
         if first is None:
             return ""
@@ -86,7 +89,7 @@ class Delivery:
         return f"{counts}; the first is entry {first.entry}: {first.detail}"
 
     async def add(self, entry: Entry) -> None:
-        """Queue an entry. Raises ServiceError if an earlier batch failed."""
+        """Queue a log entry for posting. Raises ServiceError if an earlier batch failed."""
         self._entries += 1
         stream = self._routing.stream_for(entry.stream_value)
         if self._routing.prefix and stream == self._routing.default:
@@ -120,7 +123,7 @@ class Delivery:
             self._posting.exception()  # avoids asyncio's "never retrieved" warning
 
     async def _send(self) -> None:
-        """Start posting the current batch, first waiting for the previous one to commit to preserve order."""
+        """Wait for the previous batch to commit, so that order is preserved, then start posting the current batch."""
         if self._posting is not None:
             await self._posting
         self._posting = asyncio.create_task(self._post(self._batch)) if self._batch else None
@@ -142,9 +145,10 @@ class Delivery:
                 await asyncio.sleep(error.retry_after_s or RETRY_S)
 
     def _should_retry(self, error: ServiceError) -> bool:
-        """Return whether to retry a batch rather than report the error to the sender.
+        """Return whether to retry a failed batch rather than report the error to the log shipper.
 
-        Senders restart from the first entry after an error, so a long upload might otherwise never complete.
+        After an error, a shipper restarts its upload from the beginning, so without retries a long upload might never
+        complete.
         """
         if self._source in (JOURNAL, FILE):  # these uploads have no size limit
             return not isinstance(error, Unauthorized | Forbidden)

@@ -78,7 +78,7 @@ class PostGroups:
                 del self._lanes[key]
 
     def _join(self, lane: _Lane, token: str, request: pb.PostRequest) -> _Waiter:
-        """Add a post to the lane's current group, starting a new group if there is none or it is full."""
+        """Add a post to the group being collected for ``lane``. If no group has room, start a new one."""
         if not lane.group or len(lane.group) >= GROUP_POSTS:
             lane.group = []
             task = asyncio.create_task(self._send(lane, lane.group, token))
@@ -89,7 +89,7 @@ class PostGroups:
         return waiter
 
     async def _send(self, lane: _Lane, group: _Group, token: str) -> None:
-        """Wait for the group to fill, send it and distribute the results."""
+        """Wait until a group of posts is ready, send it as one RPC, and deliver each result to its caller."""
         await _gather(lane, group)
         first = group[0]
         has_one_client = all(post.peer == first.peer for post in group)

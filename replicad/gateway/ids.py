@@ -1,6 +1,7 @@
-"""Check the ID key against the nodes' configuration, so that all gateways derive the same ID for an event.
+"""Check the gateway's ID key against the key fingerprint in the nodes' config.
 
-The nodes store only the key's fingerprint. IDs are derived in sources/entry.py.
+All gateways must use the same key; otherwise they would derive different IDs for the same event. The nodes store only
+the fingerprint, never the key itself. See sources/entry.py for how IDs are derived.
 """
 
 from __future__ import annotations
@@ -41,16 +42,18 @@ class IdKeyFile:
         """Return the principal name and ID key from which a caller's event IDs are derived.
 
         Args:
-            principal: The caller as reported by a node, including the fingerprint configured on that node.
+            principal: A node's description of the caller. It also contains the ID key fingerprint that the node
+                expects.
 
         Raises:
-            Unavailable: The node and the gateway are configured with different keys, or only one of them has a key.
+            Unavailable: The gateway's ID key does not match that fingerprint, or an ID key is configured on only one
+                side.
         """
         self.check(principal.id_key_fingerprint)
         return SenderIdentity(principal.name, self._key.secret if self._key else None)
 
     def check(self, expected: str) -> None:
-        """Raise Unavailable unless the key has the ``expected`` fingerprint. Pass "" if no key is expected."""
+        """Raise Unavailable unless the ID key has the ``expected`` fingerprint. Pass "" if no key is expected."""
         actual = self._key.fingerprint if self._key else ""
         if actual == expected:
             return
@@ -60,5 +63,6 @@ class IdKeyFile:
                 " cluster's key with --id-key"
             )
         raise Unavailable(
-            f"this gateway has ID key {actual}, but a node has none configured; set id_key_fingerprint on all nodes"
+            f"this gateway has ID key {actual}, but at least one node is not configured to expect an ID key; set "
+            "id_key_fingerprint on all nodes"
         )

@@ -179,7 +179,10 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
 
 
 def error_for_sender(error: ServiceError) -> ServiceError:
-    """Convert an error to one that makes the sender retry, unless the request could never succeed."""
+    """Convert an error to Unavailable so that the sender retries.
+
+    Rate limit errors are returned unchanged, as are errors that a retry cannot fix, such as an oversized request.
+    """
     if isinstance(error, BadRequest | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
         return error
     return Unavailable(error.message, retry_after_s=error.retry_after_s)
@@ -223,8 +226,8 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: Deliver
 def _bytes_to_reserve(source: Source, body: Body, pending_bytes: int) -> int:
     """Return the number of bytes to reserve while waiting for more of the body, or 0 if memory use is negligible.
 
-    Once a request has buffered a significant amount of data, it reserves its worst-case requirement in one step. With
-    incremental reservations, it would have to wait for more memory while already occupying some.
+    Once a request has buffered a significant amount of data, it reserves enough memory for the worst case in one step.
+    If it reserved memory incrementally, it would have to wait for more while still holding what it already had.
     """
     largest_bytes = min(source.max_bytes, body.size_bytes or source.max_bytes)
     if body.window_bytes > LARGE_BYTES:

@@ -29,7 +29,7 @@ _log = get_logger("replicad.gateway")
 
 
 class Reservation:
-    """A request's memory reservation against both its token's quota and the global quota."""
+    """Memory reserved for a request. It is charged to both the token's quota and the global quota."""
 
     def __init__(
         self, token_quota: Quota, common_quota: Quota, token_hash: str, peer: str, uncounted_bytes: int
@@ -88,7 +88,10 @@ class TokenLimits:
         self._scheduler = FairScheduler(_log_slowed)
 
     def time_slice(self, token: str) -> TimeSlice:
-        """Return a verified token's time slice, which throttles work that exceeds the token's CPU share."""
+        """Return the time slice that throttles a token when it exceeds its CPU share.
+
+        The token must already have been verified.
+        """
         return self._scheduler.of(hash_of(token))
 
     @asynccontextmanager
@@ -111,7 +114,7 @@ class TokenLimits:
     async def count(self, token: str, peer: str, *, deadline: float) -> AsyncIterator[None]:
         """Wait for a free slot in which to run a count query.
 
-        Raises RateLimited if none is available by ``deadline``, which is in event loop time.
+        Raises RateLimited if no slot is free by ``deadline``, which is measured on the event loop's clock.
         """
         token_hash = hash_of(token)
         with closing(self._token_counts.share(token_hash)) as of_token, closing(self._counts.share("")) as of_all:

@@ -75,9 +75,9 @@ class Logins:
 
     @asynccontextmanager
     async def verified(self, token: str, peer: str, *, timeout_s: float) -> AsyncIterator[None]:
-        """Run the block once a node has accepted the token from this peer. Raises ServiceError.
+        """Verify the client's token with a node, then run the ``async with`` block. Raises ServiceError.
 
-        An Unauthorized error, including one raised inside the block, counts as a failed login and is delayed.
+        If verification or the block raises Unauthorized, a failed login is recorded and the error is delayed.
         """
         token_hash = hash_of(token)
         key = (token_hash, host_of(peer))
@@ -102,7 +102,8 @@ class Logins:
     async def principal(self, token: str, *, refresh: bool = False, timeout_s: float = TIMEOUT_S) -> PrincipalResponse:
         """Return a token's principal. Must be called inside :meth:`verified`. Raises ServiceError.
 
-        ``refresh`` queries a node even if the cached value is fresh. If no node responds, the cached value is used.
+        If ``refresh`` is set, query a node even if the cached principal has not expired. If no node responds, fall back
+        to the cached principal.
         """
         token_hash = hash_of(token)
         cached = self._principals.get(token_hash)

@@ -77,7 +77,8 @@ class GatewayMeter:
     def count_stored(self, source: str, principal: str, *, records: int, duplicates: int) -> None:
         """Update the metrics for committed records.
 
-        ``records`` includes the ``duplicates``, which were already in the log. ``principal`` is "" if unknown.
+        ``records`` is the total count, and ``duplicates`` is how many of those records were already in the log.
+        ``principal`` is "" if unknown.
         """
         self._records[f"{source},new"] += records - duplicates
         self._records[f"{source},duplicate"] += duplicates
@@ -95,7 +96,7 @@ class GatewayMeter:
         _log.warning("source_refused", text, source=source, reason=reason, principal=principal, peer=host_of(peer))
 
     def log_unrecognized(self, source: str, warning: str, peer: str, principal: str) -> None:
-        """Log a warning about unrecognized entries, since few senders display the response body."""
+        """Log a warning about unrecognized entries, since few senders would display a warning in the response."""
         _log.warning("source_unrecognized", warning, source=source, principal=principal, peer=host_of(peer))
 
     def values(self) -> Values:

@@ -1,4 +1,7 @@
-"""Static files for the web UI (docs/operate/status-page.md). They are public; the UI prompts for a token."""
+"""Serve the web UI's static files (docs/operate/status-page.md).
+
+The files are served without authentication. The UI prompts for a token once it has loaded.
+"""
 
 from __future__ import annotations
 

@@ -56,10 +56,10 @@ def service_error(exc: Exception) -> ServiceError:
 
 
 def _forget_frames(exc: BaseException | None) -> None:
-    """Clear the tracebacks so that the request's buffers are freed immediately.
+    """Clear the exception's tracebacks so that the request's buffers are freed immediately.
 
-    A stack frame that references its own exception forms a cycle, which keeps its locals alive until the next garbage
-    collection. service.py configures collections to be infrequent.
+    A stack frame that references its own exception forms a cycle, which keeps the frame's locals alive until the next
+    garbage collection. That can be a long wait, because service.py makes collections infrequent.
     """
     while exc is not None:
         exc.__traceback__ = None
@@ -72,7 +72,7 @@ def json_response(text: str, *, status: int = 200, content_type: str = "applicat
 
 
 def problem_json(error: ServiceError, *, is_post: bool = False) -> str:
-    """Serialize an error as problem details, including ``applied`` and the ID for posts."""
+    """Serialize an error as JSON problem details. For a post, include ``applied`` and the message ID."""
     fields: dict[str, object] = {
         "type": "about:blank",
         "title": HTTPStatus(error.code).phrase,

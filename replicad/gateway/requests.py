@@ -101,7 +101,10 @@ def token_of(request: web.BaseRequest) -> str:
     if scheme == "basic":
         # Prevent CSRF: browsers attach cached passwords to POSTs from any site. Only browsers send Origin.
         if request.method == "POST" and "Origin" in request.headers:
-            raise Forbidden("a browser must not post with basic authentication; send `Authorization: Bearer TOKEN`")
+            raise Forbidden(
+                "POST requests from a browser cannot use basic authentication; send `Authorization: Bearer TOKEN` "
+                "instead"
+            )
         try:
             credentials = base64.b64decode(token, validate=True).decode("latin-1")
             _user, _, token = credentials.partition(":")
@@ -113,7 +116,7 @@ def token_of(request: web.BaseRequest) -> str:
 
 
 def is_webhook(request: web.BaseRequest) -> bool:
-    """Return whether a single-message post has query parameters other than ``stream``."""
+    """Return whether a post is a webhook request, meaning that it has query parameters other than ``stream``."""
     return any(name != "stream" for name in request.query)
 
 
@@ -139,10 +142,10 @@ def id_to_read(request: web.BaseRequest, record_id: str) -> str:
 
 
 def message_id(request: web.BaseRequest, *, stream: str) -> str:
-    """Return the Idempotency-Key or a generated ID, prefixed with ``stream``.
+    """Return the message ID: the Idempotency-Key header or a generated ID, prefixed with ``stream``.
 
-    If ``id=`` is present, the caller replaces the result with an ID derived from the event key. Idempotency-Key is then
-    ignored: a webhook sender may set it for its own purposes, so it must neither become the ID nor fail the post.
+    If the URL has an ``id=`` parameter, the caller replaces the result with an ID derived from the event key. In that
+    case Idempotency-Key is neither used nor validated, because a webhook sender may set it for unrelated purposes.
     """
     keys = None if "id" in request.query else request.headers.getall("Idempotency-Key", None)
     if not keys:
@@ -192,7 +195,10 @@ def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, s
 
 
 def _webhook_key(request: web.BaseRequest, id_selectors: Sequence[str]) -> str | None:
-    """Build the event key from the ``id=`` parameters. Return None if there are none or a header is missing."""
+    """Build the event key from the HTTP headers that the ``id=`` parameters select.
+
+    Return None if there are no ``id=`` parameters or if a selected header is missing.
+    """
     for selector in id_selectors:
         if selector != "body" and not selector.startswith("header:"):
             raise BadRequest(f"invalid id {selector[:32]!r}; use id=header:NAME or id=body")
@@ -210,7 +216,10 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
     if not _HEADER_NAME.fullmatch(name):
         raise BadRequest(f"{name[:32]!r} is not a valid HTTP header name; expected a name such as X-GitHub-Event")
     if name.lower() in _SECRET_HEADERS:
-        raise BadRequest(f"the {name} header contains secrets, which cannot be erased from the log; choose another one")
+        raise BadRequest(
+            f"the {name} header cannot be used, because it contains secrets that could not be erased from the log "
+            "later; choose another header"
+        )
     text = ", ".join(request.headers.getall(name, ())).strip(" \t")
     # Redact before truncating, because a truncated token would not be recognized.
     return short_text(without_tokens(text.encode(errors="replace")).decode())
@@ -227,7 +236,9 @@ def batch_parser(request: web.BaseRequest) -> Parser:
     )
     array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
     if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
-        raise BadRequest(f"the file name is empty or exceeds {FILE_NAME_BYTES} bytes; set file= to a unique name")
+        raise BadRequest(
+            f"the file name is empty or exceeds {FILE_NAME_BYTES} bytes; set the `file` parameter to a unique name"
+        )
     if "\ufffd" in options.get("file", ""):  # U+FFFD replaces invalid bytes, so distinct names could collide
         raise BadRequest("the file name is not UTF-8; rename the file")
     return partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
@@ -240,12 +251,14 @@ def batch_routing(request: web.BaseRequest) -> Routing:
         return Routing(stream_to_post(request))
     # Without a prefix, an entry could select any stream in the cluster.
     if "stream" in query or not query.get("stream_from") or "stream_prefix" not in query:
-        raise BadRequest("specify either stream, or both stream_from and stream_prefix")
+        raise BadRequest(
+            "invalid combination of parameters; specify either `stream`, or both `stream_from` and `stream_prefix`"
+        )
     prefix = query["stream_prefix"]
     if prefix == "." or not prefix.endswith(".") or stream_fault(prefix + UNASSIGNED):
         raise BadRequest(
-            f"invalid stream_prefix {prefix[:32]!r}; expected a stream name followed by a dot, such as 'tenant.', of at"
-            f" most {MAX_STREAM_CHARS - len(UNASSIGNED)} characters"
+            f"invalid stream_prefix {prefix[:32]!r}; expected a stream name followed by a dot, such as 'tenant.' (at "
+            f"most {MAX_STREAM_CHARS - len(UNASSIGNED)} characters in total)"
         )
     return Routing(default=prefix + UNASSIGNED, prefix=prefix)
 
@@ -256,7 +269,7 @@ def _selectors(request: web.BaseRequest, *known: str) -> _Selectors:
     options, texts = _options(_query_without(request, "id"), (*known, "stream", "id"), repeatable="header")
     headers = _pairs(texts, separator=":")
     if max(len(ids), len(headers)) > MAX_SELECTED:
-        raise BadRequest(f"more than {MAX_SELECTED} id or header parameters; specify fewer")
+        raise BadRequest(f"too many `id` or `header` parameters; specify at most {MAX_SELECTED} of each")
     for key in headers:
         # The gateway sets OWN_HEADERS itself (for example, part=2/3) and would overwrite a selected value. These
         # headers are not trustworthy, since any writer can set them on a single-message post.
@@ -284,7 +297,7 @@ def list_options(request: web.BaseRequest) -> ListOptions:
     if page_format not in ("json", "csv"):
         raise BadRequest(f"format {page_format[:32]!r} is unknown; use json or csv")
     if page_format == "csv" and wants_fields(request):
-        raise BadRequest("with_fields applies only to JSON; use fields to select CSV columns")
+        raise BadRequest("the `with_fields` parameter applies only to JSON; use `fields` to select CSV columns")
     query = pb.ListRequest(
         from_offset=_number(options, "from"),
         before_offset=_number(options, "before"),
@@ -307,8 +320,8 @@ def wants_fields(request: web.BaseRequest) -> bool:
 def _columns(options: Mapping[str, str], exact_names: list[str]) -> list[str]:
     """Return the requested CSV column names, without duplicates.
 
-    Names from the comma-separated ``fields`` parameter come first. They are followed by ``exact_names``, the values of
-    the repeatable ``field`` parameter, which may contain commas.
+    Names from the comma-separated ``fields`` parameter come first, followed by ``exact_names``. The latter come from
+    the repeatable ``field`` parameter and are not split on commas.
     """
     listed = options["fields"].split(",") if "fields" in options else []
     names = [name.strip() for name in listed] + exact_names
@@ -316,7 +329,8 @@ def _columns(options: Mapping[str, str], exact_names: list[str]) -> list[str]:
         raise BadRequest("the fields parameter applies only to CSV; add format=csv or remove the parameter")
     if not all(names) or len(names) > MAX_COLUMNS:
         raise BadRequest(
-            f"invalid fields {','.join(names)[:32]!r}; expected 1 to {MAX_COLUMNS} names, as in verb,user.name"
+            f"invalid fields {','.join(names)[:32]!r}; expected 1 to {MAX_COLUMNS} comma-separated field names, such "
+            "as verb,user.name"
         )
     return list(dict.fromkeys(names))
 
@@ -338,7 +352,8 @@ def count_options(request: web.BaseRequest) -> CountOptions:
     options, record_filter = _options_and_filter(request, *known, repeatable=("by",))
     if "buckets" in options and any(name in request.query for name in ("every", "by", "top", "rarest")):
         raise BadRequest(
-            "buckets cannot be combined with every, by, top or rarest; use a fixed width instead, such as every=1h"
+            "`buckets` cannot be combined with `every`, `by`, `top` or `rarest`; specify a fixed bucket width "
+            "instead, such as every=1h"
         )
     count_request = counting.count_request(
         record_filter,
@@ -379,7 +394,7 @@ def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.Recei
     if record_id:
         record_id = id_to_read(request, record_id)
     elif "stream" in options:  # ignoring it would wrongly suggest that the lookup is restricted to the stream
-        raise BadRequest("stream cannot be combined with offset; specify the record's ID")
+        raise BadRequest("`stream` cannot be combined with `offset`; omit `stream`, or look up the record by ID")
     return pb.ReceiptRequest(
         id=record_id,
         offset=_number(options, "offset"),
@@ -391,7 +406,7 @@ def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.Recei
 
 
 def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
-    """Build a checkpoint request. ``old_size`` also requests a consistency proof from that log size."""
+    """Build a checkpoint request. If ``old_size`` is specified, also request a consistency proof from that size."""
     options, _ = _options(request.query.items(), ("old_size", "cosigners", "all_voters", "timeout_ms"))
     return pb.CheckpointRequest(
         old_size=_number(options, "old_size"),
@@ -437,7 +452,9 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str) ->
         return pb.ListConsumersRequest(name=name)
     # The remaining action is "commit".
     if (position := _number(options, "position")) is None:
-        raise BadRequest("position is missing; pass the next_offset of the last page you processed")
+        raise BadRequest(
+            "the `position` parameter is missing; set it to the `next_offset` of the last page you processed"
+        )
     return pb.CommitConsumerRequest(
         name=name, position=position, version=options.get("version"), note=options.get("note")
     )
@@ -545,10 +562,10 @@ def _options_and_filter(
 
 
 def _query_without(request: web.BaseRequest, *repeatable: str) -> list[tuple[str, str]]:
-    """Return the query parameters, excluding the repeatable ones that the caller handles.
+    """Return the query parameters, excluding those named in ``repeatable``.
 
-    :func:`_options` supports only one repeatable option, ``header``. Callers still pass the excluded names as known, so
-    that the error for a misspelled option lists them as valid.
+    The caller must parse the excluded parameters itself, because :func:`_options` allows only ``header`` to repeat. It
+    should still pass their names to :func:`_options`, so that error messages list them among the valid options.
     """
     return [(name, value) for name, value in request.query.items() if name not in repeatable]
 

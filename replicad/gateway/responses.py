@@ -1,7 +1,7 @@
-"""Send responses and disconnect clients that do not read them.
+"""Send HTTP responses, disconnecting clients that stop reading.
 
-Endpoints send their own responses instead of leaving that to aiohttp. This allows a send timeout, and keeps a large
-response counted against the token's limits until it has been delivered.
+Endpoints send their own responses instead of leaving that to aiohttp. This lets the gateway enforce a send timeout and
+charge a large response to the token's limits until it has been delivered.
 """
 
 from __future__ import annotations

@@ -115,8 +115,8 @@ def record_format(explanation: Explanation | None, *, with_fields: bool) -> Reco
 def _parts_with_fields(record: Record, explanation: Explanation | None) -> Iterator[str]:
     """Serialize a record with an extra ``fields`` member that lists its searchable [name, values] pairs.
 
-    Other requests can run only between response chunks. The output includes the payload, so the chunk size also limits
-    how much payload is parsed without a pause.
+    Parsing payloads blocks other requests until the current response chunk is full. Because each parsed payload is also
+    written to the chunk, the chunk size limits this delay.
     """
     event = Event(record, time_fields_with(explanation.event_time_fields if explanation else ()))
     fields = dict(event.fields)

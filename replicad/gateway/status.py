@@ -1,7 +1,7 @@
 """Build the response to GET /v1/status.
 
-In addition to the cluster's verdict, the response reports an ID key mismatch. This matters because gateways with
-different keys would store a retried event twice.
+In addition to cluster health, the response reports whether this gateway's ID key differs from the key that the nodes
+expect. Gateways with different keys would derive different IDs for a retried event and store it twice.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def status_fields(responses: Mapping[str, StatusResult], id_key: IdKeyFile) -> d
 
 
 def _verdict(rows: Sequence[Row], id_key: IdKeyFile) -> Verdict:
-    """Return the cluster's verdict, downgrading OK to a warning if this gateway's ID key does not match."""
+    """Return the cluster's verdict. If it is OK but this gateway has the wrong ID key, return a warning instead."""
     verdict = verdict_of(rows)
     master = open_master(rows)
     if verdict.condition is Condition.OK and master and master.status:

@@ -1,8 +1,8 @@
-"""Gateway timeouts and limits that are not user-configurable but that integration tests need to override.
+"""Gateway timeouts and limits that integration tests can override. They are not user-configurable.
 
 Tests pass their own values to :func:`replicad.gateway.command.main` to avoid waiting for minutes or opening hundreds of
-connections. Values that no test overrides are defined next to the code that uses them. The constants in this module are
-defaults shared with other limits.
+connections. If no test overrides a value, it is defined next to the code that uses it instead. A few defaults are
+module-level constants because other limits depend on them.
 """
 
 from __future__ import annotations

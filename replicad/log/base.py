@@ -46,7 +46,10 @@ class RetentionRecord(NamedTuple):
 
     @property
     def history(self) -> str:
-        """The epoch's history (see :class:`replicad.log.voters.EpochLists`), or "" if none is recorded."""
+        """The ID of the history that the epoch belongs to, or "" if none is recorded.
+
+        See :class:`replicad.log.voters.EpochLists`.
+        """
         lists = parse_lists(self.epoch_record)
         return lists.history if lists else ""
 
@@ -74,7 +77,11 @@ def parse_retention_record(payload: bytes) -> RetentionRecord:
 
 
 class Base(NamedTuple):
-    """The state that replaces deleted records. ``edge`` is verified against the first retained batch's signed root."""
+    """The log base: the state that keeps the log verifiable after retention deletes old records.
+
+    ``edge`` is the right edge of the Merkle tree at the start offset. It is verified against the signed root of the
+    first retained batch.
+    """
 
     retain: RetentionRecord
     edge: tuple[bytes, ...]  # tree edge at the start offset; see :func:`replicad.log.tree.edge_of`
@@ -109,8 +116,8 @@ def tree_of(base: Base | None) -> Tree:
 def check_base(base: Base, first: Batch, *, cluster: str, keyring: Keyring) -> tuple[Append, Tree]:
     """Verify a log base against the first retained batch.
 
-    The log base is not signed, but only the correct edge can reproduce the batch's signed root. The preceding record
-    has been deleted, so the epoch order check uses the batch's own epoch.
+    The log base needs no signature of its own, because only the correct Merkle tree edge can reproduce the batch's
+    signed root. The batch's epoch cannot be compared with that of the preceding record, which has been deleted.
 
     Returns the batch's Append and the resulting tree. Raises PeerError.
     """

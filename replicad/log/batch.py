@@ -73,10 +73,10 @@ class Append:
     """A batch and the derived data that the store writes in the same transaction.
 
     1. ``ids`` lists the record IDs in order, for the ID index.
-    2. ``tiles`` contains the tiles that the batch completes, plus any tile above level 0 that it extends. Each
-       replaces its earlier, shorter version.
+    2. ``tiles`` contains the Merkle tiles that the batch completes, plus any tiles above level 0 that it extends. Each
+       tile overwrites any shorter version that is already stored.
     3. ``records`` is the decoded body, which saves the store from decoding it a second time.
-    4. ``lists`` holds the voter lists if the batch starts with an epoch's first record.
+    4. ``lists`` contains the voter lists if the batch starts with an epoch's first record.
     """
 
     batch: Batch

@@ -141,9 +141,9 @@ class EncodedBlock:
         return self.first_offset + self.count
 
     def borders(self) -> list[int]:
-        """Return the byte position in ``content`` of every ID, header list and payload, in that order.
+        """Return the start position in ``content`` of every ID, header list and payload, in that order.
 
-        The list ends with the position of the run-length-encoded :class:`Arrival` values.
+        One extra element marks the end of the last payload, which is also where the :class:`Arrival` values start.
         """
         values = _COLUMNS * self.count
         lengths_bytes = _LENGTH_BYTES * values
@@ -180,14 +180,16 @@ class EncodedBlock:
         return EncodedBlock(self.first_offset, self.count, self.salts, b"".join([head, *values, runs]))
 
     def arrivals(self, runs_at: int) -> list[Arrival]:
-        """Decode each record's Arrival. ``runs_at`` is the last element of :meth:`borders`."""
+        """Decode the Arrival of each record, starting at byte ``runs_at`` (the last element of :meth:`borders`)."""
         content = self.content
         arrivals: list[Arrival] = []
         at = runs_at
         while len(arrivals) < self.count and at + _RUN.size <= len(content):
             count, version, epoch, time_ms, author_length = _RUN.unpack_from(content, at)
             if version not in LEAF_VERSIONS or not count:
-                raise ValueError(f"invalid run in block: {count} records with leaf version {version}")
+                raise ValueError(
+                    f"invalid run-length-encoded metadata in block: {count} records with leaf version {version}"
+                )
             author_at = at + _RUN.size
             at = author_at + author_length
             arrivals += [Arrival(version, epoch, time_ms, content[author_at:at])] * count

@@ -28,8 +28,8 @@ def encode_records(records: Records) -> bytes:
 def decode_records(body: bytes) -> Records:
     """Decode a batch body without parsing or verifying its leaves. Raises PeerError("malformed").
 
-    The body must be exactly as long as its records require. The signed root does not cover extra bytes such as unknown
-    or duplicate fields, so an attacker could otherwise inject them in transit.
+    The body is rejected if it contains extra bytes, such as unknown or duplicate protobuf fields. Such bytes are not
+    protected by the signed Merkle root, so an attacker could otherwise inject them in transit.
     """
     message = parse_peer(body_pb2.Records, body)
     leaves = message.leaves[:]  # slicing a repeated field returns a plain list

@@ -1,4 +1,4 @@
-"""Verify a sequence of batches, each against the log formed by its predecessors."""
+"""Verify that each batch in a sequence correctly extends the log."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class BatchChain:
         self.last_epoch = last_epoch
 
     def add(self, batch: Batch) -> Append:
-        """Verify the next batch and return it ready to be stored. Raises PeerError."""
+        """Verify the next batch and return an Append that can be passed to the store. Raises PeerError."""
         append, self.tree = check_batch(
             batch, tree=self.tree, last_epoch=self.last_epoch, cluster=self._cluster, keyring=self._keyring
         )

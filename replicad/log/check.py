@@ -56,7 +56,9 @@ def check_batch(
     ids = check_records(batch, records)
     if records.headers and not any(records.headers):  # the encoding must be canonical
         raise PeerError(
-            "malformed", f"the batch at offset {batch.first_offset} has a header list with only empty entries"
+            "malformed",
+            f"the batch at offset {batch.first_offset} is not canonically encoded: its header list contains only "
+            "empty entries",
         )
     # Only an epoch's first batch lists the voters.
     lists = _voter_lists(batch, ids[0], records) if batch.epoch > last_epoch else None
@@ -84,8 +86,10 @@ def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | 
 def check_records(batch: Batch, records: Records) -> list[str]:
     """Verify each record's leaf, payload and headers, and return the IDs in order.
 
-    This loop dominates a worker's per-message cost, so it compares the fixed leaf prefix as raw bytes and checks only
-    the lengths of the variable fields. Raises PeerError, naming the offset.
+    This loop accounts for most of a worker's per-message cost. For speed, it compares each leaf's fixed-size prefix as
+    raw bytes and checks only the lengths of the variable-size fields.
+
+    Raises PeerError with the offset of the invalid record.
     """
     if len(records) != batch.count or batch.count < 1:
         raise PeerError(

@@ -52,15 +52,16 @@ class Signature(NamedTuple):
         return int.from_bytes(self.value[:TIME_BYTES], "big")
 
     def is_by(self, key: Verifier) -> bool:
-        """Return whether the line refers to ``key``, without verifying the signature."""
+        """Return whether the signature's name and key ID match ``key``. The signature itself is not verified."""
         return (self.name, self.key_id) == (key.name, key.key_id)
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """A statement that the first ``size`` records of the log ``origin`` have the Merkle root ``root``.
+    """A statement that the first ``size`` records of the log named ``origin`` have the Merkle root ``root``.
 
-    Do not trust a checkpoint until its signatures have been verified against a policy. To save one, store ``note``.
+    Do not trust a checkpoint until its signatures have been verified against a policy. To save a checkpoint, store the
+    text in its ``note`` attribute.
     """
 
     origin: str
@@ -130,7 +131,7 @@ class Consistency(NamedTuple):
         return f"old {self.old_size}\n{hashes}\n{self.checkpoint.note}"
 
     def covers(self, old_root: bytes) -> bool:
-        """Return whether the checkpoint's first ``old_size`` records have this root."""
+        """Return whether the proof shows that ``old_root`` is the Merkle root of the first ``old_size`` records."""
         size = self.checkpoint.size
         root = self.checkpoint.root
         if size == self.old_size:
@@ -154,8 +155,8 @@ def parse_consistency(text: str) -> Consistency:
 def origin_of(cluster: str, log_id: int, history: str) -> str:
     """Return the origin that identifies a log in checkpoints.
 
-    A new random ``history`` is chosen whenever committed records may have been lost, so the log is append-only for any
-    given origin.
+    The origin includes ``history``, a random value that changes whenever committed records may have been lost. As a
+    result, checkpoints with the same origin always describe a single append-only log.
     """
     return f"replicad/{cluster}/{log_id:016x}-{history}"
 
@@ -200,11 +201,11 @@ def checked_text(data: str | bytes, what: str) -> str:
     """Decode ``data`` as UTF-8, rejecting control characters other than LF. Raises VerificationError."""
     text = data if isinstance(data, str) else data.decode(errors="surrogateescape")
     if len(data) > MAX_TEXT_BYTES:
-        raise VerificationError("format", f"not a {what}: larger than {MAX_TEXT_BYTES} bytes")
+        raise VerificationError("format", f"not a {what}: the text is larger than {MAX_TEXT_BYTES} bytes")
     if "\r\n" in text:
         raise VerificationError("format", f"the {what} has CRLF line endings; convert them back to LF")
     if _CONTROL.search(text):
-        raise VerificationError("format", f"not a {what}: contains invalid UTF-8 or control characters")
+        raise VerificationError("format", f"not a {what}: the text contains invalid UTF-8 or control characters")
     return text
 
 

@@ -33,7 +33,7 @@ class TrustedKey:
 
 
 class Keyring:
-    """The public keys of all nodes. Results depend only on the keys, never on previous calls."""
+    """The public keys of all nodes. Verification is stateless, so its result never depends on earlier calls."""
 
     def __init__(self, keys: Mapping[str, Sequence[TrustedKey]]) -> None:
         """``keys`` maps each node name to its keys, newest first."""
@@ -85,7 +85,10 @@ def _signature_error(batch: Batch, statement: bytes, keys: Sequence[TrustedKey])
 
 
 class NoKeyring(Keyring):
-    """Accepts any signature. Used when a checkpoint's root already authenticates every record in a copy of the log."""
+    """A keyring that accepts any signature.
+
+    It is used to verify a copy of the log against a checkpoint, whose Merkle root already authenticates every record.
+    """
 
     def __init__(self) -> None:
         super().__init__({})

@@ -53,9 +53,12 @@ def parse_peer(kind: type[M], data: bytes) -> M:
 def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, small_bytes: int = SMALL_BYTES) -> M:
     """Parse a client request.
 
-    Parsing cost grows with the number of fields, and a request can contain millions, so the fields are counted first if
-    the request exceeds ``small_bytes``. Raises TooLarge if there are more than ``fields``, including nested ones, and
-    BadRequest if the request is malformed.
+    A request can contain millions of protobuf fields, which would be expensive to parse. If it is larger than
+    ``small_bytes``, its fields are therefore counted first.
+
+    Raises:
+        TooLarge: The field count, including nested fields, exceeds the ``fields`` limit.
+        BadRequest: The request is malformed.
     """
     try:
         if len(data) > small_bytes and _fields_left(kind.DESCRIPTOR, memoryview(data), fields) < 0:

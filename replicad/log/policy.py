@@ -105,16 +105,16 @@ class Policy:
             raise VerificationError(
                 "quorum",
                 f"the policy requires cosignatures from {self.cosigners} nodes (found: "
-                f"{', '.join(cosigners) or 'none'}); use the policy that was in effect at the time, or a proof "
-                "created while the required nodes were running",
+                f"{', '.join(cosigners) or 'none'}); use the policy that was in effect when the checkpoint was "
+                "signed, or use a proof that was created while the required nodes were running",
             )
         nodes = {_node_of(key) for key in self.witnesses.values()}
         return Cosigned(checkpoint, cosigners, len(nodes))
 
     def is_missing_signatures(self, checkpoint: Checkpoint) -> bool:
-        """Return whether the checkpoint is rejected only because signatures are missing, rather than invalid.
+        """Return whether the checkpoint fails verification only because it has too few signatures.
 
-        If so, the client can request a checkpoint with more signatures.
+        If so, the client can request a checkpoint with more signatures. An invalid signature does not count as missing.
         """
         try:
             self.verify(checkpoint)
@@ -124,12 +124,17 @@ class Policy:
         return False
 
     def _check_log_signature(self, checkpoint: Checkpoint) -> None:
-        """Raise VerificationError unless there is at least one log signature and all of them are valid."""
+        """Verify the signatures made with the policy's ``log`` keys.
+
+        Raises VerificationError if there is no such signature or if any of them is invalid.
+        """
         keys = [key for key in self.logs if key.name == checkpoint.origin]
         if not keys:
             known = ", ".join(sorted({key.name for key in self.logs}))
             text = f"the checkpoint is for log {checkpoint.origin}, but the policy is for {known}"
-            raise VerificationError("origin", f"{text}; a restore or accepted data loss changes the origin")
+            raise VerificationError(
+                "origin", f"{text}; a log's origin changes when it is restored or an operator accepts data loss"
+            )
         signed = [(signature, key) for signature in checkpoint.signatures for key in keys if signature.is_by(key)]
         if not signed:
             text = (
@@ -146,7 +151,10 @@ PolicyFor = Callable[[Checkpoint], Policy]
 
 
 def verify_with_any(checkpoint: Checkpoint, policies: Iterable[PolicyFor]) -> Cosigned:
-    """Return the result of the first policy that accepts the checkpoint, or raise the most specific rejection."""
+    """Verify the checkpoint against each policy in turn and return the first successful result.
+
+    If every policy rejects the checkpoint, raise the most specific error.
+    """
     errors = []
     for policy_for in policies:
         try:
@@ -272,10 +280,10 @@ class _Parser:
 
 
 def _parse_key(word: str, kind: bytes, others: Iterable[Verifier]) -> Verifier:
-    """Parse a policy key.
+    """Parse a public key from a policy file.
 
-    The key is rejected if it duplicates one in ``others``, even under a different name, or if implementations could
-    disagree about its validity.
+    The key is rejected if it already appears in ``others``, even under a different name. Weak or noncanonically encoded
+    keys are also rejected, because verifiers could disagree about whether they are valid.
     """
     key = parse_vkey(word, kind)
     if key.line != word:  # some versions of Python accept excess padding

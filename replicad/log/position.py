@@ -1,7 +1,7 @@
 """Position records, which store consumer state in the log itself (docs/understand/formats.md).
 
-Each consumer's records carry a sequence number in their ID. Because IDs are unique, posting the next number acts as a
-compare-and-set: if two processes read state 7 and both post state 8, only the first succeeds.
+The ID of a position record contains a per-consumer sequence number. Because IDs are unique, posting a record with the
+next number acts as a compare-and-set: if two processes read state 7 and both post state 8, only the first succeeds.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ class Position(NamedTuple):
     limited: bool = False  # a stream-limited token advanced `position` past records that it cannot read
 
     def moved(self, action: str, position: int, *, origin: str, note: str = "") -> Position:
-        """Return a copy of this state at a new position.
+        """Return a copy of the consumer's state with a new position.
 
-        ``released`` is capped at the new position. If the origin changes, it is reset to 0 because the approval applied
-        to a different log.
+        The deletion approval (``released``) is capped at the new position. If the origin changes, ``released`` is reset
+        to 0, because the approval applied to a different log.
         """
         released = self.released
         if released is not None:

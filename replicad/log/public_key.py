@@ -100,6 +100,7 @@ def parse_vkey(line: str, kind: bytes = ED25519) -> Verifier:
     verifier = make_verifier(name, typed_key[1:], kind)
     if verifier.key_id.hex() != key_id:
         raise KeyFileError(
-            "the key ID does not match the name and key: a character is missing or wrong; copy the line again"
+            "the key ID does not match the name and key data, which means that a character is missing or wrong; copy "
+            "the line again"
         )
     return verifier

@@ -41,7 +41,10 @@ FIRST_LINE = "c2sp.org/tlog-proof@v1"
 
 
 class Verified(NamedTuple):
-    """The facts that a receipt proves. ``id``, ``author`` and ``time_ms`` are as asserted by the master."""
+    """The facts that a receipt proves.
+
+    For ``id``, ``author`` and ``time_ms``, the receipt proves only that the master recorded these values.
+    """
 
     origin: str
     offset: int
@@ -100,7 +103,7 @@ class RecordProof:
             text = f"the payload does not match the record: expected {leaf.payload_length} bytes, got {len(payload)}"
             raise VerificationError("payload", text)
         if payload_digest(self.salt, payload) != leaf.payload_digest:
-            raise VerificationError("payload", "the payload does not match the record: its hash differs")
+            raise VerificationError("payload", "the payload does not match the hash in the record")
 
     def _has_headers(self, leaf: Leaf, headers: Mapping[str, str]) -> bool:
         try:

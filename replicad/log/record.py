@@ -115,7 +115,10 @@ def payload_digest(salt: bytes, payload: bytes) -> bytes:
 
 
 def headers_digest(version: int, salt: bytes, headers: bytes) -> bytes:
-    """Return the digest of the encoded headers. Version 2 leaves salt it so that the headers cannot be guessed."""
+    """Return the digest of the encoded headers.
+
+    For version 2 leaves, the digest is salted so that it cannot be used to confirm a guess about the headers.
+    """
     if not headers:
         return NO_HEADERS_DIGEST
     return sha256(headers if version == 1 else salt + headers).digest()
@@ -194,7 +197,8 @@ def decode_headers(encoded: bytes) -> dict[str, str]:
 def check_encoded_headers(encoded: bytes) -> int:
     """Validate a posted message's headers and return how many there are.
 
-    Raises ValueError if the encoding is not canonical or a reserved key other than a valid ENCRYPTION_HEADER is used.
+    Raises ValueError if the encoding is not canonical or if a header uses a reserved key. The one exception is
+    ENCRYPTION_HEADER, which is allowed if its value is well formed.
     """
     headers = decode_headers(encoded)
     if _RESERVED_HEADER_BYTES not in encoded:  # fast path: no need to inspect each key
@@ -224,7 +228,7 @@ def is_marked_encrypted(encoded_headers: bytes) -> bool:
 
 
 def has_id_length(record_id: str) -> bool:
-    """Return whether an ID is nonempty and at most 128 characters long, excluding its stream prefix."""
+    """Return whether an ID is nonempty and at most 128 characters long. A stream prefix does not count."""
     if len(record_id) <= MAX_ID_BYTES:
         return bool(record_id)
     return len(without_stream(record_id)) <= MAX_ID_BYTES

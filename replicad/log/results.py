@@ -20,9 +20,10 @@ class Run:
 
 
 class Comparison(NamedTuple):
-    """A message that conflicts with a stored record or duplicates another author's record.
+    """The result of comparing a posted message with an existing record that has the same ID.
 
-    Either result lets the sender test a guess about the record's content.
+    Conflicts and duplicates of another author's record are tracked because they tell the sender whether its message
+    matches the record. A sender could use this to confirm a guess about the record's content.
     """
 
     id: str

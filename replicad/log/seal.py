@@ -42,8 +42,8 @@ class Sealer:
     ) -> Append:
         """Create the next batch, starting at offset ``tree.size``, and append its leaves to ``tree``.
 
-        Pass the voter lists as ``lists`` if the batch starts with an epoch's first record. ``version`` is the leaf
-        version; the master always uses the default.
+        If the batch starts with an epoch's first record, pass the epoch's voter lists as ``lists``. ``version`` selects
+        the leaf format; the master always uses the default.
         """
         first_offset = tree.size
         count = sum(len(part.messages) for part in parts)
@@ -61,7 +61,7 @@ class Sealer:
 def make_records(
     parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: int, time_ms: int, version: int
 ) -> Records:
-    """Build the records for all parts. This loop dominates the master's per-message cost."""
+    """Build a record for each message in ``parts``. This loop accounts for most of the master's per-message cost."""
     payloads: list[bytes] = []
     headers: list[bytes] = []
     leaves: list[bytes] = []

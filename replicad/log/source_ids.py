@@ -39,9 +39,10 @@ def name_of(key: str, *, stream: str = "") -> str:
 
 
 def names_for(key: str, streams: Streams = ALL_STREAMS) -> list[str]:
-    """Return the possible NAME parts of the record ID for a source's event ID (``key``), limited to ``streams``.
+    """Return the NAME prefixes under which a source's event ID (``key``) may be stored in ``streams``.
 
-    There can be two, because ``order:7`` may be either the whole event ID or event ``7`` in the ``order`` stream.
+    If the event ID contains a colon, there can be two candidates. For example, ``order:7`` may be a complete event ID,
+    or it may refer to event ``7`` in the ``order`` stream.
     """
     names = [name_of(key)]
     if stream := stream_of(key):
@@ -50,7 +51,10 @@ def names_for(key: str, streams: Streams = ALL_STREAMS) -> list[str]:
 
 
 def is_cut(key: str) -> bool:
-    """Return whether an event ID may be truncated when encoded, in which case it could match other events too."""
+    """Return whether an event ID reaches the length limit when encoded.
+
+    Such an ID may have been truncated, so a lookup could also match other events with the same prefix.
+    """
     return len(name_of(key)) == KEY_CHARS
 
 

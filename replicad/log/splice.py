@@ -1,8 +1,8 @@
 """Hand-written protobuf encoding for the few messages that contain a batch body.
 
-Protobuf runtimes copy every bytes field in and out of their own buffers, which takes one current version over 1 ms for
-a 1 MiB message. These functions instead return parts for the caller to join once. See
-https://protobuf.dev/programming-guides/encoding/ for the format.
+Protobuf runtimes copy every bytes field in and out of their own buffers. In one current runtime version, this takes
+over 1 ms for a 1 MiB message. To avoid the copies, these functions return lists of byte strings that the caller joins
+once. See https://protobuf.dev/programming-guides/encoding/ for the format.
 """
 
 from __future__ import annotations

@@ -33,8 +33,8 @@ NEW_MEMBER = Membership(partial=True)
 class Stamps:
     """The counters that a node persists to detect disk rollbacks; see :mod:`replicad.core.rollback`.
 
-    The defaults represent a new disk. They never trigger an alarm, so they are also used if the stored counters are
-    corrupt.
+    The default values represent a new disk. Because they are never reported as a rollback, they also serve as the
+    fallback if the stored counters are corrupt.
     """
 
     own: int = 0

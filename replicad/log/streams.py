@@ -1,8 +1,8 @@
-"""Streams: subsets of the log to which tokens and filters can be limited.
+"""Streams: named subsets of the log, used to restrict tokens and filter records.
 
-A record's stream is the part of its ID before the first colon, provided that is a valid stream name. For example,
-``billing:inv-17`` is in the ``billing`` stream, while ``inv-17`` and ``Order:7`` are not in any stream. Streams exist
-implicitly and, as part of the ID, are covered by signatures.
+A record's stream is the part of its ID before the first colon, provided that this prefix is a valid stream name. For
+example, ``billing:inv-17`` is in the ``billing`` stream, while ``inv-17`` and ``Order:7`` are not in any stream.
+Streams do not need to be created. Because the stream name is part of the ID, it is protected by the log's signatures.
 
 A *pattern* is either a stream name or ``NAME.*``, which matches every stream that starts with ``NAME.``, at any depth.
 """
@@ -58,7 +58,10 @@ def stream_fault(stream: object) -> str | None:
 
 
 def stream_in_environment(env: Mapping[str, str]) -> str:
-    """Return the default stream from the environment, or "" if unset. Raises ValueError if invalid or empty."""
+    """Return the default stream from the environment, or "" if the variable is unset.
+
+    Raises ValueError if the variable is set to an empty or invalid stream name.
+    """
     if STREAM_VARIABLE not in env:
         return ""
     if fault := stream_fault(env[STREAM_VARIABLE]):
@@ -67,7 +70,7 @@ def stream_in_environment(env: Mapping[str, str]) -> str:
 
 
 def patterns_for(stream: str) -> Iterator[str]:
-    """Yield every pattern that matches a stream or includes a narrower pattern.
+    """Yield every pattern that matches ``stream``, which may be a stream name or itself a pattern.
 
     For example, ``a.b.c`` yields ``a.b.c``, ``a.b.*`` and ``a.*``.
     """
@@ -79,7 +82,9 @@ def patterns_for(stream: str) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class Streams:
-    """A restriction to certain streams. With no patterns, it includes all records, even those outside any stream.
+    """A set of streams, defined by patterns.
+
+    If there are no patterns, the set is unrestricted and also includes records that do not belong to any stream.
 
     Attributes:
         patterns: Valid patterns, sorted and deduplicated.
@@ -92,7 +97,10 @@ class Streams:
         """Validate and normalize the patterns. Raises ValueError with a suggested fix."""
         patterns = list(patterns)
         if len(patterns) > MAX_PATTERNS:
-            raise ValueError(f"too many streams ({len(patterns)}); specify at most {MAX_PATTERNS}, or use NAME.*")
+            raise ValueError(
+                f"too many streams ({len(patterns)}); specify at most {MAX_PATTERNS}, or use a wildcard pattern "
+                "(NAME.*)"
+            )
         for pattern in patterns:
             if not isinstance(pattern, str) or not _IS_PATTERN(pattern):
                 raise ValueError(
@@ -116,12 +124,16 @@ class Streams:
     def id_prefixes(self) -> tuple[str, ...]:
         """The ID prefix for each pattern, such as "billing:" for ``billing`` or "tenant." for ``tenant.*``.
 
-        A wildcard's prefix can also match IDs that do not belong to any stream.
+        For a wildcard pattern, a prefix match is not conclusive. For example, the ID ``tenant.7`` starts with "tenant."
+        but does not belong to any stream.
         """
         return tuple(pattern[:-1] if pattern.endswith("*") else f"{pattern}:" for pattern in self.patterns)
 
     def includes(self, stream: str) -> bool:
-        """Return whether a stream or an entire pattern is included. Pass "" for records outside any stream."""
+        """Return whether this set includes ``stream``. Pass "" for records that do not belong to any stream.
+
+        If ``stream`` is a pattern, the set must include every stream that the pattern matches.
+        """
         return not self.patterns or any(pattern in self.patterns for pattern in patterns_for(stream))
 
     def includes_id(self, record_id: str) -> bool:

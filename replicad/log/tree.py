@@ -110,7 +110,7 @@ class Tree:
         return tree
 
     def copy(self) -> Tree:
-        """Return an independent copy, for appending a batch that may turn out to be invalid."""
+        """Return an independent copy, so that an unverified batch can be appended without modifying this tree."""
         copy = Tree()
         copy.size = self.size
         copy._peaks = self._peaks.copy()
@@ -205,12 +205,15 @@ def subtree_root(nodes: Sequence[bytes]) -> bytes:
 
 
 def tile_node(tile: bytes, level: int, index: int) -> bytes:
-    """Return the hash of the complete subtree (level, index) from its tile. Raises LookupError if it is missing."""
+    """Return the hash of the complete subtree (level, index), computed from the tile that contains it.
+
+    Raises LookupError if the required hashes are missing from the tile.
+    """
     above = level % TILE_HEIGHT  # height above the tile; the node covers 2**above of the tile's hashes
     start = (index << above) % TILE_WIDTH * HASH_BYTES
     stop = start + (HASH_BYTES << above)
     if stop > len(tile):
-        raise LookupError(f"tile does not contain node ({level}, {index}) yet")
+        raise LookupError(f"the tile does not contain Merkle tree node ({level}, {index}) yet")
     return _node_above(tile[start:stop]) if above else tile[start:stop]
 
 
@@ -316,10 +319,11 @@ def _proof_subtrees(old_size: int, size: int) -> list[_Span]:
 
 
 def inclusion_beyond(hashes: Hashes, index: int, *, old_size: int, size: int, proof: Sequence[bytes]) -> list[bytes]:
-    """Compute an inclusion proof at ``size`` when ``hashes`` covers only the first ``old_size`` leaves.
+    """Compute an inclusion proof for a tree of ``size`` leaves when only the first ``old_size`` leaves are available.
 
-    This is needed for an archive that ends before its checkpoint. ``proof`` must be a valid consistency proof between
-    the two sizes; it supplies the hashes that cover the remaining leaves.
+    This is needed if an archive contains fewer records than its checkpoint describes. ``hashes`` supplies the hashes of
+    the available leaves. The remaining hashes come from ``proof``, which must be a valid consistency proof from
+    ``old_size`` to ``size``.
     """
     known = proof_nodes(proof, old_size=old_size, size=size)
 
@@ -342,19 +346,21 @@ def proof_nodes(proof: Sequence[bytes], *, old_size: int, size: int) -> dict[_Sp
 def consistency_from_nodes(nodes: Mapping[_Span, bytes], old_size: int, size: int) -> list[bytes]:
     """Assemble a consistency proof from ``old_size`` to ``size`` using the hashes of two other proofs.
 
-    ``nodes`` combines the :func:`proof_nodes` of a proof starting at ``old_size`` and a proof starting at ``size``.
-    Both must lead to trees larger than ``size``, though not necessarily the same tree. The old tree ends within one of
-    the new tree's complete subtrees. The first proof supplies the hashes inside that subtree, and the second supplies
-    the other subtrees.
+    ``nodes`` must combine the :func:`proof_nodes` of two consistency proofs, one from ``old_size`` and one from
+    ``size``. Each proof must lead to a tree larger than ``size``, though not necessarily to the same tree.
+
+    These hashes are sufficient because the old tree ends inside one of the new tree's complete subtrees. The first
+    proof supplies the hashes inside that subtree, and the second proof supplies the roots of the other subtrees.
     """
     return consistency_proof(lambda level, index: nodes[index << level, (index + 1) << level], old_size, size)
 
 
 def hashes_after(edge: Sequence[bytes], first: int, leaves: Sequence[bytes]) -> Hashes:
-    """Return a hash lookup function for part of the tree, such as one archive file.
+    """Return a function that computes subtree hashes for a range of leaves, such as those in one archive file.
 
-    ``leaves`` holds the leaf hashes starting at index ``first``, and ``edge`` is the result of :func:`edge_of` at that
-    size. The function can resolve any subtree that ends within these leaves, as well as its left sibling.
+    ``leaves`` contains the leaf hashes starting at index ``first``, and ``edge`` is the result of :func:`edge_of` for a
+    tree of ``first`` leaves. If a subtree's last leaf is in the range, the function can hash both that subtree and its
+    left sibling.
     """
 
     def node(level: int, index: int) -> bytes:

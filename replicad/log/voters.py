@@ -2,8 +2,8 @@
 
 An operator may change the configured voters at any time, one node at a time. To avoid losing committed records during
 the change, each epoch's first record stores the master's voter list along with all earlier lists that may still be in
-force, and a new master needs a majority of every one. See docs/understand/adr/0023 for the rule and its proof, and
-docs/understand/formats.md for the payload format.
+force. A new master must win a majority in each of these lists. See docs/understand/adr/0023 for the rule and its proof,
+and docs/understand/formats.md for the payload format.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     if not payload:
         return None
     if len(payload) > MAX_LISTS_BYTES:
-        raise ValueError(f"payload is too large ({len(payload)} bytes): at most {MAX_LISTS_BYTES} are allowed")
+        raise ValueError(f"payload is too large ({len(payload)} bytes): at most {MAX_LISTS_BYTES} bytes are allowed")
     try:
         fields = json.loads(payload)
     except (ValueError, RecursionError) as exc:
@@ -82,11 +82,13 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     lists = EpochLists(voters, prior, waived, history)
     others = [*lists.prior, *lists.waived]
     if len(others) > MAX_PRIOR:
-        raise ValueError(f"too many prior and waived lists ({len(others)}): at most {MAX_PRIOR} are allowed")
+        raise ValueError(
+            f"too many voter lists in `prior` and `waived` ({len(others)}): at most {MAX_PRIOR} are allowed"
+        )
     are_distinct = len({voters, *others}) == 1 + len(others)
     in_order = list(prior) == sorted(prior) and list(waived) == sorted(waived)
     if not are_distinct or not in_order or lists.encode() != payload:
-        raise ValueError("not in canonical form: expected compact JSON with sorted, unique lists")
+        raise ValueError("payload is not in canonical form: expected compact JSON with sorted, unique lists")
     return lists
 
 
@@ -107,10 +109,12 @@ def _voter_list(names: object) -> VoterList:
 
 
 def lists_in_force(logged: EpochLists | None, *, committed: bool, configured: VoterList) -> tuple[VoterList, ...]:
-    """Return the voter lists in which a new master needs a majority, sorted and always including ``configured``.
+    """Return the sorted voter lists in which a new master must win a majority.
 
-    ``logged`` holds the lists from the latest epoch record, or None if there are none (release 0.1). ``committed``
-    indicates that the record is known to be committed, in which case its own list supersedes all earlier ones.
+    Args:
+        logged: The lists in the latest epoch record, or None if it contains no lists (release 0.1).
+        committed: Whether that record is known to be committed. If so, its ``prior`` lists no longer apply.
+        configured: The voter list from the configuration, which is always included in the result.
     """
     lists = {configured}
     if logged is not None:

@@ -32,9 +32,9 @@ _STANDARD_ATTRIBUTES = {*vars(logging.LogRecord("", 0, "", 0, "", (), None)), "m
 
 
 def message_of(record: logging.LogRecord, handler: logging.Handler, empty: LogMessage) -> LogMessage:
-    """Return a copy of the message ``empty`` with the formatted log record as its payload.
+    """Format the log record and return it as a message. All other fields are based on the template ``empty``.
 
-    If the record cannot be formatted even without its extras, the formatter's exception propagates.
+    If the record cannot be formatted even without its ``extra`` values, the formatter's exception propagates.
     """
     extras = {key: value for key, value in vars(record).items() if key not in _STANDARD_ATTRIBUTES}
     if not extras:
@@ -56,7 +56,7 @@ def message_of(record: logging.LogRecord, handler: logging.Handler, empty: LogMe
 
 
 def _renderings(record: logging.LogRecord, handler: logging.Handler, extras: Mapping[str, object]) -> list[Rendering]:
-    """Return one or more renderings of the record, each shorter and with fewer extras than the previous one."""
+    """Format the log record with progressively fewer ``extra`` values, and return the results, longest first."""
     renderings: list[Rendering] = []
     shortest_bytes = math.inf
     for omitted in _omissions(extras):
@@ -75,7 +75,10 @@ def _renderings(record: logging.LogRecord, handler: logging.Handler, extras: Map
 
 
 def _is_last_worth_keeping(renderings: Sequence[Rendering]) -> bool:
-    """Return whether to keep the last rendering in the list as a fallback, now that a shorter one has been found."""
+    """Return whether the last item in ``renderings`` is useful as a fallback for an oversized message.
+
+    It must fit in MAX_CHARS and be substantially shorter than the item before it, if any.
+    """
     chars = len(renderings[-1].text)
     if chars > MAX_CHARS:
         return False
@@ -84,7 +87,7 @@ def _is_last_worth_keeping(renderings: Sequence[Rendering]) -> bool:
 
 
 def _omissions(extras: Mapping[str, object]) -> Iterator[list[str]]:
-    """Yield successively longer lists of extras to omit, starting with none and adding the largest first."""
+    """Yield lists of ``extra`` keys to omit. The first list is empty, and later ones add the largest values first."""
     yield []
     largest_first = sorted(extras, key=lambda key: _chars_of(extras[key]), reverse=True)
     count = 0
@@ -111,7 +114,7 @@ def _format_without(record: logging.LogRecord, handler: logging.Handler, omitted
 
 
 def _with_renderings(message: LogMessage, renderings: Sequence[Rendering]) -> LogMessage:
-    """Return the message with the first rendering as its payload and the rest as fallbacks."""
+    """Return a copy of the message with ``renderings[0]`` as its payload and the other renderings as fallbacks."""
     first, *shorter = renderings
     headers = message.headers
     if first.omitted_extras:
@@ -120,7 +123,10 @@ def _with_renderings(message: LogMessage, renderings: Sequence[Rendering]) -> Lo
 
 
 def _chars_of(value: object) -> float:
-    """Return the length of the value as JSON. Unserializable values count as infinite, so they are omitted first."""
+    """Return the length of the value's JSON encoding.
+
+    If the value cannot be serialized, return infinity so that it is the first to be omitted.
+    """
     try:
         return len(_json_of(value))
     except Exception:
@@ -161,9 +167,10 @@ def deliver(message: LogMessage, attempt: Callable[[LogMessage], None], *, too_l
 
 
 def _joined(message: LogMessage, event_json: str, members: list[str], *, max_chars: int) -> LogMessage:
-    """Return the message with a payload that combines ``event_json`` with the JSON-encoded extras in ``members``.
+    """Return a copy of the message whose payload is the ``event_json`` object with ``members`` appended.
 
-    If the extras exceed ``max_chars`` in total, the largest are omitted.
+    ``members`` contains the JSON-encoded ``extra`` values. If their total length exceeds ``max_chars``, the largest
+    members are omitted.
     """
     fitting = set()
     for member in sorted(members, key=len):

@@ -140,7 +140,10 @@ class AuditHandler(logging.Handler):
             ConfigError: The TLS files are unusable.
         """
         if not spool and not strict:
-            raise ValueError("no spool is configured to buffer records; pass spool=DIRECTORY or strict=True")
+            raise ValueError(
+                "no spool is configured to buffer records; pass spool=DIRECTORY, or pass strict=True to post records "
+                "synchronously"
+            )
         if max_bytes <= 0:
             raise ValueError(f"max_bytes must be positive, not {max_bytes}")
         self._strict = strict
@@ -173,7 +176,10 @@ class AuditHandler(logging.Handler):
             self._open_sender(self._directory).wake()  # post any records left by exited processes
 
     def _reset(self) -> None:
-        """Initialize the per-process state. A forked child must not use its parent's spool file or threads."""
+        """Initialize the per-process state.
+
+        This is repeated after a fork, because the child must not use its parent's spool file or threads.
+        """
         self.dropped = 0
         self._sender: Sender | None = None  # modified only by jobs
         self._jobs = Jobs()
@@ -231,8 +237,8 @@ class AuditHandler(logging.Handler):
         max_waiting = self._limits.max_waiting
         if len(self._jobs.waiting) >= max_waiting:
             raise SpoolError(
-                f"a log record was dropped: {max_waiting} records are waiting to be written to {directory};"
-                " check the disk"
+                f"a log record was dropped: {max_waiting} records are already waiting to be written to {directory}; "
+                "check the disk"
             )
         entry.write = partial(self._run_or_drop, entry, partial(self._write, directory, message))
         self._jobs.add(entry)
@@ -240,7 +246,10 @@ class AuditHandler(logging.Handler):
             self._wait_until_written(directory, entry)
 
     def _wait_until_written(self, directory: Path, entry: _Entry) -> None:
-        """Wait for the entry to be written. If the disk hangs, only the first logging call waits and reports it."""
+        """Wait for the entry to be written to the spool, and report an error if the write times out.
+
+        While the disk remains unresponsive, later logging calls neither wait nor repeat the error.
+        """
         is_written = entry.done.wait(0.0 if self._disk_hangs else self._limits.disk_timeout_s)
         if is_written:
             if self._is_exiting:
@@ -255,7 +264,7 @@ class AuditHandler(logging.Handler):
                 self._report(entry.record)
 
     def _write_in_this_thread(self, directory: Path, message: LogMessage) -> None:
-        """Write the message to the spool directly, leaving it for a later process to post.
+        """Write the message to the spool from the calling thread. Another process will post it later.
 
         This is used at interpreter shutdown, when background threads can no longer run.
         """
@@ -287,7 +296,10 @@ class AuditHandler(logging.Handler):
         super().close()
 
     def _stop_in_background(self, closed: threads.Flag) -> None:
-        """Stop the handler on behalf of a close() call that cannot block, then set ``closed`` for :meth:`_exit`."""
+        """Stop the handler from a background thread, for use when close() must not block.
+
+        Sets ``closed`` when finished, so that :meth:`_exit` can wait for the handler to stop.
+        """
         self._stop(self._limits.close_timeout_s)
         self._closings.remove(closed)
         closed.set()
@@ -373,7 +385,7 @@ class AuditHandler(logging.Handler):
         return clients[0]
 
     def _open_sender(self, directory: Path) -> Sender:
-        """Return the sender, creating it on first use and after a close or fork."""
+        """Return the sender, creating it on first use or if the handler was closed or the process has forked."""
         self._sender = self._sender or Sender(
             Spool(directory, self._max_bytes),
             self._open_client(),
@@ -445,8 +457,8 @@ class _Entry:
 def _close_handlers() -> None:
     """Close all audit handlers at exit.
 
-    logging.shutdown() is not sufficient, because it skips handlers that logging.config has closed, even if they are
-    still in use.
+    logging.shutdown() is not sufficient: once logging.config has closed a handler, shutdown() skips it even if the
+    application has continued to use it.
     """
     for handler in list(_handlers):
         handler._exit()

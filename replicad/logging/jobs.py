@@ -14,9 +14,10 @@ Job = Callable[[], None]
 
 
 class Jobs:
-    """Runs jobs sequentially in an on-demand thread, following the rules in :mod:`replicad.net.threads`.
+    """Runs jobs one at a time in a background thread that is started on demand.
 
-    ``waiting`` holds the jobs that have not started. Jobs must not raise.
+    Jobs must not raise. ``waiting`` is the queue of jobs that have not started. This class follows the threading rules
+    in :mod:`replicad.net.threads`.
     """
 
     def __init__(self) -> None:

@@ -27,12 +27,14 @@ Report = Callable[[str], None]
 class Sender:
     """Posts this process's spool entries and any entries left by exited processes.
 
-    1. An entry is removed only if it is in the log, corrupt or too large. ``lost`` reports the last two cases.
-    2. After any other error, the entry is resent. ``stalled`` reports the first such error since the last successful
-       post, except for cluster outages, which the client logs.
-    3. An entry whose ID is taken by a different message is posted under a new ID. ``stalled`` reports this too.
-    4. An entry is never moved to another stream, whose readers must not see it. An entry without a stream, as left by a
-       program started without its stream setting, is posted to ``stream`` if the token cannot post it otherwise.
+    1. An entry is removed from the spool only if it has been posted, is corrupt or is too large. The last two cases are
+       reported to the ``lost`` callback.
+    2. After any other error, the entry is resent. The first such error since the last successful post is reported to
+       the ``stalled`` callback. Cluster outages are not reported, because the client already logs them.
+    3. If a different message already uses an entry's ID, the entry is posted under a new ID and ``stalled`` is called.
+    4. An entry is never moved to another stream, because that would expose it to the wrong readers. However, a program
+       started without its stream setting leaves entries that have no stream. If the token is not allowed to post such
+       an entry, the entry is posted to ``stream`` instead.
     """
 
     def __init__(
@@ -59,7 +61,10 @@ class Sender:
             self._is_started = threads.start(self._run)  # if this fails, the entries stay on disk
 
     def stop(self) -> None:
-        """Ask the sender to make a final attempt, close the spool and client, and set ``ended``. Does not block."""
+        """Signal the sender thread to stop, without waiting for it.
+
+        The thread tries once more to post the remaining entries, closes the spool and the client, and sets ``ended``.
+        """
         self._stopping.set()
         self.wake()
         if not self._is_started:
@@ -98,13 +103,13 @@ class Sender:
         return True
 
     def _report_once(self) -> None:
-        """Report a stall unless it has already been reported. Must be called inside an ``except`` block."""
+        """Call the ``stalled`` callback, at most once per stall. Must be called inside an ``except`` block."""
         if not self._reported:
             self._reported = True
             self._stalled(f"log records will remain in {self.spool.directory} until they can be posted")
 
     def _send_orphaned_files(self) -> None:
-        """If a check is due, post the entries left by exited processes, oldest file first."""
+        """Post the spool files left by exited processes, oldest first. Do nothing if the last scan was recent."""
         if time.monotonic() < self._search_at:
             return
         for path in sorted(self.spool.directory.glob(f"*{SUFFIX}")):
@@ -147,10 +152,11 @@ class Sender:
         return sum(map(len, lines))
 
     def _post(self, messages: Sequence[LogMessage], *, are_substitutes: bool = False) -> None:
-        """Post the messages, correcting and reposting rejected ones where possible.
+        """Post the messages, correcting and retrying rejected messages where possible.
 
-        An oversized message loses some extras, a conflicting ID is replaced, and a missing stream prefix is added.
-        ``are_substitutes`` means that the IDs have already been replaced, which is done at most once.
+        Depending on the error, a message is retried with fewer ``extra`` values, with a new ID, or with a stream
+        prefix. An ID is replaced at most once, so ``are_substitutes`` indicates that these messages already have new
+        IDs.
         """
         results = list(chain.from_iterable(self._client.post_many(map(LogMessage.to_post, messages))))
         substitutes = []

@@ -142,7 +142,8 @@ class SpoolFile:
     def next_lines(self) -> list[bytes]:
         """Return the next entries to send: about READ_BYTES in total, or more if the first entry is larger.
 
-        An unterminated last line is ignored. Its process died mid-write, so the logging call never returned.
+        An unterminated last line means that the process died while writing it. The line can safely be ignored, because
+        the corresponding logging call never returned.
         """
         read_bytes = READ_BYTES
         data = self.unsent(read_bytes)
@@ -216,7 +217,7 @@ class Spool:
                     self._replace(file, file.unsent(unsent_bytes))
 
     def _replace(self, old: SpoolFile, entries: bytes) -> None:
-        """Switch to a new file containing only these entries. The old file is deleted once they are on disk."""
+        """Move the given entries to a new spool file. The old file is deleted only after the new one is on disk."""
         new = SpoolFile.create(self.directory)
         try:
             new.append(entries)

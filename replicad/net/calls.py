@@ -16,8 +16,8 @@ class StreamingCall(Protocol):
 def is_cancelled() -> bool:
     """Return whether the current task is being canceled.
 
-    A gRPC call that is terminated locally, by ``cancel()`` or by closing its channel, also raises CancelledError in the
-    awaiting task. In that case this returns False.
+    Catching CancelledError is not enough to tell, because gRPC also raises it if an RPC is terminated locally by
+    ``cancel()`` or by closing the channel. In that case, this function returns False.
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0

@@ -155,7 +155,10 @@ class Dial:
         return channel
 
     async def _raise_reason(self, channel: aio.Channel) -> None:
-        """Raise ConnectionError with the reason that the channel failed to connect, unless it has since connected."""
+        """Find out why the channel failed to connect, and raise ConnectionError with that reason.
+
+        If the channel has connected in the meantime, return normally.
+        """
         probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.HEALTH_CHECK.path)
         try:
             await never_free(probe(b"", timeout=_PROBE_S))  # gRPC exposes the reason only through a failed RPC
@@ -194,9 +197,9 @@ def plain(details: str) -> str:
 async def resolve(address: str, *, fresh_lookup_s: float = FRESH_LOOKUP_S) -> list[str]:
     """Resolve HOST:PORT to a list of IP:PORT targets, in the system's order of preference.
 
-    Every call queries the resolver. If that takes longer than ``fresh_lookup_s`` or the nameservers are down, the
-    cached result is returned, and any new result is saved for later calls. A dead nameserver therefore delays only the
-    first connection to a host.
+    Every call queries the resolver. If the query takes longer than ``fresh_lookup_s`` or the nameservers are down, the
+    last known addresses are returned, and a late response only updates the cache. An unresponsive nameserver therefore
+    causes a long delay only on the first connection to a host.
 
     Raises:
         ConnectionError: The name does not resolve.
@@ -219,8 +222,8 @@ async def resolve(address: str, *, fresh_lookup_s: float = FRESH_LOOKUP_S) -> li
 async def resolve_with_timeout(address: str) -> list[str]:
     """Like :func:`resolve`, but time out after RESOLVER_S. Raises ConnectionError.
 
-    This is long enough to get past two dead nameservers. Use it if the caller sets no timeout, because :func:`resolve`
-    waits indefinitely for a host's first lookup.
+    Use this function if the caller has no timeout of its own, because :func:`resolve` waits indefinitely for a host's
+    first lookup. RESOLVER_S leaves the resolver enough time to give up on two unresponsive nameservers.
     """
     try:
         return await asyncio.wait_for(resolve(address), RESOLVER_S)

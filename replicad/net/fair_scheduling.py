@@ -89,7 +89,7 @@ class FairScheduler:
         return self._time_slices[name]
 
     def record_work(self, time_slice: TimeSlice, now: float) -> bool:
-        """Record work by this caller and return whether another caller is active."""
+        """Record that the owner of ``time_slice`` has just run. Return whether any other caller has run recently."""
         if time_slice is not self._latest:
             self._latest = time_slice
             self._other_worked_at = self._latest_worked_at
@@ -126,7 +126,7 @@ class TimeSlice:
         self._counted_thread_s = 0.0
 
     async def wait(self) -> None:
-        """Wait until the caller may run. Its requests proceed in FIFO order."""
+        """Wait until this caller is allowed to use the event loop. Its waiting requests resume in FIFO order."""
         rules = self._rules
         started = time.monotonic()
         if not self._waiting_calls and self._cooldown_ends_at <= started + rules.allowance_s:
@@ -171,7 +171,10 @@ class TimeSlice:
         self._cooldown_ends_at = now + owed_s + ratio * work_s
 
     def post_arrived(self, *, open_calls: int) -> None:
-        """Record the start of a post RPC. ``open_calls`` is the number that the caller already has in progress."""
+        """Check whether the caller is flooding the node with posts. Call this when a post RPC arrives.
+
+        ``open_calls`` is the number of post RPCs that the caller already has in progress.
+        """
         if open_calls >= self._rules.flood_posts:
             self._post_flood_until = time.monotonic() + self._rules.active_s
 
@@ -223,9 +226,9 @@ def _pass_on(awaited: object) -> Generator[Any, None, None]:
 
 
 class FairThreads:
-    """Runs functions in an executor, round-robin across callers and one at a time per caller.
+    """Runs functions in a thread pool, serving callers round-robin. Each caller uses at most one thread at a time.
 
-    Each caller with pending work has one job in the executor. The job runs one function and then requeues itself.
+    Each caller with pending work has a single job in the executor. The job runs one function and then requeues itself.
     """
 
     def __init__(self, executor: Executor) -> None:

@@ -1,12 +1,12 @@
 """Throttle token guessing and log failed authentications (docs/understand/adr/0020).
 
-The first few failures from an address get an immediate response. After that, responses are delayed, and the delay
+The first few failures from an address receive an immediate response. After that, responses are delayed, and the delay
 doubles each time. Delays alone would not slow down parallel guessing, so an address with too many delayed responses is
-locked out: its requests get 429 without their tokens being checked. Connections that have presented a valid token are
-trusted and exempt, so that an attacker at the same address cannot cut them off.
+locked out: its requests are rejected with status 429 before their tokens are checked. If a connection has already
+presented a valid token, it is exempt, so an attacker at the same address cannot lock it out.
 
 ``peer`` is gRPC's identifier for a connection, such as ``ipv4:192.0.2.1:40000``. Unauthenticated clients can create any
-number of connections, so every table keyed by peer or address is bounded.
+number of connections, so every table keyed by peer or address is limited in size.
 """
 
 from __future__ import annotations

@@ -41,9 +41,11 @@ def max_connections(sockets: int) -> int:
 
 
 def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
-    """Listen on the host's first address. Raises BusyError, citing ``key`` as the setting to change.
+    """Return a socket that listens on the first address that ``host`` resolves to.
 
     The host "::" means all IPv4 and IPv6 addresses, and works even on a machine without IPv6.
+
+    Raises BusyError on failure. The message tells the operator to change the config setting named by ``key``.
     """
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"  # noqa: S104 - the caller requested all addresses
@@ -83,9 +85,10 @@ def is_held(host: str, port: int) -> bool:
 
 
 async def watch_file_descriptors(report: Callable[[str], None]) -> None:
-    """Periodically try to open a file, and call ``report`` with the error, or with "" on success.
+    """Detect file descriptor exhaustion by periodically opening a file.
 
-    gRPC cannot accept connections while the process is out of file descriptors, but it retries silently.
+    ``report`` is called with the error, or with "" on success. This check is needed because gRPC does not report the
+    problem: if it cannot accept a connection for lack of file descriptors, it retries silently.
     """
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)

@@ -56,7 +56,10 @@ class _GrpcState:
                 del os.environ[FORK_SUPPORT]
 
     def before_fork(self) -> None:
-        """Record whether gRPC may be running. The child cannot tell, because it inherits only one thread."""
+        """Record whether the process has other threads, which could belong to gRPC.
+
+        This must be checked before the fork, because the child inherits only the calling thread.
+        """
         NO_FORK.acquire()
         self._had_threads = _has_threads()
 
@@ -108,11 +111,13 @@ os.register_at_fork(before=_state.before_fork, after_in_parent=_state.in_parent,
 
 
 def needs_helper() -> bool:
-    """Return whether gRPC must run in a separate process.
+    """Return whether gRPC must run in a separate helper process.
 
-    A helper is needed if this process was forked from a multithreaded one, because the threads may have been gRPC's,
-    started by any library. It is also needed if the environment enables gRPC's fork handlers, or if gevent or eventlet
-    has monkey-patched the program, which would turn gRPC's poller into a greenlet that never yields.
+    A helper is needed in any of these cases:
+
+    - This process was forked from a multithreaded parent, in which any library may have started gRPC.
+    - The environment enables gRPC's fork handlers.
+    - gevent or eventlet has monkey-patched the program, so gRPC's poller would become a greenlet that never yields.
     """
     return _state.needs_helper or threads.is_patched()
 
@@ -129,7 +134,7 @@ def never_free(value: T) -> T:
 def reset_in_child(value: T, reset: Callable[[T], None]) -> None:
     """Arrange for ``reset(value)`` to be called in every forked child, before ``fork()`` returns.
 
-    ``value`` is referenced weakly but ``reset`` strongly, so ``reset`` must not refer to ``value`` or it would never be
-    freed. Pass ``Client._reset``, not ``self._reset``.
+    ``reset`` must not hold a reference to ``value``, so pass ``Client._reset`` rather than ``self._reset``. This module
+    keeps a strong reference to ``reset``, so a bound method would prevent ``value`` from ever being freed.
     """
     _resets[value] = reset

@@ -23,8 +23,8 @@ class Memory:
 class Quota:
     """Limits the total memory used by each principal's requests to ``limit_bytes``.
 
-    A request that needs more than the limit can proceed once the principal has no other memory reserved. Waiting
-    requests are served in FIFO order and never wait for another principal.
+    If a single request needs more than the limit, it is allowed to proceed once the principal has no other memory
+    reserved. Each principal has its own FIFO queue of waiting requests, so principals never block each other.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -33,7 +33,7 @@ class Quota:
         self._principals = WeakValueDictionary[str, Memory]()
 
     def share(self, name: str) -> Share:
-        """Create a share for a new request by the named principal. Close it when the request finishes."""
+        """Create an empty memory reservation for a principal's request. The caller must close it after the request."""
         return Share(name, self._principals.setdefault(name, Memory()), self._limit_bytes)
 
 
@@ -61,7 +61,7 @@ class Share:
             self.give(-size_bytes)
 
     def give(self, size_bytes: int) -> None:
-        """Release ``size_bytes`` to the quota. A negative size reserves more without waiting."""
+        """Release ``size_bytes`` of memory. If the size is negative, reserve more memory instead, without waiting."""
         if not self._closed:
             self.held_bytes -= size_bytes
             self._memory.held_bytes -= size_bytes

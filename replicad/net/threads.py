@@ -75,7 +75,7 @@ def release_hub() -> None:
 
 
 def _gevent_hub() -> Any:
-    """Return this thread's hub, creating it if necessary, or None if gevent has not patched the program."""
+    """Return this thread's gevent hub, creating it if necessary. Return None if the program is not gevent-patched."""
     if "gevent.monkey" in sys.modules and is_patched():
         return sys.modules["gevent"].get_hub()
     return None
@@ -84,7 +84,8 @@ def _gevent_hub() -> Any:
 def is_own(thread_id: int | None = None) -> bool:
     """Return whether the thread (by default, the current one) was created by :func:`start`.
 
-    Code running in such a thread must not block on the library, because it could deadlock on itself.
+    Code running in such a thread must not make blocking calls into the client library, because the thread could end up
+    waiting for itself.
     """
     return (thread_id or current_id()) in _library_threads
 
@@ -92,8 +93,8 @@ def is_own(thread_id: int | None = None) -> bool:
 class Flag:
     """An event with a single waiter. Setting it never blocks and is safe from any context.
 
-    A thread waits by acquiring a lock, which :meth:`set` releases. In a greenlet, that would block all other greenlets
-    in the thread, so a greenlet instead reads from a socket pair, to which :meth:`set` writes a byte.
+    If the waiter is a thread, it blocks on a lock that :meth:`set` releases. If the waiter is a greenlet, blocking on a
+    lock would stall all other greenlets in its thread, so it waits for :meth:`set` to write a byte to a socket pair.
     """
 
     def __init__(self) -> None:

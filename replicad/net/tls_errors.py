@@ -97,10 +97,11 @@ def explain(details: str, *, secure: bool, certificate: bool) -> TlsFailure | No
 
 
 def remedy(message: str) -> str:
-    """Return the remedy for an error message that contains a failure's ``meaning``, or "" if there is none.
+    """Return advice for the :class:`TlsFailure` described in an error message, or "" if none is recognized.
 
-    The client library propagates connection failures only as strings, often embedded in other errors. Use this only to
-    display advice. Code that must act on the cause should get it from :class:`replicad.net.dial.Dial`.
+    This searches the message text, because the client library propagates connection failures only as strings, often
+    embedded in other errors. Use the result only for display. Code that must act on the cause of a failure should
+    obtain the cause from :class:`replicad.net.dial.Dial`.
     """
     for failure in TlsFailure:
         if failure.meaning in message:

@@ -1,1 +1,1 @@
-"""The runtime around the core: event loop, disk, repair, rate limits."""
+"""The runtime that drives the core state machines. It provides the event loop, disk I/O, repair and rate limiting."""

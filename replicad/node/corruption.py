@@ -97,7 +97,10 @@ class KnownCorruption:
         self.clear(_IN_IDS, _IN_IDS + 1)
 
     def clear(self, start: int = _NO_OFFSET, end: float = inf) -> None:
-        """Mark offsets ``start`` to ``end - 1`` as repaired. By default, clear everything that a scrub verifies."""
+        """Mark offsets ``start`` to ``end - 1`` as repaired.
+
+        If called without arguments, mark all corruption of the kinds that a scrub checks for as repaired.
+        """
         remaining = {offset: text for offset, text in self._faults.items() if not start <= offset < end}
         if remaining != self._faults:
             self._faults = remaining

@@ -179,8 +179,9 @@ class Disk:
     def stalled_s(self) -> float:
         """Return how many seconds the current write has been stalled, or 0.0 if idle. Used by the watchdog.
 
-        An append is timed from its start. Other writes may copy gigabytes to quarantine, so they are timed from when
-        the thread last used the CPU, which it does not do while blocked on a hung disk.
+        For an append, this is the time since it started. Other writes can legitimately take a long time, for example to
+        copy gigabytes to quarantine. For those writes, this is the time since the writer thread last used any CPU,
+        because a thread that is blocked on a hung disk uses none.
         """
         return self._stall.stalled_s()
 
@@ -222,7 +223,7 @@ class Disk:
     def _group(self, first: _Append) -> tuple[list[_Append], _Call | None]:
         """Dequeue consecutive appends, starting with ``first``, to be written in one transaction.
 
-        Returns the appends and, if the group was ended by a different kind of write, that write.
+        Returns a pair: the appends, and the non-append write that was dequeued after them (or None).
         """
         group = [first]
         size = len(first.append.batch.body)
@@ -272,6 +273,6 @@ class Disk:
     # --- on the loop ----------------------------------------------------------------------------------------------
 
     def _handle_failure(self, text: str, state: StoreState) -> None:
-        """Report a failed append and start a new generation for subsequent appends."""
+        """Report a failed append, and increment the generation so that the writer thread accepts new appends."""
         self._generation += 1
         self._failed(text, state)

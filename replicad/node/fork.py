@@ -1,6 +1,6 @@
-"""Record that a master detected a fork, so that this node keeps rejecting reads after a restart.
+"""Persist the fact that this node's log has forked from the master's.
 
-The marker is an empty file in the data directory.
+An empty marker file in the data directory ensures that the node continues to reject reads after a restart.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ class ForkMark:
         return self.problem
 
     def save(self) -> None:
-        """Create or remove the marker file. If this fails, the next master to connect repeats the fork check."""
+        """Create or remove the fork marker file.
+
+        I/O errors are ignored, because the next master to connect checks for a fork again.
+        """
         if self._path is None:
             return
         with suppress(OSError):

@@ -23,7 +23,7 @@ class Link(Protocol):
     def send(self, frame: MasterFrame | WorkerFrame) -> None: ...
 
     def hang_up(self, reason: str) -> None:
-        """Close the stream after sending all pending frames. The state machine then receives PeerDown."""
+        """Close the replication stream after sending all pending frames. The state machine then receives PeerDown."""
 
 
 class Host(Protocol):

@@ -1,8 +1,8 @@
-"""Perform a state machine's reads in threads and deliver the results as events.
+"""Perform a state machine's disk reads in threads and deliver the results as events.
 
-A read serves either a replication stream (batches, a root or the log base) or a post's duplicate check. A read that
-hits corrupt records is retried, because the scrub may repair them in the meantime. Results are discarded if the node
-has changed roles since the read started.
+The state machine reads either to replicate data (batches, a Merkle root or the log base) or to check a post for
+duplicates. If a read encounters corrupt records, it is retried, because the scrub may repair them in the meantime. If
+the node changes roles during a read, the result is discarded.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ class MachineReads:
         self._catch_up = Bucket(rate, CATCH_UP_BURST_S, self._loop.time()) if rate else None
 
     def forget_posts(self) -> None:
-        """Forget the posts that are waiting for a repair, after their state machine has been replaced."""
+        """Stop tracking the posts that are waiting for a repair. Call this when the state machine is replaced."""
         self._corrupt_since.clear()
 
     def read_batches(self, effect: ReadBatches) -> None:
-        """Start reading batches, subject to the catch-up rate limit on a master."""
+        """Start reading batches for a peer. If this node is the master, the catch-up rate limit applies."""
         if self._catch_up is not None and isinstance(self._host.machine, Master):
             # A read is charged only after it completes and its size is known, so one byte of credit is enough to start
             # it.
@@ -66,7 +66,7 @@ class MachineReads:
         self.read(effect)
 
     def read(self, effect: Read) -> None:
-        """Start a read. A read for a post is charged to the author's time slice."""
+        """Start a disk read. If it is on behalf of a post, charge it to the time slice of the post's author."""
         host = self._host
         machine = host.machine
         author = ""
@@ -127,7 +127,7 @@ class MachineReads:
             self._host.feed(ReadFailed(effect.ticket, text, in_record=fault.offset is not None))
 
     def _read_later(self, wait_s: float, effect: PeerRead) -> None:
-        """Perform a read for a stream after ``wait_s``, if the stream still exists."""
+        """Perform a read after ``wait_s`` seconds, unless the replication stream that needs it has closed."""
         machine = self._host.machine
         link = self._host.links.get(effect.peer)
 

@@ -60,7 +60,10 @@ class MachineWrites:
         )
 
     def store_stamps(self, effect: StoreStamps) -> None:
-        """Persist the rollback counters, then deliver StampsStored. The monitor handles retries on a full disk."""
+        """Persist the rollback counters, then deliver StampsStored.
+
+        If the disk is full, the event reports the failure and the monitor is responsible for retrying.
+        """
         self._host.disk.write(
             lambda: self._host.store.set_stamps(effect.stamps, makes_partial=effect.makes_partial),
             lambda result: self._host.feed(StampsStored(no_space=isinstance(result, DiskFullError))),

@@ -1,10 +1,10 @@
-"""Find keys that signed this node's log but are missing from its config.
+"""Find signing keys that were used in this node's log but are missing from its config.
 
-Without their public keys, the log cannot be verified or copied to a new node. Signatures do not include the public key,
-so the ``known-keys`` file in the data directory records the public keys from every config that the node has run with.
-The file is used only to suggest config lines; its keys are not trusted.
+If a public key is missing, the log cannot be verified or copied to a new node. The key cannot be recovered from a
+signature, so the node saves every public key that it has been configured with in the ``known-keys`` file in its data
+directory. This file is used only to suggest config lines; its keys are not trusted.
 
-A *public line* is a public key in the text form used in the config. A former key is valid only for records below its
+A *public line* is a public key in the text form used in the config. A retired key is valid only for records below its
 ``until`` offset.
 """
 
@@ -52,7 +52,8 @@ def record_and_check_keys(config: Config) -> list[Missing]:
 def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
     """Return the nodes that signed the log with a key that is missing from the config.
 
-    ``data_dir`` selects a different log or a backup. An unreadable log is ignored, because other checks report it.
+    Pass ``data_dir`` to check a directory other than the configured one, such as a backup. Errors reading the log are
+    ignored, because other checks report them.
     """
     keyring = keyring_of(config)
     untils_by_signer: dict[str, dict[str, int]] = {}  # see _describe_missing()
@@ -96,9 +97,10 @@ def _signed_by(batch: Batch, statement: bytes, keys: Sequence[Verifier]) -> str:
 
 
 def _describe_missing(config: Config, signer: str, untils: Mapping[str, int]) -> Missing:
-    """Describe one node's missing keys and the YAML lines that add them.
+    """Describe one node's missing keys, including the YAML lines to add to the config.
 
-    ``untils`` maps each missing key's public line ("" if unknown) to the end offset of the records that it signed.
+    ``untils`` maps each missing public key to the offset just past the last record signed with it. Keys are in config
+    syntax, and "" stands for an unknown key.
     """
     newest_first = sorted(untils, key=lambda line: untils[line], reverse=True)
     entries = [f"{{public_key: {line or _UNKNOWN}, until: {untils[line]}}}" for line in newest_first]

@@ -65,10 +65,10 @@ class PendingResponses:
             self.complete_post(Respond(ticket, FrameResult(error=error)))
 
     async def request(self, send_request: Callable[[int], None]) -> str:
-        """Call ``send_request`` with a new ticket and wait for the response.
+        """Call ``send_request`` with a new ticket number and wait for the state machine's response.
 
-        Returns the new master's name for a switchover, or "" for a confirmation. If the response is an error, raises
-        it.
+        Returns the new master's name for a switchover request, or "" for a request to confirm that this node is still
+        the master. An error response is raised as an exception.
         """
         ticket = next(self._tickets)
         future: asyncio.Future[str] = asyncio.get_running_loop().create_future()

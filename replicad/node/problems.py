@@ -23,7 +23,8 @@ class LocalProblems:
     def set_no_files(self, error: str) -> None:
         """Report that the process is out of file descriptors, or pass "" to clear the problem.
 
-        This never makes a master step down, because clients could then force a failover by opening many connections.
+        This problem never makes a master step down. If it did, clients could force a failover by opening many
+        connections.
         """
         remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
         problem = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections are delayed: {error}", remedy)
@@ -34,7 +35,7 @@ class LocalProblems:
         self.no_files = problem if error else None
 
     def begin_fork(self, effect: Forked) -> None:
-        """Record a fork between this node and the master, in memory and on disk."""
+        """Record, in memory and on disk, that this node's log has forked from the master's."""
         if self.fork.problem is None:
             fork = self.fork.set(effect.master)
             self._log.error(Reason.FORK.value, f"{fork.text}; {fork.remedy}", peer=effect.master)

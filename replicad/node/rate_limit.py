@@ -38,10 +38,10 @@ class Rate:
 
 
 class Bucket:
-    """A token bucket that refills at ``rate`` per second and holds up to ``burst_s`` seconds' worth.
+    """A token bucket that refills at ``rate`` tokens per second, up to a capacity of ``rate * burst_s``.
 
-    A frame is admitted if there are enough tokens. A full bucket admits a frame of any size and goes into debt, so the
-    rate still holds on average.
+    A frame is admitted if there are enough tokens. If the bucket is full, it admits even a frame that exceeds its
+    capacity. The balance then goes negative, so the average rate is still enforced.
     """
 
     __slots__ = ("_filled_at", "_level", "burst", "burst_s", "rate")
@@ -54,7 +54,7 @@ class Bucket:
         self._filled_at = now
 
     def wait_s(self, amount: float, now: float) -> float:
-        """Return the seconds until ``amount`` can be taken; 0 if it can be taken now."""
+        """Return the number of seconds until the bucket can supply ``amount`` tokens, or 0 if it can do so now."""
         self._level = min(self.burst, self._level + max(0.0, now - self._filled_at) * self.rate)
         self._filled_at = now
         return max(0.0, (min(amount, self.burst) - self._level) / self.rate)
@@ -65,9 +65,9 @@ class Bucket:
 
 
 class Rates:
-    """The token buckets of all principals. A frame is charged to all its buckets or to none.
+    """The token buckets of all principals. A frame is charged either to all applicable buckets or to none.
 
-    A bucket starts out full and is refilled when its rate changes.
+    Each bucket starts out full, and is reset to full if its rate changes.
     """
 
     def __init__(self) -> None:

@@ -1,11 +1,11 @@
 """Rebuild a node's log from the intact parts of a corrupt file and from its peers.
 
-With the node stopped, a new log is written batch by batch, and every batch is verified regardless of its source.
-Because this node may have acknowledged all records in the old log, the new log must reach the same size before it
-replaces the old file, unless a later master has continued without those records.
+With the node stopped, a new log is written batch by batch, and every batch is verified regardless of its source. This
+node may have acknowledged every record in the old log, so the new log must reach the same size before it replaces the
+old file. The only exception is if a later master has already continued the log without the missing records.
 
-If retention has deleted the oldest records, the log starts at a log base. A base is accepted only together with the
-following batch, whose signed root authenticates it.
+If retention has deleted the oldest records, the log starts at a log base. A log base is accepted only together with the
+first retained batch, because that batch's signed root is needed to verify it.
 """
 
 from __future__ import annotations
@@ -59,12 +59,12 @@ async def rebuild(
 ) -> Rebuilt:
     """Rebuild the configured node's log.
 
-    The log keeps its own base, unless a peer has deleted the records that are corrupt locally, in which case it adopts
-    that peer's base. If this would also discard intact records, ``drop_older`` is required, because peers must not
-    decide what this node retains.
+    The log normally keeps its start offset. However, if retention on a peer has already deleted the records that are
+    corrupt on this node, the new log starts from that peer's log base. If this would also discard intact records,
+    ``drop_older`` must be set, because peers must not decide what this node retains.
 
-    Raises CorruptionError if no reachable node has a committed copy of the corrupt records, as well as any error from
-    :func:`replicad.storage.salvage.rebuilding`. On error, the log is unchanged.
+    Raises CorruptionError if no reachable node has a committed copy of the corrupt records. Errors from
+    :func:`replicad.storage.salvage.rebuilding` also propagate. On error, the log is unchanged.
     """
     with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (old, store):
         work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
@@ -103,7 +103,11 @@ class _Rebuild:
         return self.copy.tree
 
     async def begin(self) -> None:
-        """Adopt the old file's log base if it is intact. The first batch may come from a peer."""
+        """Start the new log from the old file's log base, if it is intact.
+
+        Verifying the log base requires the first retained batch. If the local copy of that batch is unusable, it is
+        fetched from a peer.
+        """
         if (base := self._old.base()) is None:
             return
         if self._take_base(base, self._old.batch_at(base.begin)):
@@ -155,8 +159,8 @@ class _Rebuild:
     async def step(self, *, drop_older: bool) -> None:
         """Copy the next batches from the old file or from a peer.
 
-        Local batches are preferred below this node's commit size. Above it, the peers' committed batches take
-        precedence, because the local ones may be a stale tail that the cluster has replaced.
+        Below this node's commit size, local batches are preferred. Above it, the peers' committed batches are
+        preferred, because the cluster may have replaced this node's uncommitted batches.
         """
         start = self.tree.size
         commit_size = self._old.commit_size

@@ -32,11 +32,12 @@ async def fetch_copy(
     fetch: Fetch,
     accept: Callable[[Tree], bool] = lambda _: True,
 ) -> tuple[str, list[Append]]:
-    """Fetch the records in the gap, and return the supplying node's name and the verified batches.
+    """Fetch replacements for a range of corrupt records. Return the source node's name and the verified batches.
 
-    ``tree`` covers all records before the gap. ``accept`` receives the tree extended with the copy and returns whether
-    the rest of the local log is consistent with it. If no node can supply a copy, raises PeerError with each node's
-    reason.
+    ``tree`` is the Merkle tree of all records before the range. For each candidate copy, ``accept`` is called with the
+    extended tree and must return whether the rest of the local log is consistent with that tree.
+
+    Raises PeerError if no node can supply a copy. The message explains why each node failed.
     """
     reasons = []
     for node in config.nodes:
@@ -57,9 +58,9 @@ async def fetch_copy(
 def _verified(
     batches: Sequence[Batch], gap: Gap, tree: Tree, config: Config, keyring: Keyring
 ) -> tuple[list[Append], Tree]:
-    """Verify the batches and return them along with the extended Merkle tree.
+    """Verify the replacement batches and return them along with the extended Merkle tree.
 
-    Raises PeerError if they are invalid or do not fill the gap exactly.
+    Raises PeerError if the batches are invalid or do not exactly span the corrupt range.
     """
     chain = BatchChain(cluster=config.cluster, keyring=keyring, tree=tree, last_epoch=gap.last_epoch)
     appends = [chain.add(batch) for batch in batches]
@@ -91,8 +92,8 @@ async def repair_and_load(
 ) -> StoreState:
     """Load the node's initial state with ``load``, first repairing the log's tail if it is corrupt.
 
-    A node cannot act as master or worker without knowing where its log ends. Raises CorruptionError if no peer can
-    currently supply the records.
+    The repair cannot be deferred, because a node must know where its log ends before it can act as master or worker.
+    Raises CorruptionError if no peer can currently supply the records.
     """
     repaired: set[int] = set()
     while True:

@@ -1,7 +1,7 @@
 """Repair corrupt records while the node is running.
 
-The gap between two intact batches is filled only with batches that match on both sides: they must extend the Merkle
-tree before the gap and produce the known root after it.
+The corrupt range between two intact batches is called the *gap*. Replacement batches are accepted only if they extend
+the Merkle tree of the records before the gap and reproduce the known root after the gap.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ class Repairer:
         self._read = runtime.disk.read
 
     async def repair_corruption(self, tree: Tree, fault: Corruption) -> Tree | None:
-        """Repair corruption found by the scrub. ``tree`` covers the intact records before it.
+        """Repair corruption found by the scrub. ``tree`` is the Merkle tree of the preceding intact records.
 
-        Returns the tree from which to resume the scrub, or None if it cannot continue.
+        Returns the Merkle tree from which to resume the scrub, or None if the scrub cannot continue.
         """
         self._corruption.found(CorruptionError(fault.reason, offset=fault.offset))
         if fault.append is not None:
@@ -63,9 +63,10 @@ class Repairer:
         return await self._read(lambda: self._tree_after(gap))  # not repaired yet, so the scrub skips the gap
 
     def _tree_after(self, gap: Gap) -> Tree | None:
-        """Return the Merkle tree at the first batch boundary after the gap where it can be read, or None.
+        """Return the earliest Merkle tree that can be loaded after the corrupt range, or None if there is none.
 
-        The tree's last tile is computed from the records, so that tile must not include any corrupt records.
+        Loading a tree recomputes its last tile from the records. If that tile includes corrupt records, a batch
+        boundary in a later tile is tried instead.
         """
         size = gap.end
         while True:
@@ -130,7 +131,10 @@ class Repairer:
             return True
         try:
             if gap.end > await self._runtime.visible_size("committed"):
-                raise PeerError("gap", f"offsets {gap.start} to {gap.end - 1} are not committed yet")
+                raise PeerError(
+                    "gap",
+                    f"offsets {gap.start} to {gap.end - 1} cannot be repaired, because they are not committed yet",
+                )
             tree = before if before is not None else await self._read(lambda: self._store.tree_at(gap.start))
         except (CorruptionError, PeerError) as exc:
             self._log_failure(gap, str(exc))
@@ -154,7 +158,7 @@ class Repairer:
         self._log.warning("not_repaired", text, offset=gap.start)
 
     def _fits_next_batch(self, tree: Tree, gap: Gap) -> bool:
-        """Return whether the intact records after the gap, on disk or in memory, are consistent with ``tree``."""
+        """Return whether the repaired Merkle tree is consistent with a known root at or after the end of ``gap``."""
         if tree.root() == gap.root:  # no need for the next batch, which may also have been tampered with
             return True
         if gap.after is None:  # no batch follows on disk
@@ -164,7 +168,7 @@ class Repairer:
         return after.root() == gap.after.root
 
     async def _replace(self, gap: Gap, appends: Sequence[Append], source: str) -> bool:
-        """Write the batches into the gap and return whether that succeeded. ``source`` is used only for logging."""
+        """Overwrite the corrupt range with the batches and return True on success. ``source`` is only for logging."""
         fault = await self._write(lambda: self._store.replace(gap, appends))
         if fault is not None:
             self._log_failure(gap, str(fault))

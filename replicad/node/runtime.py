@@ -107,7 +107,7 @@ def role_of(machine: Machine) -> str:
 
 
 def has_master(machine: Machine, now: float) -> bool:
-    """Return whether this node is the active master or is replicating from a master, even if it is lagging."""
+    """Return whether this node is the active master or is replicating from a master. A lagging worker counts too."""
     if isinstance(machine, Worker):
         return machine.is_replicating(now)
     return machine.state not in (State.OPENING, State.DEPOSED)
@@ -144,9 +144,9 @@ class _Handover:
         return [self.unfit, self.expired]
 
     def forget_streams(self) -> None:
-        """Discard the stream events left over from a canceled role change.
+        """Discard the replication stream events that were queued during a canceled role change.
 
-        Promotion and switchover requests are kept, because they still need a response.
+        Queued promotion and switchover requests are kept, because their callers are still waiting for a response.
         """
         requests = [event for event in self.take_held() if isinstance(event, Promote | Switchover)]
         self.held.extend(requests)
@@ -298,7 +298,11 @@ class Runtime:
             self.stop_with_error(exc)
 
     def _step(self, event: Event) -> None:
-        """Deliver an event to the state machine. During a role change, reject, hold or discard it instead."""
+        """Deliver an event to the state machine.
+
+        During a role change, posts and leadership confirmations are rejected instead. Other events are either queued
+        for the next state machine or discarded.
+        """
         if self._stopped:
             return
         if not self.is_changing_role:
@@ -332,7 +336,7 @@ class Runtime:
             self._queue_changed.set()
 
     def _wake_at(self) -> float:
-        """Return when the monitor or the state machine needs the next Tick."""
+        """Return the time at which the monitor or the state machine next needs a Tick event."""
         due = self.monitor.wake_at()
         return due if self.is_changing_role else min(due, self.machine.wake_at())
 
@@ -365,7 +369,7 @@ class Runtime:
         return self.machine is machine and not self.is_changing_role
 
     def _end_machine(self, effect: RolledBack) -> None:
-        """Terminate the state machine after a rollback, failing its pending requests.
+        """Terminate the state machine and fail its pending requests after a disk rollback is detected.
 
         No state machine runs until the monitor starts a new one.
         """
@@ -460,7 +464,8 @@ class Runtime:
     def set_no_files(self, error: str) -> None:
         """Report that the process is out of file descriptors, or pass "" to clear the problem.
 
-        This never makes a master step down, because clients could then force a failover by opening many connections.
+        This problem never makes a master step down. If it did, clients could force a failover by opening many
+        connections.
         """
         self._problems.set_no_files(error)
 
@@ -482,7 +487,7 @@ class Runtime:
         return not self.monitor.is_behind(machine.master, machine.log.stored_size)
 
     def check_readable(self, level: str) -> None:
-        """Raise Unavailable for a read of committed records if this node's log has forked from the cluster's."""
+        """Raise Unavailable if the read is for committed records and this node's log has forked from the cluster's."""
         fork = self._problems.fork.problem
         if fork is not None and level != "local":
             raise Unavailable(f"{self.machine.settings.node} is rejecting reads: {fork.text}; {fork.remedy}")
@@ -509,7 +514,7 @@ class Runtime:
         return ticket
 
     def withdraw(self, tickets: Sequence[int]) -> None:
-        """Withdraw posts whose client is gone. Their messages may still be stored."""
+        """Withdraw posts whose client is no longer waiting. Their messages may be stored anyway."""
         self._pending.forget_posts(tickets)
         if isinstance(self.machine, Master):
             self.feed(Withdraw(tickets))
@@ -591,12 +596,12 @@ class Runtime:
     # --- peers ----------------------------------------------------------------------------------------------------
 
     def peer_up(self, peer: str, link: Link) -> None:
-        """Report a new stream, which replaces any previous stream to this peer."""
+        """Report a new replication stream, which replaces any previous stream to this peer."""
         self.links[peer] = link
         self.feed(PeerUp(peer))
 
     def peer_down(self, peer: str, link: Link, reason: str) -> None:
-        """Report that a stream closed, unless it has already been replaced."""
+        """Report that a replication stream has closed. Do nothing if a newer stream has already replaced it."""
         if self.links.get(peer) is link:
             del self.links[peer]
             self.feed(PeerDown(peer, reason))

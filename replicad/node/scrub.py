@@ -1,9 +1,11 @@
 """Periodically verify the entire log in the background and repair corrupt records from peers.
 
-Corruption can go unnoticed in records that nobody reads for years. The scrub finds it while other nodes still have a
-copy, by recomputing the Merkle tree from the records in small steps. It reads at most ``limits.scrub_rate`` bytes per
-second, and a rate of 0 disables it. The same task repairs corruption reported by readers, even while the scrub is
-disabled or running.
+Corruption can go unnoticed in records that nobody reads for years. The scrub aims to find it while other nodes still
+have an intact copy. To do so, it recomputes the Merkle tree from the records in small steps, reading at most
+``limits.scrub_rate`` bytes per second. A rate of 0 disables the scrub.
+
+The same background task also repairs corruption reported by readers. These repairs take place even if the scrub is
+disabled, and do not wait for a running scrub to finish.
 """
 
 from __future__ import annotations
@@ -33,9 +35,10 @@ SCRUB_TO_REPAIR_RATIO = 9  # after failed repairs, scrub for nine times as long 
 
 
 class Scrubber:
-    """Runs scrubs and repairs. Only committed records are verified, since they are never truncated.
+    """Scans the log for corruption and repairs it.
 
-    Replacement batches must be consistent with the intact records on both sides.
+    Only committed records are verified, because uncommitted records may still be truncated. A repair is accepted only
+    if the replacement batches are consistent with the intact records before and after them.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
 """Track the log sizes visible to readers and let callers wait for them to change.
 
-The state machine learns of a new commit size before it is persisted. Readers must not see it until then, or the node
-could show them fewer records after a restart. Every append stores the commit size along with its batch, and a reader
-that cannot wait for the next append triggers an extra write.
+The state machine learns of a new commit size before it is persisted. Readers must not see the new size until it is on
+disk; otherwise, the log could appear to shrink after a restart. The commit size is normally persisted with the next
+append. If a reader cannot wait for that, it triggers a separate write.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class SizeWatch:
         self._changed = asyncio.Event()
 
     def publish(self, stored_size: int, commit_size: int, state: State) -> None:
-        """Wake the waiters if any of these values has changed."""
+        """Wake the waiters if the stored size, commit size or node state has changed."""
         if (stored_size, commit_size, state) != self._sizes:
             self._sizes = (stored_size, commit_size, state)
             self.wake()

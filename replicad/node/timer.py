@@ -1,7 +1,7 @@
 """The timer that wakes the state machine when no other event arrives.
 
-Nearly every event postpones the state machine's next deadline. Rather than being rescheduled each time, the timer fires
-early, finds that nothing is due, and rearms itself.
+Nearly every event postpones the state machine's next deadline. To avoid rescheduling the timer each time, we let it
+fire at the original deadline. If nothing is due yet, it rearms itself.
 """
 
 from __future__ import annotations

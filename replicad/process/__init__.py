@@ -1,1 +1,1 @@
-"""Support for long-running programs: log lines and events, the journal, systemd, SIGHUP, standard streams."""
+"""Support for long-running programs: logging, systemd integration, SIGHUP handling and standard stream output."""

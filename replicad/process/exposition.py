@@ -35,8 +35,8 @@ def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
 class _ProcessMetrics(ProcessCollector):
     """The standard process metrics, such as memory usage and start time.
 
-    The library reads the boot time from /proc/stat and reports nothing if that file is missing. The systemd unit hides
-    the file with ProcSubset=pid, so we compute the boot time ourselves.
+    prometheus_client reads the boot time from /proc/stat and omits all process metrics if that file is missing. Our
+    systemd unit hides the file with ProcSubset=pid, so this class computes the boot time itself.
     """
 
     def _boot_time(self) -> float:

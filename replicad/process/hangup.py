@@ -7,9 +7,10 @@ from types import FrameType
 
 
 class EarlySighup:
-    """Records a SIGHUP received during startup, which would otherwise terminate the process.
+    """Catches and records SIGHUP during startup, when the signal would otherwise terminate the process.
 
-    The node may have read its files before the signal arrived, so it reloads them once it is running.
+    If a SIGHUP was recorded, the node reloads its configuration once it is running, because the files may have changed
+    after it first read them.
     """
 
     def __init__(self) -> None:

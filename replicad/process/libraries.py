@@ -1,6 +1,6 @@
-"""The gateway's optional dependencies.
+"""Check for the gateway's optional dependencies.
 
-Commands check for them before starting the gateway, so that users see installation instructions instead of an
+Commands run this check before starting the gateway, so that users see installation instructions instead of an
 ImportError.
 """
 

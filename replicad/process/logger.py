@@ -92,8 +92,10 @@ def set_up_logging(
 ) -> None:
     """Send all of this process's log messages to ``stream``, or to standard error by default.
 
-    Each call replaces the previous settings. Libraries log only warnings and errors, plus info messages at the debug
-    level. ``program`` is the identifier in the journal, and ``burst`` is the number of repeated lines allowed before
+    Each call replaces the previous settings. Third-party libraries are limited to warnings and errors. If ``level`` is
+    "debug", their info messages are logged too.
+
+    ``program`` identifies the process in the systemd journal. ``burst`` is the number of repeated lines allowed before
     :class:`RepeatLimit` starts suppressing them.
     """
     stream = stream if stream is not None else sys.stderr
@@ -119,10 +121,10 @@ class _Bucket:
 
 
 class RepeatLimit(logging.Filter):
-    """Rate-limits events that peers and clients can trigger at will, so that they cannot fill the disk.
+    """Rate-limits log events that peers and clients can trigger at will, so that logging cannot fill the disk.
 
-    There is one token bucket per event, peer and reason. The next line to be logged reports the number of suppressed
-    events in its ``left_out`` field.
+    Each combination of event, peer and reason has its own token bucket. When a line is next allowed through, its
+    ``left_out`` field reports how many lines were suppressed.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
@@ -160,9 +162,10 @@ _REPEATS = RepeatLimit()  # process-wide, so that its state survives when a relo
 
 
 class _LineHandler(logging.StreamHandler[TextIO]):
-    """Writes log lines to a stream. If the stream is connected to the journal, prefers structured entries.
+    """Writes log lines to a stream, or as structured entries if the stream is connected to the systemd journal.
 
-    If the reader of a pipe or socket stalls, lines are dropped and counted, because writing would block the event loop.
+    If the stream is a pipe or socket and its reader stalls, lines are counted and dropped rather than blocking the
+    event loop.
     """
 
     def __init__(self, stream: TextIO, *, format: str, program: str) -> None:
@@ -175,7 +178,11 @@ class _LineHandler(logging.StreamHandler[TextIO]):
         self._is_mid_line = False  # the last line was only partially written
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one line. If lines were dropped, report how many and terminate any partially written line."""
+        """Write one log line.
+
+        If earlier lines were dropped, their count is added as the ``lines_dropped`` field. If the previous line was
+        only partly written, it is terminated first.
+        """
         try:
             if self._is_journal:
                 message = self._journal_formatter.format(record)

@@ -38,7 +38,7 @@ class Notifier:
     def reloading(self) -> None:
         """Signal the start of a reload; :meth:`ready` signals its completion.
 
-        ``Type=notify-reload`` requires both lines in a single message.
+        RELOADING=1 and MONOTONIC_USEC are sent in a single message, as ``Type=notify-reload`` requires.
         """
         microseconds = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         self._send(f"RELOADING=1\nMONOTONIC_USEC={microseconds}")

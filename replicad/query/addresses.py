@@ -69,7 +69,7 @@ def parse_network(text: str) -> Network | None:
 
 
 class AddressSet:
-    """The set of IPv4 or IPv6 addresses found in any reading (decoded form) of a payload."""
+    """The set of IPv4 or IPv6 addresses that occur in a payload, either as written or after unescaping."""
 
     def __init__(self, readings: Iterable[bytes], version: int) -> None:
         addresses = chain.from_iterable(map(_ipv4_in if version == 4 else _ipv6_in, readings))
@@ -79,7 +79,7 @@ class AddressSet:
             self._runs.append(b"".join(sorted(run)))
 
     def has_any_in(self, network: Network) -> bool:
-        """Return whether any address is in the network, which must be of the same IP version."""
+        """Return whether any address in this set is in the IP network. The network must have the same IP version."""
         first = network.network_address.packed
         last = network.broadcast_address.packed
         return any(first <= _least_from(first, run) <= last for run in self._runs)

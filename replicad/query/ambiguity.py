@@ -1,9 +1,9 @@
-"""Reject ambiguous tokens.
+"""Reject ambiguous tokens in search queries.
 
-Users bring habits from Kibana, Splunk, GitHub, SQL and grep. Most of that syntax would parse here as a text search that
-matches nothing, and a falsely empty result is the worst outcome in an audit. Each check therefore raises BadRequest and
-shows how to write each possible meaning. Escaping bypasses every check, and quoting bypasses all but the wildcard
-check.
+Users often try syntax from Kibana, Splunk, GitHub, SQL or grep. Most of it would parse here as a text search that
+matches nothing, and a misleading empty result is the worst outcome in an audit. The checks in this module therefore
+raise BadRequest with a message that shows how to express each likely meaning. Users can bypass any check by escaping,
+or any check except the one for wildcards by quoting.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def check_token(token: Token, previous: Token | None, query: str) -> None:
         _check_neighbors(previous, token)
     regex = _REGEX.match(query, token.start)
     if regex and not _ENDS_WITH_ROOT_PATH.search(regex[0]):
-        raise ambiguous(token, "regular expressions are not supported; write a pattern such as *abc*")
+        raise ambiguous(token, "regular expressions are not supported; use a wildcard pattern such as *abc*")
     _check_escapes(token)
     if token.kind in ("TEXT", "FIELD"):
         if previous is None or previous.kind != "FIELD":
@@ -74,7 +74,10 @@ def check_token(token: Token, previous: Token | None, query: str) -> None:
 
 
 def check_field(name: Token, value: Token) -> None:
-    """Reject a FIELD token if its colon may be part of a search term, as in a URL. ``value`` is the next token."""
+    """Reject a FIELD token that may really be the start of a search term, such as ``https:`` in a URL.
+
+    ``value`` is the token after the colon.
+    """
     whole = Token("TEXT", name.source + value.source, name.start) if value.kind == "TEXT" else name
     if name.source[0] in "0123456789":
         check_network(whole)
@@ -94,7 +97,8 @@ def check_field_name(name: Token) -> None:
     if len(name.pieces) > 1:
         raise invalid_query(
             name.start + name.masked.index("*"),
-            "field names cannot contain wildcards; combine full names with OR, or search for the value without a field",
+            "field names cannot contain wildcards; combine complete field names with OR, or search for the value "
+            "without a field",
         )
 
 
@@ -139,7 +143,10 @@ def check_value(token: Token, *, prefix: str) -> None:
 
 
 def check_quoted_text(token: Token) -> None:
-    """Reject an asterisk in a quoted full-text term, because Splunk treats it as a wildcard and Lucene does not."""
+    """Reject an asterisk in a quoted full-text term.
+
+    Its meaning is ambiguous, because Splunk treats it as a wildcard while Lucene treats it as a literal character.
+    """
     pieces = token.unquoted.pieces
     if len(pieces) > 1:
         pattern = excerpt(quote_text(pieces))
@@ -151,8 +158,8 @@ def check_quoted_text(token: Token) -> None:
 def check_words_after_value(field: Token, value: Token, words: Sequence[Token], *, is_negated: bool) -> None:
     """Reject a query such as ``f:*a b*`` or ``NOT f:a b``, where ``b`` was probably meant as part of the value.
 
-    Plain ``f:a b`` is allowed: if the value was cut short by mistake, the result is empty and includes a hint. Under
-    NOT, the same mistake would match the wrong records instead.
+    Plain ``f:a b`` is allowed because the mistake is easy to notice: if the user meant ``f:"a b"``, the result is empty
+    and includes a hint. With NOT, the same mistake would silently return the wrong records.
     """
     begins_pattern = value.masked.startswith("*") and not value.masked.endswith("*")
     if is_negated or begins_pattern or any("*" in word.masked for word in words):
@@ -160,20 +167,24 @@ def check_words_after_value(field: Token, value: Token, words: Sequence[Token], 
         one_value = excerpt(whole.source if len(whole.pieces) > 1 else in_quotes(whole.text))
         prefix = excerpt(field.source)
         remedy = f"write {prefix}{one_value} for a single value, or ... AND {excerpt(words[0].source)}"
-        raise invalid_query(words[0].start, f"unquoted values end at a space; {remedy} to search in the payload")
+        raise invalid_query(
+            words[0].start, f"ambiguous space after an unquoted value; {remedy} to search in the payload"
+        )
 
 
 def check_network(token: Token) -> None:
-    """Reject a TEXT token that looks like a network but is not valid CIDR notation."""
+    """Reject a TEXT token that looks like an IP address range but is not valid CIDR notation."""
     interface = None
     if "/" in token.text:
         with suppress(ValueError):
             interface = ip_interface(token.text)
     if interface is None:
         if _LIKE_A_NETWORK.fullmatch(token.text):
-            raise ambiguous(token, "invalid network; use CIDR notation, such as 10.0.0.0/8 or 2001:db8::/32")
+            raise ambiguous(token, "invalid IP network; use CIDR notation, such as 10.0.0.0/8 or 2001:db8::/32")
     elif int(interface.ip) != int(interface.network.network_address):
-        raise ambiguous(token, f"the address has host bits set; write {interface.network} for the network")
+        raise ambiguous(
+            token, f"the CIDR address has host bits set; write {interface.network} to match the whole subnet"
+        )
     elif "." in token.text.partition("/")[2]:
         raise ambiguous(token, f"netmasks are not supported; write {interface.network}")
 
@@ -224,7 +235,9 @@ def _check_escapes(token: Token) -> None:
 def _check_no_option(token: Token) -> None:
     """Reject a command-line option that was accidentally quoted as part of the query."""
     if token.kind == "TEXT" and re.match(r"--[a-z]", token.source):
-        raise ambiguous(token, f"a query cannot contain options; pass {excerpt(token.source)} outside the quoted query")
+        raise ambiguous(
+            token, f"a query cannot contain command-line options; pass {excerpt(token.source)} outside the quoted query"
+        )
 
 
 def _check_foreign_comparison(token: Token, query: str) -> None:

@@ -71,8 +71,8 @@ def _operand(condition: Condition) -> str:
 def _alternatives(parts: Sequence[Condition]) -> str:
     """Join conditions with OR.
 
-    When full-text terms are mixed with other conditions, they are parenthesized because the parser rejects ``f:a OR
-    b``.
+    If full-text terms are mixed with other conditions, each full-text term is parenthesized. Otherwise, the parser
+    would reject a result such as ``f:a OR b`` as ambiguous.
     """
     if all(isinstance(part, HasText) for part in parts):
         return " OR ".join(map(_operand, parts))

@@ -60,7 +60,10 @@ class HasField:
 
 @dataclass(frozen=True, slots=True)
 class HasId:
-    """Matches the record with this ID, and log shipper events stored as ``ID~...`` (:mod:`replicad.log.source_ids`)."""
+    """Matches a record by its ID.
+
+    It also matches log shipper events whose record ID has the form ``ID~...``; see :mod:`replicad.log.source_ids`.
+    """
 
     id: str
 
@@ -111,7 +114,7 @@ EVERYTHING = And(())
 
 
 def flag(field: str, value: bool) -> HasValue:
-    """Return a condition that compares ``field``, one of FLAGS, with ``value``."""
+    """Return a condition that tests whether a boolean field equals ``value``. ``field`` must be one of FLAGS."""
     return HasValue(field, Equals("true" if value else "false"))
 
 
@@ -131,7 +134,7 @@ def required_parts(condition: Condition) -> Iterator[Condition]:
 
 
 def signed_leaves_of(condition: Condition, *, is_negated: bool = False) -> Iterator[tuple[Leaf, bool]]:
-    """Yield each leaf from left to right, along with whether it is negated an odd number of times."""
+    """Yield (condition, is_negated) for each leaf of the tree, from left to right. Double negations cancel out."""
     match condition:
         case And(parts) | Or(parts):
             for part in parts:

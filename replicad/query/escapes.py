@@ -62,14 +62,17 @@ def readings_of(payload: bytes) -> Iterator[bytes]:
 
 
 def may_have_escapes(payload: bytes) -> bool:
-    """Return whether the payload may contain an escape sequence. False also applies to all of its substrings."""
+    """Return whether the payload may contain an escape sequence.
+
+    If the result is False, no substring of the payload contains an escape sequence either.
+    """
     if b"\\" in payload:
         return True
     return any(escape.first_byte in payload and any(matches_in(escape.pattern, payload)) for escape in _ESCAPES)
 
 
 def _decode_level(reading: bytes, *, outer: bytes) -> bytes:
-    """Decode one level of every escape type. ``outer`` is the previous reading."""
+    """Decode one level of escape sequences of all types. ``outer`` is the text from the previous level."""
     if b"\\" in reading:
         # The \t in a Windows account name such as SHOP\tina is not a tab, but in a nested string such as INFO\tready it
         # is.

@@ -1,13 +1,13 @@
 """Extract a record's fields and event time.
 
-Fields come from the headers and, if the payload is a single JSON object, from its dot-separated paths. Array indexes
-are not part of a path, so a field can have several values. All values are strings: numbers and booleans keep their
-source text, and ``null`` is treated as absent.
+Each header is a field. If the payload is a single JSON object, its values are fields too, named by their dot-separated
+paths. Array indexes are not part of a path, so a field can have several values. All values are strings: numbers and
+booleans keep their source text, and ``null`` is treated as absent.
 
 Built-in fields start with "@" and are set by the node. Payloads and headers cannot override them.
 
-The search index stores these values, so increment FORMAT in services/search/index.py if you change them. The web UI
-checks them in gateway/static/payload-fields.js, which must be kept in sync.
+If you change these rules, increment FORMAT in services/search/index.py, because the search index stores the extracted
+values. Also update gateway/static/payload-fields.js, which the web UI uses to check the values.
 """
 
 from __future__ import annotations
@@ -140,7 +140,10 @@ class Event:
         return self.fields.get(name, ())
 
     def time_ms(self, name: str) -> int:
-        """Return one of TIME_FIELDS in Unix milliseconds. The event time defaults to the arrival time."""
+        """Return the value of a field in TIME_FIELDS, in Unix milliseconds.
+
+        If the record has no event time, the time at which the master received it is used instead.
+        """
         if name == TIME:
             return self.record.time_ms
         if self._fields is None:
@@ -209,7 +212,7 @@ def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
 
 
 def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
-    """Return the payload's fields and a flag that is False if some fields may not have been extracted."""
+    """Return the payload's fields and whether the extraction is known to be complete."""
     start = _BEFORE_OBJECT.match(payload, 0, MAX_JSON_BYTES)
     if start is None:
         return {}, not _has_other_json(payload)
@@ -285,7 +288,7 @@ class _Walk:
                 add()
 
     def _add_members(self, members: Iterable[tuple[str, Any]], *, prefix: str, depth: int) -> None:
-        """Add an object's members. Raises RecursionError if any of them is nested deeper than MAX_DEPTH."""
+        """Add a JSON object's members as fields. Raises RecursionError if the nesting exceeds MAX_DEPTH."""
         if depth > MAX_DEPTH:
             raise RecursionError
         if self._may_have_surrogates:

@@ -133,8 +133,8 @@ def _text_condition(text: str) -> HasText:
         raise BadRequest(f"text {text[:32]!r}: {exc}") from exc
     if isinstance(test, IpAddress) and test.is_network:
         raise BadRequest(
-            f"text {text[:32]!r} is ambiguous; use the query {test.text} for addresses in this network,"
-            f' or the quoted query "{test.text}" for the literal text'
+            f"text {text[:32]!r} is ambiguous; use the query {test.text} to match IP addresses in this subnet, or the "
+            f'quoted query "{test.text}" to match the literal text'
         )
     return HasText(test)
 

@@ -1,8 +1,10 @@
 """Compile a query into a condition tree (docs/use/search.md).
 
-This module walks the syntax tree from ``grammar`` top-down, passing the field of ``f:( )`` to the leaves, which
-``terms`` and ``ranges`` compile. A query must mean what it appears to mean, so ambiguous input is rejected: this module
-checks operators, and ``ambiguity`` checks individual tokens.
+This module walks the syntax tree from ``grammar`` top-down and delegates the leaves to the ``terms`` and ``ranges``
+modules. In a group such as ``f:(a OR b)``, the field name is passed down to each leaf.
+
+Ambiguous input is rejected so that a query never silently does something unexpected. This module checks the operators,
+and the ``ambiguity`` module checks individual tokens.
 """
 
 from __future__ import annotations
@@ -153,7 +155,7 @@ def _leaf(node: Node, field: Token | None) -> Condition:
 
 
 def _with_colon_as_text(clause: Node, field: Token | None) -> Node:
-    """Reinterpret ``a:b`` as a single term if it is inside ``f:( )`` or is an IPv6 address."""
+    """Treat ``a:b`` as one term, not a field and value, if it is an IPv6 address or appears inside ``f:(...)``."""
     if clause.rule == "field" and clause.children[0].tokens[0].kind == "TEXT":
         whole = _joined(clause.tokens[0], clause.children[0].tokens[0])
         has_escaped_name = "\\" in clause.tokens[0].source
@@ -177,7 +179,10 @@ def _without_and(conjunction: Node) -> list[Node]:
 
 
 def _check_values_are_joined(conjunction: Node, field: Token) -> None:
-    """Reject ``f:(a b)``, because Lucene reads it as OR and a field rarely has both values."""
+    """Reject ``f:(a b)``, which has no operator between the values.
+
+    An implicit AND is unlikely to be what the user meant: Lucene implies OR here, and a field rarely has both values.
+    """
     for clause in _without_and(conjunction):
         if clause.rule not in ("negation", "comparison"):
             prefix = excerpt(field.source)
@@ -214,8 +219,8 @@ def _without_not(clause: Node) -> Node:
 def _check_or(operator: Token, *, left: Node, right: Node, field: Token | None) -> None:
     """Reject ambiguous uses of OR.
 
-    In ``f:a OR b``, the field may have been meant to apply to ``b``. In ``a b OR c``, the precedence differs between
-    query languages.
+    In ``f:a OR b``, the user may have meant ``f:(a OR b)``. In ``a b OR c``, query languages disagree on whether the
+    implicit AND binds more tightly than OR.
     """
     if _without_and(left):
         raise invalid_query(operator.start, "`a b OR c` is ambiguous; write (a b) OR c, or a (b OR c)")

@@ -1,6 +1,7 @@
-"""Derive the preconditions of a field condition: the field exists, it has a value, and the value is of the right type.
+"""Derive the preconditions that a record must satisfy in order to match a field condition.
 
-If no record satisfies a precondition (a ``Need``), the query is probably mistaken, so the result includes a hint.
+There are three kinds of precondition (``Need``): the field exists, it has a value, and the value is of the right type.
+If no record satisfies a precondition, the query probably contains a mistake, so the search result includes a hint.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class _AnyValue(ValueTest):
 
 
 class _Kind(ValueTest):
-    """Accepts any value of the type that a comparison requires."""
+    """A predicate that checks only whether a value has the right type for a comparison."""
 
     NAME: ClassVar[str]
     REMEDY: ClassVar[str] = "count by the field to see its values"
@@ -86,7 +87,10 @@ def needs_of(condition: Condition) -> list[Need]:
 
 
 def wrong_type_hint(need: Need) -> Hint | None:
-    """Return the hint for an unmet precondition on a value's type, or None for any other precondition."""
+    """Return a hint explaining that a field's values have the wrong type.
+
+    Return None if the unmet precondition is not a type check.
+    """
     if isinstance(need, HasValue) and isinstance(need.test, _Kind):
         text = (
             f"field {excerpt(need.field)!r} contains no {need.test.NAME} to compare in the newest records checked;"

@@ -50,7 +50,11 @@ def range_condition(field: str, *, low: Token | None, high: Token | None, is_inc
             condition = HasValue(field, TimeRange(text, since_ns, until_ns))
 
     if low and high and is_reversed:
-        raise invalid_query(low.start, f"the range is empty; write [{excerpt(high.source)} TO {excerpt(low.source)}]")
+        raise invalid_query(
+            low.start,
+            f"the range is empty because its bounds are reversed; write [{excerpt(high.source)} TO "
+            f"{excerpt(low.source)}]",
+        )
     return condition
 
 
@@ -66,7 +70,9 @@ def at_time(field: str, time: Token) -> Condition:
 def _number(bound: Token) -> Decimal:
     number = number_of(bound.text)
     if number is None:
-        raise invalid_query(bound.start, f"{excerpt(bound.source)} is not a number; specify two numbers or two times")
+        raise invalid_query(
+            bound.start, f"{excerpt(bound.source)} is not a number; the range bounds must be both numbers or both times"
+        )
     if abs(number.adjusted()) > MAX_BOUND_EXPONENT:
         raise invalid_query(bound.start, f"the exponent is too large; the maximum is {MAX_BOUND_EXPONENT}")
     return number
@@ -75,7 +81,8 @@ def _number(bound: Token) -> Decimal:
 def _border_ns(field: str, bound: Token, *, is_after: bool) -> int:
     """Convert a date or time bound to Unix nanoseconds.
 
-    Returns the start of that day or instant. With ``is_after``, returns the first nanosecond after it instead.
+    By default, return the given instant or the start of the given day. If ``is_after`` is set, return the first
+    nanosecond after that instant or day.
     """
     far_time = _FAR_TIME.fullmatch(bound.text)
     start_ns = int(far_time[1]) * NS_PER_MS if far_time else time_ns(bound.text)

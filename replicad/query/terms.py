@@ -54,7 +54,7 @@ def value_condition(field: str, term: Token) -> Condition:
 
 
 def _unquoted_value_condition(field: str, term: Token) -> Condition:
-    """Compile an unquoted value without wildcards, which may also denote a network, a date or a boolean."""
+    """Compile an unquoted value that contains no wildcards. The value may denote an IP network, date or boolean."""
     if network := network_of(term):
         return HasValue(field, InNetwork(term.text, network))
     if is_date(term.source) and time_ns(term.source) is not None:
@@ -66,9 +66,9 @@ def _unquoted_value_condition(field: str, term: Token) -> Condition:
 
 
 def quoted_value_hint(term: Token, *, prefix: str) -> Hint | None:
-    """Return a hint if a value looks like a pattern or network but is matched literally because it is quoted.
+    """Return a hint if a quoted value looks like a wildcard pattern or CIDR range, since quotes make it literal.
 
-    ``prefix`` is the field name with its colon.
+    ``prefix`` is the field name, including its colon.
     """
     if not term.is_quoted:
         return None
@@ -93,12 +93,17 @@ def field_condition(field: str, token: Token) -> Condition:
     """Return a condition that tests whether the field exists. Raises BadRequest for a field that always exists."""
     if field == EVENT_TIME:
         raise invalid_query(
-            token.start, f"all records have {field}; write {UNDATED}:false to find events with their own timestamp"
+            token.start,
+            f"cannot test whether {field} exists, because it is always set; write {UNDATED}:false to find events with "
+            "their own timestamp",
         )
     if field == TIME:
-        raise invalid_query(token.start, f"all records have {field}; write a range such as {field}:>=2026-12-01")
+        raise invalid_query(
+            token.start,
+            f"cannot test whether {field} exists, because it is always set; use a range such as {field}:>=2026-12-01",
+        )
     if not field:
-        raise invalid_query(token.start, "the field name is empty; write field:*")
+        raise invalid_query(token.start, "the field name is empty; to test whether a field exists, write field:*")
     check_no_flag(field, token)
     return HasField(field)
 
@@ -106,14 +111,19 @@ def field_condition(field: str, token: Token) -> Condition:
 def check_no_flag(field: str, token: Token) -> None:
     """Raise BadRequest, pointing at the token, if the field is a boolean flag."""
     if field in FLAGS:
-        raise invalid_query(token.start, f"{field} is always true or false; write {field}:true or {field}:false")
+        raise invalid_query(
+            token.start, f"{field} can be compared only with true or false; write {field}:true or {field}:false"
+        )
 
 
 def network_of(term: Token) -> Network | None:
-    """Parse a TEXT token as a network, treating an IPv6 address as a single-host network. Raises BadRequest.
+    """Parse a TEXT token as a CIDR range or IPv6 address, or return None if it is neither. Raises BadRequest.
 
-    An IPv4 address has only one representation, so it remains an exact value, which is faster to look up in the index.
-    Escapes are ignored because pySigma escapes the colons and the slash in a network.
+    An IPv6 address can be written in several ways, so it is returned as a single-host network. An IPv4 address has only
+    one form, so it is left to be matched as an exact value, which is faster to look up in the index.
+
+    Escaping does not prevent a token from being parsed this way, because pySigma escapes the colons and slash in CIDR
+    ranges.
     """
     text = term.text
     if "%" in text:  # a zone ID can be arbitrary text

@@ -1,8 +1,8 @@
 """Full-text predicates for words, addresses and patterns.
 
-Each predicate examines every folded reading of the payload (:mod:`replicad.query.words`), so matching ignores case and
-escaping. Regular expressions built from a query run in linear time because they start with literal text and use only
-bounded repetition.
+Each predicate examines both the raw and unescaped forms of the payload after case folding
+(:mod:`replicad.query.words`), so matching ignores case and escaping. Regular expressions built from a query run in
+linear time because they start with literal text and use only bounded repetition.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Payload:
         return self._readings
 
     def has_phrase(self, phrase: bytes) -> bool:
-        """Return whether the words of the phrase occur consecutively in any reading (decoded form) of the payload."""
+        """Return whether the words of the phrase occur consecutively in the raw or unescaped payload."""
         lines = self._word_lines
         for index, reading in enumerate(self.readings()):
             # Word lines are expensive to build, so first check that the reading contains the longest word.
@@ -73,11 +73,11 @@ class Payload:
         return False
 
     def has_match(self, pattern: re.Pattern[bytes]) -> bool:
-        """Return whether the pattern matches anywhere in one of the payload's :meth:`readings`."""
+        """Return whether the regex matches anywhere in the raw or unescaped payload, after case folding."""
         return any(any(matches_in(pattern, reading)) for reading in self.readings())
 
     def has_address_in(self, network: Network) -> bool:
-        """Return whether the payload, raw or unescaped, contains an address in the network."""
+        """Return whether the raw or unescaped payload contains an IP address that belongs to ``network``."""
         if network.version not in self._addresses:
             self._addresses[network.version] = AddressSet(self.readings(), network.version)
         return self._addresses[network.version].has_any_in(network)
@@ -98,7 +98,7 @@ class TextTest(ABC):
     def pieces(self) -> tuple[str, ...]:
         """The literal strings between wildcards, from which :func:`pattern_test` can rebuild this predicate.
 
-        A network that is matched as literal text requires :func:`quoted_test` instead.
+        If the predicate matches a CIDR string literally, rebuild it with :func:`quoted_test` instead.
         """
 
     @abstractmethod
@@ -112,18 +112,21 @@ class TextTest(ABC):
     def needles(self) -> list[bytes]:
         """Return substrings that a lowercased payload must contain in order to match.
 
-        This applies only to payloads that satisfy ``is_plain``.
+        The result is valid only for ASCII payloads that contain no escape sequences (see ``is_plain``).
         """
         return [term.word for term in self.terms()]
 
 
 @dataclass(frozen=True)
 class Words(TextTest):
-    """Matches a sequence of consecutive words. With ``is_prefix``, the last word is matched as a prefix.
+    """Matches a sequence of consecutive words. If ``is_prefix`` is set, the last word is matched as a prefix.
 
-    Separators are ignored unless they affect the meaning. That applies to leading and trailing punctuation (``.ssh``,
-    ``ADMIN$``), the sign in ``amount=-500``, the quotes in ``"user":"mira"``, and all separators in a network or in
-    text that contains an asterisk.
+    Punctuation in the search text is normally ignored, but it must match where it affects the meaning:
+
+    - leading and trailing punctuation, as in ``.ssh`` or ``ADMIN$``;
+    - the minus sign in ``amount=-500``;
+    - the quotes in ``"user":"mira"``;
+    - all separators in a CIDR string or in text that contains an asterisk.
     """
 
     text: str
@@ -206,7 +209,7 @@ class IpAddress(TextTest):
         return [b" %b " % b" ".join(numbers)] if numbers else []
 
     def _fixed_numbers(self) -> list[bytes]:
-        """Return the IPv4 octets or IPv6 groups that appear in every address in the network, however it is written."""
+        """Return the IPv4 octets or IPv6 groups that every address in an IP network contains, in any notation."""
         packed = self.network.network_address.packed
         if self.network.version == 4:
             return [b"%d" % octet for octet in packed[: self.network.prefixlen // 8]]
@@ -301,7 +304,7 @@ class Contains(TextTest):
 
 
 def literal_test(text: str) -> TextTest:
-    """Build the predicate for text without wildcards: an address, a network or words. Raises ValueError."""
+    """Build a predicate that matches wildcard-free text as an address, CIDR range or phrase. Raises ValueError."""
     bare = _bare_address(text)
     if network := _network_of(bare.decode()):
         return IpAddress(str(network) if b"/" in bare else text, network)
@@ -312,14 +315,14 @@ def literal_test(text: str) -> TextTest:
     if member := _NESTED_JSON_MEMBER.fullmatch(text):
         field = ".".join(text[: member.start("value")].split('"')[1::2])
         raise ValueError(
-            "a text search for nested JSON would miss objects whose keys are in a different order;"
-            f" use the query {field}:{member['value']}"
+            "nested JSON cannot be searched as text, because key order may vary; use the query "
+            f"{field}:{member['value']}"
         )
     return Words(text)
 
 
 def quoted_test(text: str) -> TextTest:
-    """Build the predicate for quoted text, in which a network is matched literally. Raises ValueError."""
+    """Build the predicate for quoted text. CIDR notation is matched literally, not as a range. Raises ValueError."""
     return Words(text) if _is_network(text) else literal_test(text)
 
 
@@ -369,20 +372,27 @@ def _literal_pattern(part: bytes, *, is_prefix: bool) -> re.Pattern[bytes]:
 
 
 def _network_of(text: str) -> Network | None:
-    """Parse a network or a single address as a network. Raises ValueError if the text is ambiguous."""
+    """Parse a CIDR range or a single IP address as an IP network, or return None if it is neither.
+
+    Raises ValueError if the host bits are set, because the text could then mean an address and port in Cisco notation.
+    """
     if address := parse_address(text):
         return ip_network(address)
     network = parse_network(text)
     host, _, _ = text.partition("/")
     if network and network.network_address != parse_address(host):  # Cisco uses this notation for ports
         raise ValueError(
-            f'{text} is ambiguous; in a query, write {network} for the network, or "{text}" for the literal text'
+            f'{text} is ambiguous; in a query, write {network} to match the subnet, or "{text}" to match the literal '
+            "text"
         )
     return network
 
 
 def _starred_network(pieces: Sequence[str]) -> Network | None:
-    """Convert a pattern such as ``10.1.*.*`` to a network. Four parts are required, to rule out version numbers."""
+    """Convert a pattern such as ``10.1.*.*`` to an IP network.
+
+    The pattern must have all four octets, because a shorter one could be a version number.
+    """
     text = "*".join(pieces)
     stars = len(pieces) - 1
     if text.count("*") != stars or not _OCTETS_AND_STARS.fullmatch(text):

@@ -26,7 +26,10 @@ _ADDRESS = re.compile(
 
 
 class ValueTest(ABC):
-    """A predicate on one value. A scan evaluates it per record, and the index once per distinct value."""
+    """A predicate on a field value.
+
+    A scan evaluates it for every record, whereas an index search evaluates it only once per distinct value.
+    """
 
     @abstractmethod
     def accepts(self, value: str) -> bool:
@@ -106,7 +109,7 @@ class TimeRange(ValueTest):
 
 @dataclass(frozen=True)
 class InNetwork(ValueTest):
-    """Matches a value that equals ``text`` or is an address in the network, regardless of notation and port."""
+    """Matches a value that equals ``text`` or is an IP address in ``network``, in any notation and with any port."""
 
     text: str
     network: Network

@@ -73,7 +73,7 @@ def words_of(payload: bytes) -> bytes:
 def is_plain(payload: bytes) -> bool:
     """Return whether the payload is ASCII without escape sequences, so that lowercasing is enough to normalize it.
 
-    If a concatenation of payloads is plain, so is each individual payload.
+    Several payloads can be checked at once: if the result is True for their concatenation, it is True for each payload.
     """
     return payload.isascii() and not may_have_escapes(payload)
 
@@ -167,7 +167,7 @@ def _with_barriers(text: str) -> str:
 
 @cache
 def _special_folds() -> dict[int, str]:
-    """Return a ``str.translate`` table for the characters that need more than ``str.casefold``."""
+    """Return a ``str.translate`` table for the characters that ``str.casefold`` alone does not normalize."""
     characters = _varied_characters()
     decomposable = filter(unicodedata.decomposition, characters)
     candidates = [*decomposable, *_VARIATION_SELECTOR.findall(characters), "\N{MINUS SIGN}"]

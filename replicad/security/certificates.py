@@ -1,14 +1,16 @@
 """Load and validate the X.509 certificate, private key and CA bundle of a node or client.
 
-gRPC performs the TLS handshakes. Validating the files beforehand lets errors name the file and a remedy, and keeps a
-node from replacing working files with broken ones. This module also checks whether an open connection's certificate is
-still trusted, which TLS verifies only once (docs/understand/adr/0018).
+gRPC performs the TLS handshakes, but this module validates the files first. That way, errors can identify the file and
+suggest a remedy, and a node never switches from working files to broken ones. TLS verifies a certificate only during
+the handshake, so this module also checks whether the certificate of an open connection is still trusted
+(docs/understand/adr/0018).
 
 A *chain* is the content of a certificate file: the owner's certificate followed by intermediates. A *path* is the
 verified sequence from that certificate to a CA in the bundle. Errors never contain key material.
 
-gRPC's BoringSSL picks one issuer by name, ignoring its dates, and never tries another. An expired CA could thus hide
-its own renewal, so the PEM data returned here omits CAs and intermediates that are out of date or superseded.
+gRPC's BoringSSL selects an issuer by name, regardless of its validity dates, and never tries another. It could
+therefore select an expired CA certificate even though a renewed one is available. To prevent this, the PEM data
+returned here omits CAs and intermediates that are superseded or not currently valid.
 """
 
 from __future__ import annotations
@@ -149,9 +151,12 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
 
 
 def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientPems:
-    """Load a client's CA bundle, certificate and key. The last two are empty if no certificate is configured.
+    """Load a client's CA bundle, certificate and private key.
 
-    Raises ConfigError listing every error. Whether the nodes trust the certificate's CA cannot be checked here.
+    If no client certificate is configured, the returned certificate and key are empty. This function cannot check
+    whether the nodes trust the CA that issued the certificate.
+
+    Raises ConfigError listing every problem found.
     """
     faults: list[str] = []
     certificate_pem = b""
@@ -212,8 +217,9 @@ def parse_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
 def names_in(pem: bytes, *, of_server: bool = False) -> frozenset[str]:
     """Return the DNS names (SAN) of the first certificate in ``pem``, or an empty set if it is corrupt.
 
-    With ``of_server``, the result is also empty for a client certificate, that is, one whose extendedKeyUsage excludes
-    serverAuth. gRPC's x509_subject_alternative_name is not safe to use instead, because it does not distinguish DNS
+    If ``of_server`` is set, the result is also empty if the certificate's extendedKeyUsage excludes serverAuth.
+
+    Do not use gRPC's x509_subject_alternative_name for this purpose. It is unsafe because it does not distinguish DNS
     names from email addresses and URIs.
     """
     try:
@@ -277,14 +283,15 @@ def same_key(certificate: x509.Certificate, public_key: object) -> bool:
 def path_of(
     chain: Sequence[x509.Certificate], cas: Iterable[x509.Certificate], *, now_s: float | None = None
 ) -> list[x509.Certificate]:
-    """Return a path from ``chain[0]`` to one of ``cas``, or an empty list if there is none (RFC 5280, section 6.1).
+    """Return a certification path from ``chain[0]`` to one of ``cas``, or an empty list if there is none.
 
-    ``chain[1:]`` contains intermediates in any order. Names, signatures and basicConstraints are verified, but the
-    caller must check the validity dates. If there are several paths, this function prefers the one that is valid at
-    ``now_s`` and expires last.
+    ``chain[1:]`` contains intermediates in any order. Names, signatures and basicConstraints are verified (RFC 5280,
+    section 6.1), but the caller must check the validity dates. If there are several paths, this function prefers the
+    one that is valid at ``now_s`` and expires last.
 
-    Existing verifiers are unsuitable. The one in ``cryptography`` rejects Ed25519 chains. OpenSSL tries only one of
-    several intermediates with the same name, so it can miss a valid path if an intermediate is cross-signed.
+    We build the path ourselves because existing verifiers are unsuitable. The ``cryptography`` verifier rejects Ed25519
+    chains. OpenSSL tries only one of several intermediates with the same name, so it can miss a valid path if an
+    intermediate is cross-signed.
     """
     anchors = list(cas)
 
@@ -321,9 +328,10 @@ def handshake_bundle(pem: bytes, *, now_s: float) -> bytes:
 
 
 def _handshake_chain(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate], now_s: float) -> bytes:
-    """Return the chain to present to peers.
+    """Return the certificate chain to present to peers.
 
-    Intermediates that do not lead to a trusted CA go last. They are kept because peers may trust other CAs.
+    If an intermediate does not lead to a CA that we trust, it is moved to the end rather than removed, because peers
+    may trust other CAs.
     """
     intermediates = _current(chain[1:], now_s)
     anchors = _current(cas, now_s)
@@ -335,7 +343,7 @@ def _handshake_chain(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certi
 
 
 def _current(cas: Iterable[x509.Certificate], now_s: float) -> list[x509.Certificate]:
-    """Return the CAs that are valid now and not superseded by a valid renewal, in their original order."""
+    """Return the currently valid CA certificates in order, omitting any that a valid renewal has superseded."""
     valid = [ca for ca in cas if _is_valid(ca, now_s)]
     namesakes = defaultdict(list)  # a system bundle is too large to compare all pairs
     for ca in valid:
@@ -407,7 +415,7 @@ def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extens
     except x509.ExtensionNotFound:
         return None
     except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as exc:
-        raise ValueError("the extensions are not valid") from exc
+        raise ValueError("the certificate's extensions are not valid") from exc
 
 
 def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: bytes) -> Iterator[str]:
@@ -426,7 +434,11 @@ def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: b
 
 
 def _has_supported_key(certificate: x509.Certificate) -> bool:
-    """Return whether gRPC supports the key type. gRPC loads Ed25519 and P-521 keys but then fails every handshake."""
+    """Return whether gRPC supports the key type.
+
+    This must be checked explicitly because gRPC loads Ed25519 and P-521 keys without error, but then fails every
+    handshake.
+    """
     key = certificate.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey):
         return isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1)

@@ -34,8 +34,8 @@ def generate() -> str:
 def write_new_file(path: Path, key: str) -> None:
     """Atomically create a key file with mode 0600.
 
-    Raises KeyFileError if the file cannot be written or already exists. Overwriting a key would make the data encrypted
-    with it unrecoverable.
+    Raises KeyFileError if the file cannot be written or already exists. An existing file is never overwritten, because
+    data encrypted with its keys would become unrecoverable.
     """
     key_files.write_private(path, f"{key}\n".encode(), if_exists="add the new key to the file as the first line")
 

@@ -17,7 +17,7 @@ CERTIFICATES_BYTES = 1 << 20  # a bundle of all public CAs is 220 KiB
 def write_private(
     path: Path, content: bytes, *, if_exists: str, owner: tuple[int, int] | None = None, mode: int = 0o600
 ) -> None:
-    """Create a key file. Raises KeyFileError, with ``if_exists`` as the remedy if the file already exists."""
+    """Create a key file, or raise KeyFileError. If the file exists, the error includes the advice in ``if_exists``."""
     try:
         write_new(path, content, owner=owner, mode=mode)
     except FileExistsError as exc:
@@ -32,10 +32,12 @@ def write_private(
 def read_private(
     path: Path, *, if_missing: str, at_most: int = FILE_BYTES, env: Mapping[str, str] = os.environ
 ) -> bytes:
-    """Read a key file, checking that other users cannot access it. ``if_missing`` is the remedy for a missing file.
+    """Read a key file, checking that other users cannot access it.
 
-    A systemd credential may appear group-readable because of its ACL. This is accepted, since only the service can
-    actually read it. Raises KeyFileError.
+    A systemd credential is allowed to be group-readable. Its ACL can make it appear so even though only the service can
+    read it.
+
+    Raises KeyFileError. If the file does not exist, the error includes the advice in ``if_missing``.
     """
     remedy = "chown {user} {path}"
     status, content = read_file(path, "key file", at_most=at_most, if_missing=if_missing, if_denied=remedy)

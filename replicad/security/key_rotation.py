@@ -83,7 +83,9 @@ class KeyFiles:
                 os.link(self.path, old, follow_symlinks=True)
                 sync_directory(self.path.parent)
             elif self.old_signer(old).verifier != current.verifier:
-                raise KeyFileError(f"the key in {old} does not match the ID in the file name; move the file and retry")
+                raise KeyFileError(
+                    f"the key in {old} does not match the ID in the file name; move the file elsewhere and retry"
+                )
             self.next_path.replace(self.path)
             sync_directory(self.path.parent)
         except OSError as exc:

@@ -16,9 +16,10 @@ from replicad.log.voters import VoterList, commit_quorum
 
 
 def node_key(line: str, until: int | None = None) -> TrustedKey:
-    """Parse a NAME+ID+KEY public key that is trusted up to offset ``until``. Raises KeyFileError.
+    """Parse a public key in NAME+ID+KEY form. Raises KeyFileError.
 
-    The limit lets a retired key verify its old records but not new ones. ``until`` is None for an active key.
+    For a retired key, ``until`` is the offset at which the key stops being trusted, so that its signatures are accepted
+    on old records but not on new ones. For an active key, ``until`` is None.
     """
     verifier = parse_vkey(line)
     return TrustedKey(verifier.key_id.hex(), verifier, until)
@@ -55,7 +56,7 @@ def keyring_of(config: Config) -> Keyring:
 
 
 def current_keys(node: NodeEntry) -> list[Verifier]:
-    """Return the keys that a node may currently sign with. There are several during a rotation."""
+    """Return the keys that a node may currently sign with. A node has more than one during a key rotation."""
     return [parse_vkey(line) for line in node.signing_keys]
 
 

@@ -111,7 +111,7 @@ class Authority:
                 return cls.open(directory), False
             if exists(directory / "ca.crt"):
                 raise OperatorError(
-                    f"{directory}/ca.crt exists, but ca.key is missing; restore that file, or use another --dir"
+                    f"{directory}/ca.crt exists, but ca.key is missing; restore ca.key, or use another --dir"
                 )
             key, certificate = _new_ca(name, days=days, now=now)
             authority = cls(directory, key, [certificate])
@@ -138,7 +138,9 @@ class Authority:
         except FileNotFoundError as exc:
             raise _no_ca_error(directory) from exc
         except OSError as exc:
-            raise OperatorError(f"cannot read {exc.filename} ({exc.strerror}); run this as the file's owner") from exc
+            raise OperatorError(
+                f"cannot read {exc.filename} ({exc.strerror}); run this command as the file's owner"
+            ) from exc
         try:
             key = load_pem_private_key(pem, password=None)
             [newest] = certificates.parse_certificates(pem)
@@ -162,8 +164,9 @@ class Authority:
         """
         if len(self.bundle) > 1 and not force:
             raise OperatorError(
-                f"{self.directory}/ca.crt already contains {len(self.bundle)} CAs: renew the old CA's certificates and"
-                " copy them to their hosts, then run `replicad-cli pki renew ca --drop-old`"
+                f"the previous CA rotation is incomplete: {self.directory}/ca.crt already contains {len(self.bundle)} "
+                "CAs; renew the certificates issued by the old CA, copy them to their hosts, then run `replicad-cli "
+                "pki renew ca --drop-old`"
             )
         name, _, _random_suffix = _common_name(self.bundle[0]).rpartition(" ")
         name = name or "replicad CA"
@@ -180,8 +183,8 @@ class Authority:
         stale = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
         if stale and not force:
             raise OperatorError(
-                f"certificates from an old CA remain for {', '.join(stale)}: renew them with `replicad-cli pki renew`,"
-                " copy them to their hosts, then retry"
+                f"cannot remove the old CA, because it issued the current certificates for {', '.join(stale)}; renew "
+                "these certificates with `replicad-cli pki renew`, copy them to their hosts, then retry"
             )
         dropped = len(self.bundle) - 1
         self.bundle = self.bundle[:1]
@@ -189,7 +192,11 @@ class Authority:
         return dropped
 
     def _save(self) -> None:
-        """Write ca.key and then ca.crt. This order lets :meth:`open` repair the bundle after a crash."""
+        """Write ca.key and then ca.crt.
+
+        The order matters: if the process crashes between the writes, :meth:`open` can restore the newest CA certificate
+        from ca.key.
+        """
         key_pem = self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(self.directory / "ca.key", key_pem + _pem(self.bundle[0]), 0o600)
         _replace(self.directory / "ca.crt", b"".join(map(_pem, self.bundle)), 0o644)
@@ -233,12 +240,16 @@ class Authority:
         return self._write_certificate(name, kind, names, days=days, now=now, keep_key=old is None), True
 
     def renew(self, entry: StoredCertificate, *, days: int, now: datetime, keep_key: bool = False) -> StoredCertificate:
-        """Reissue a certificate from the newest CA, with the same names and kind.
+        """Reissue a certificate using the newest CA, keeping its names and type (node, server or client).
 
-        A new key is generated unless ``keep_key`` is set. Raises OperatorError if the certificate has no names.
+        A new private key is generated unless ``keep_key`` is set. Raises OperatorError if the certificate has no
+        subject alternative names.
         """
         if not entry.names:
-            raise OperatorError(f"{entry.file} has no subject alternative names; issue a new certificate with --force")
+            raise OperatorError(
+                f"cannot renew {entry.file}: the certificate has no subject alternative names; issue a new "
+                "certificate with --force"
+            )
         san = entry.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return self._write_certificate(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
 
@@ -266,7 +277,7 @@ class Authority:
     def _write_certificate(
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
     ) -> StoredCertificate:
-        """Sign a certificate and write it along with its key. ``keep_key`` reuses an existing key file."""
+        """Sign a certificate and save it with its private key. If ``keep_key`` is set, reuse any existing key."""
         key_file = self.directory / f"{name}.key"
         file = self.directory / f"{name}.crt"
         key = _existing_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
@@ -286,7 +297,7 @@ class Authority:
         days: int,
         now: datetime,
     ) -> x509.Certificate:
-        """Return a certificate for ``key`` from the newest CA. Raises OperatorError if that CA has expired."""
+        """Issue a certificate for ``key``, signed by the newest CA. Raises OperatorError if that CA has expired."""
         ca = self.bundle[0]
         ca_end = datetime.fromtimestamp(certificates.not_after_s(ca), UTC)
         if now >= ca_end:
@@ -411,7 +422,9 @@ def _existing_key(path: Path) -> ec.EllipticCurvePrivateKey:
     except (OSError, ValueError, TypeError):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise OperatorError(f"{path} exists but is not a key generated by this CA; move it away, or use another --dir")
+        raise OperatorError(
+            f"{path} exists but is not a key generated by this CA; move the file elsewhere, or use another --dir"
+        )
     return key
 
 

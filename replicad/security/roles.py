@@ -30,7 +30,10 @@ def new_token() -> str:
 
 
 def hash_of(token: str) -> str:
-    """Hash a token for the tokens file. Plain SHA-256 suffices for 256 random bits (docs/understand/adr/0019)."""
+    """Hash a token for the tokens file.
+
+    Plain SHA-256 is sufficient because a token contains 256 random bits (docs/understand/adr/0019).
+    """
     return f"sha256:{hashlib.sha256(token.encode()).hexdigest()}"
 
 
@@ -50,7 +53,7 @@ class LoginRejected(Unauthorized):
     """The caller's token or certificate was rejected (401). Only ``text`` is sent to the caller.
 
     Attributes:
-        reason: One of REASONS, or "revoked" for an open stream. Used in logs and metrics.
+        reason: One of REASONS, or "revoked" if access was revoked during a streaming RPC. Used in logs and metrics.
         principal: The caller's name if known, or the names in an unrecognized certificate. Used in logs.
     """
 
@@ -96,7 +99,10 @@ class Principals:
         return {principal.name for principal in self._entries if role in principal.roles}
 
     def _blind(self, token_hash: str) -> bytes:
-        """Return a token's index key. Callers cannot predict it, so lookup timing reveals nothing."""
+        """Return the key under which a token is indexed.
+
+        Clients cannot predict this key, so they cannot learn anything about valid tokens by timing lookups.
+        """
         return hashlib.blake2s(token_hash.encode(), key=self._key).digest()  # a MAC (RFC 7693), faster than HMAC
 
     def by_token(self, token: str) -> Principal | None:
@@ -110,7 +116,10 @@ class Principals:
         return principal if is_same else None
 
     def by_certificate(self, names: Iterable[str]) -> Principal | None:
-        """Return the principal for a certificate with these names, preferring a node if several match."""
+        """Return the principal that matches one of a certificate's names, or None.
+
+        If several principals match, prefer one with the ``node`` role.
+        """
         candidates = [self._by_certificate[name] for name in sorted(names) if name in self._by_certificate]
         for principal in candidates:
             if Role.NODE in principal.roles:
@@ -133,7 +142,9 @@ class Principals:
             raise LoginRejected("revoked", principal.name)
         authorize(current, roles, now_s=now_s, secure=secure)
         if current.streams != principal.streams:  # the handler is still using the old streams
-            raise Unavailable(f"the streams allowed for {principal.name} have changed; retry the request")
+            raise Unavailable(
+                f"the stream permissions of {principal.name} have changed since the request started; retry the request"
+            )
 
 
 ANONYMOUS = Principal(ANONYMOUS_NAME, ALL_ROLES)
@@ -160,7 +171,7 @@ _SHOWN_PATTERNS = 4  # keeps errors short, since one frame of posts can produce 
 def outside_of_streams(principal: Principal, what: str) -> Forbidden:
     """Return the error for a request that accesses a stream the principal is not allowed to use.
 
-    ``what`` is sent to the caller, so it must be based only on the request and not on the log's content.
+    ``what`` appears in the error message. To avoid leaking the log's content, derive it only from the request.
     """
     patterns = principal.streams.patterns
     noun = "stream" if principal.streams.only_name else "streams"
@@ -184,9 +195,10 @@ def authorize_id(principal: Principal, record_id: str) -> None:
 
 
 def authorized_streams(principal: Principal, requested: Streams) -> Streams:
-    """Return the streams to read: the requested ones, or by default all that the principal can access.
+    """Return the streams to read. If the request specifies none, return all streams that the principal can access.
 
-    Raises Forbidden if any requested stream is not allowed, because a partial result would look complete.
+    Raises Forbidden if any requested stream is not allowed. Silently skipping that stream would make a partial result
+    look complete.
     """
     for pattern in requested.patterns:
         if not principal.streams.includes(pattern):

@@ -103,9 +103,9 @@ def check_matches(signer: Signer, public_keys: Sequence[str]) -> None:
     """Raise KeyFileError unless the signer's key is among the node's allowed ``public_keys``."""
     if not _matches(signer, public_keys):
         raise KeyFileError(
-            f"the key file of {signer.name} has public key {signer.verifier.line}, but the config lists"
-            f" {' or '.join(line.strip() for line in public_keys)};"
-            " add the file's public key to every node's config, or restore the correct key file"
+            f"the key file for node {signer.name} has public key {signer.verifier.line}, but the config lists "
+            f"{' or '.join(line.strip() for line in public_keys)}; add the file's public key to every node's "
+            "config, or restore the correct key file"
         )
 
 

@@ -2,9 +2,9 @@
 
 The file contains token hashes rather than secrets, but anyone who can write to it can grant access to the cluster.
 
-Operators also edit the file by hand, and a round trip through a YAML library would discard their comments. Edits are
-therefore textual: an entry's lines are appended or deleted, and the result is parsed as a check. The file is
-regenerated only if an unusual layout causes that check to fail.
+Operators also edit the file by hand, and a round trip through a YAML library would discard their comments. This module
+therefore edits the text directly, appending or deleting an entry's lines, and then parses the result to verify the
+edit. Only if verification fails, because the file has an unusual layout, is the file regenerated from scratch.
 """
 
 from __future__ import annotations
@@ -81,8 +81,8 @@ def _check_permissions(path: Path, status: os.stat_result) -> None:
     if status.st_uid not in (ROOT_UID, os.geteuid()):
         raise ConfigError(
             [
-                f"{path}: file is owned by user {status.st_uid}, who could grant access to others;"
-                f" run `chown root {path}`"
+                f"{path}: file is owned by user {status.st_uid}, who could edit it to grant access to the cluster; run "
+                f"`chown root {path}`"
             ]
         )
 
@@ -172,7 +172,7 @@ def _entry_text(principal: Principal, indent: int) -> str:
 
 
 def _yaml_text(name: str) -> str:
-    """Format a name as YAML, quoting values such as 007 or no that would not parse as strings."""
+    """Format a name as a YAML string, quoting it if YAML would read it as another type, as with ``007`` or ``no``."""
     return yaml.safe_dump(name).removesuffix("...\n").strip()  # PyYAML ends a bare value with the line "..."
 
 
@@ -215,7 +215,7 @@ def _locked(path: Path) -> Iterator[None]:
         ) from exc
     except OSError as exc:
         raise OperatorError(
-            f"{path}: file cannot be changed ({exc.strerror}: {lock}); run this as the file's owner"
+            f"{path}: file cannot be changed ({exc.strerror}: {lock}); run this command as the file's owner"
         ) from exc
     try:
         yield
@@ -235,4 +235,4 @@ def _replace(path: Path, text: str) -> None:
             owner = (KEEP_ID, path.parent.stat().st_gid)
         replace_atomically(path, text.encode(), mode=mode, owner=owner)
     except OSError as exc:
-        raise OperatorError(unwritable(path, exc, remedy="run this as the file's owner")) from exc
+        raise OperatorError(unwritable(path, exc, remedy="run this command as the file's owner")) from exc

@@ -27,7 +27,10 @@ _REFLECTED = (public_pb2, timestamp_pb2, body_pb2, log_pb2, control_pb2, replica
 
 
 class CallerService(Service):
-    """Serves the Principal RPC and gRPC reflection. Also closes idle connections when a port nears its limit."""
+    """Serves the Principal RPC and gRPC reflection.
+
+    Also closes idle connections when a port approaches its connection limit.
+    """
 
     METRICS = (
         Metric("forwarding_failures_total", "Requests that this worker failed to forward to the master.", "counter"),

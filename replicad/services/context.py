@@ -108,7 +108,8 @@ class NodeContext:
     async def confirm_master(self, what: str, wait_s: float) -> None:
         """Wait for a majority to confirm that this node is still the master. Raises NotMaster or Unavailable.
 
-        Without this confirmation, another node may have newer records. ``what`` describes the request in errors.
+        This rules out the possibility that another node has newer records. ``what`` describes the request in error
+        messages.
         """
         self.master(f"{what} requires the master")
         await self.runtime.confirm_master(wait_s)
@@ -140,5 +141,5 @@ class NodeContext:
 
 
 def master_changed() -> Unavailable:
-    """Return the error for a request during which this node stepped down or started a new epoch."""
+    """Return the error to raise if this node steps down or starts a new epoch while handling a request."""
     return Unavailable("the master has just changed; try again", retry_after_s=RETRY_S)

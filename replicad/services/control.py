@@ -42,7 +42,8 @@ class ControlService(Service):
     async def _promote(self, call: Call) -> bytes:
         """Handle Promote: make this node the master and wait until it accepts posts.
 
-        The RPC is idempotent: it joins a promotion in progress and returns immediately if this node is already master.
+        The RPC is idempotent. If a promotion is already in progress, it waits for the result. If this node is already
+        the master, it returns immediately.
         """
         request = parse_request(pb.PromoteRequest, call.request)
         operator = call.principal.name
@@ -53,7 +54,10 @@ class ControlService(Service):
                 await self._campaign(request, operator)
             machine = self._runtime.machine
             if isinstance(machine, Worker):
-                raise Unavailable(f"{name} is still a worker: {machine.election.request_failure or machine.detail}")
+                raise Unavailable(
+                    f"promotion failed, so {name} is still a worker: "
+                    f"{machine.election.request_failure or machine.detail}"
+                )
             audited["epoch"] = machine.epoch
         return pb.PromoteResponse(node=name, epoch=machine.epoch, size=machine.log.stored_size).SerializeToString()
 
@@ -80,8 +84,8 @@ class ControlService(Service):
         timeout_s = _timeout_s(request.timeout_ms)
         if not await runtime.sizes.wait_until(self._has_campaign_ended, timeout_s):
             raise Unavailable(
-                f"the promotion of {name} did not finish within {timeout_s:g} s, but it may still become master:"
-                f" {runtime.machine.detail}"
+                f"the promotion of {name} did not finish within {timeout_s:g} s, but the node may still become "
+                f"master: {runtime.machine.detail}"
             )
 
     def _has_campaign_ended(self) -> bool:
@@ -116,10 +120,10 @@ class ControlService(Service):
 
 
 def _leads(machine: Machine) -> bool:
-    """Return whether this node is a working master, so that a promotion is unnecessary.
+    """Return whether this node is already a functioning master and does not need to be promoted.
 
-    An active master does not qualify if most of the other voters have lost their disks, because it cannot commit until
-    it is promoted with --accept-data-loss.
+    If most of the other voters have lost their disks, return False even for an active master, because it cannot commit
+    records until it is promoted with --accept-data-loss.
     """
     return isinstance(machine, Master) and machine.state is State.OPEN and machine.has_whole_majority
 

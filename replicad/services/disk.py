@@ -24,7 +24,10 @@ CHECK_S = 1.0  # polling interval; other programs also use the disk
 
 
 class DiskService(Service):
-    """Checks the disk every second, even when idle, because a node with a full disk must not become master."""
+    """Checks the disk every second.
+
+    The checks continue while the node is idle, because a node must not become the master if its disk is full.
+    """
 
     METRICS = (
         Metric("sync_duration_seconds", "Time to write batches to disk and sync them.", "histogram"),
@@ -91,7 +94,7 @@ class DiskService(Service):
             await asyncio.sleep(CHECK_S)
 
     async def _shrink_wal(self) -> None:
-        """Shrink the write-ahead log, warning once if something such as a long-running read prevents it."""
+        """Shrink the write-ahead log. If that is blocked, for example by a long-running read, log a warning once."""
         warning = await self._runtime.disk.written(self._runtime.store.shrink_wal)
         if warning and not self._wal_warning:
             self._node.logger.warning("checkpoint_blocked", warning)

@@ -46,7 +46,7 @@ _OBSTACLES = {
 
 
 def why_no_posts(runtime: Runtime) -> str:
-    """Return why a post sent to this node cannot commit with the default write concern, or "" if it can."""
+    """Return the reason that a post to this node would fail with the default write concern, or "" if there is none."""
     machine = runtime.machine
     if runtime.is_changing_role:
         return "the node is changing roles"
@@ -64,7 +64,10 @@ def why_no_posts(runtime: Runtime) -> str:
 
 
 def why_not_in_sync(runtime: Runtime) -> str:
-    """Return the reason that this node is not in sync, or "" if it is. Used before restarting another node."""
+    """Return the reason that this node is not in sync, or "" if it is in sync.
+
+    This check determines whether it is safe to restart another node.
+    """
     machine = runtime.machine
     if runtime.monitor.observed.has_expired(machine.settings.node):
         return "the node's certificate has expired"
@@ -122,7 +125,10 @@ class HealthService(Service):
         return self._response(service)
 
     async def _watch(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle Watch: send the current status and every change. The protocol allows unknown services here."""
+        """Handle Watch: send the current status, then an update whenever it changes.
+
+        Unlike Check, Watch accepts unknown service names, as the health checking protocol specifies.
+        """
         service = parse_request(pb.HealthCheckRequest, call.request).service
         last_response = None
         while True:

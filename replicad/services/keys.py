@@ -44,7 +44,7 @@ class KeyService(Service):
         node.live.on_replaced(self._reloaded.set)
 
     def use(self, signer: Signer) -> None:
-        """Sign with this key from now on. Most reloads leave the key unchanged."""
+        """Use this key for all future signatures. A reload usually passes the key that is already in use."""
         if signer.verifier != self.signer.verifier:
             self._former_signer = self.signer
             self._former_signed_size = self._node.runtime.log.tip

@@ -62,9 +62,10 @@ class OutcomeService(Service):
         return response.SerializeToString()
 
     async def find(self, message_id: str, call: Call) -> int:
-        """Return the message's offset. Raises ServiceError, including NotMaster if a worker cannot find it.
+        """Return the message's offset. Raises ServiceError, including NotMaster if a worker cannot find the message.
 
-        An uncommitted record can still be replaced, so callers must check the ID of the record they read at the offset.
+        If the record is uncommitted, it can still be replaced. Callers that read the record at the returned offset must
+        therefore verify its ID.
         """
         call.trace.set_filter(Filter(id=message_id))
         authorize_id(call.principal, message_id)
@@ -98,15 +99,18 @@ class OutcomeService(Service):
                 return offset  # most receipts are for a record that was just posted
             wait_s = self._node.tuning.read_wait_s
             if offset is not None and not await runtime.wait_for_size("local", offset + 1, wait_s):
-                raise Unavailable(f"offset {offset} is not on this node's disk after {wait_s:g} s; try again")
+                raise Unavailable(
+                    f"timed out after {wait_s:g} s waiting for offset {offset} to be written to this node's disk; try "
+                    "again"
+                )
         offsets = await runtime.read(lambda: runtime.store.find_ids([message_id]), principal)
         return offsets.get(message_id)
 
     async def _ids_with_key(self, key: str, call: Call) -> list[str]:
-        """Return up to ``_KEY_RECORDS`` record IDs that were derived from this event key, oldest first.
+        """Return the IDs of up to ``_KEY_RECORDS`` records derived from the sender's event ID ``key``, oldest first.
 
-        Callers without the ``reader`` role see only their own records. Raises NotFound if the limit is reached without
-        finding a record that the caller may see.
+        Callers without the ``reader`` role see only their own records. Raises NotFound if the lookup reaches that limit
+        and none of the records found is visible to the caller.
         """
         runtime = self._runtime
         principal = call.principal.name
@@ -130,8 +134,8 @@ class OutcomeService(Service):
                 call.trace.returned(1, [range(offset, offset + 1)], only_system=False)
         if not record_ids and len(offsets) == _KEY_RECORDS:
             raise NotFound(
-                f"no record has this exact ID: {STORED_AS} a record with a longer ID,"
-                " but there are too many records with that prefix to search",
+                f"no record has this exact ID: {STORED_AS} a record with a longer ID, but the lookup was abandoned "
+                "because too many IDs share this prefix",
                 variant=ErrorVariant.SOURCE_EVENT_ID,
             )
         return record_ids
@@ -162,7 +166,7 @@ class OutcomeService(Service):
         return Unavailable(f"{text}; query the master")
 
     async def _not_found(self, message_id: str) -> NotFound:
-        """Return the error for a missing ID, pointing out if retention may have deleted the record."""
+        """Return the error for an ID that was not found. If retention may have deleted the record, mention that."""
         text = f"ID {message_id!r} is not in the log"
         if begin := self._runtime.store.begin:
             hint = await LogReader(self._node).retention_hint(begin)

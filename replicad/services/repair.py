@@ -134,9 +134,9 @@ class RepairClient:
         self._tls = tls
 
     async def batches(self, name: str, start: int, end: int, log_id: int | None = None) -> Sequence[Batch]:
-        """Fetch whichever committed batches node ``name`` has for offsets ``start`` to ``end - 1``.
+        """Fetch the committed batches for offsets ``start`` to ``end - 1`` from node ``name``.
 
-        Fetching stops once MAX_FETCH_BYTES is exceeded.
+        The result is incomplete if the node does not have the entire range or if the download exceeds MAX_FETCH_BYTES.
         """
         request = pb.BatchesRequest(cluster=self._config.cluster, from_offset=start, until_offset=end, log_id=log_id)
         batches: list[Batch] = []
@@ -166,9 +166,9 @@ class RepairClient:
         return frame
 
     async def checkpoint(self) -> Checkpoint:
-        """Fetch the latest checkpoint. All voters are queried concurrently, but only the master can provide it.
+        """Fetch the latest checkpoint from the master, which is located by querying all voters concurrently.
 
-        Raises Unavailable, listing each voter's error, if none succeeds.
+        If every request fails, raise Unavailable with each voter's error.
         """
         calls = [asyncio.create_task(self._checkpoint_of(node.name)) for node in self._config.nodes if node.voter]
         reasons: list[str] = []

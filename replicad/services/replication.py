@@ -23,9 +23,10 @@ from replicad.wire import problems, rpcs
 
 
 class ReplicationService(Service):
-    """Connects incoming replication streams to the state machine and reports its metrics and problems.
+    """Connects incoming replication streams to the state machine and reports replication metrics and problems.
 
-    Outgoing streams belong to ``peers``. The daemon runs them because they must outlive all services during shutdown.
+    Outgoing streams are managed by ``peers``. They are run by the daemon instead of this service, because they must
+    stay open until all services have shut down.
     """
 
     METRICS = (
@@ -78,7 +79,8 @@ class ReplicationService(Service):
     def _waits_to_be_listed(self) -> bool:
         """Return whether this is a new node that has not yet been added to every peer's config.
 
-        A node that already has records does not qualify, because it may have been removed from the cluster instead.
+        If the node already has records, return False, because it may be missing from a peer's config as a result of
+        being removed from the cluster.
         """
         machine = self._node.runtime.machine
         if not isinstance(machine, Worker) or machine.state is not State.WAITING or machine.log.stored_size:

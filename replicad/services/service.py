@@ -48,7 +48,8 @@ class Service:
 async def run_together(*works: Coroutine[Any, Any, None]) -> None:
     """Run coroutines concurrently. If one fails, cancel the others and re-raise its exception.
 
-    asyncio.TaskGroup is unsuitable because it wraps the exception, whose class determines the node's exit code.
+    The exception's class determines the node's exit code, so we cannot use asyncio.TaskGroup, which would wrap it in an
+    ExceptionGroup.
     """
     tasks = [asyncio.create_task(work) for work in works]
     try:

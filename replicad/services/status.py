@@ -248,7 +248,10 @@ def _describe_worker(entry: pb.NodeStatus, master: Master) -> None:
 
 
 def rss_bytes() -> int:
-    """Return the resident set size from proc_pid_statm(5), or 0 if no file descriptor is available."""
+    """Return this process's resident set size in bytes.
+
+    Return 0 if /proc/self/statm cannot be read, for example because the process has run out of file descriptors.
+    """
     try:
         resident_pages = Path("/proc/self/statm").read_text().split()[1]
     except OSError:

@@ -138,9 +138,10 @@ def check_missing(target: Path) -> None:
 
 @contextmanager
 def new_backup(target: Path, *, cluster: str, node: str, note: str) -> Iterator[SqliteStore]:
-    """Yield an empty store and, on success, publish it as ``target``. Raises the same errors as :func:`back_up`.
+    """Yield an empty store for the caller to fill. If the ``with`` block succeeds, save the store as ``target``.
 
-    ``note`` is the checkpoint to embed, optionally with a consistency proof, or "" for none.
+    ``note`` is the checkpoint to embed in the backup, optionally with a consistency proof, or "" for none. Raises the
+    same errors as :func:`back_up`.
     """
     with draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished") as draft:
         with closing(SqliteStore(draft, cluster=cluster, node=node)) as store:
@@ -181,7 +182,10 @@ def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
     # The backup is valid only if it includes the retention record that authorized the deletion.
     retain = reader.last_id(retention_record_id(base.begin), retention_record_id(base.begin + 1), size=MAX_INT64)
     if retain is None:
-        raise Unavailable("this node has not caught up since receiving the log base; back up another node")
+        raise Unavailable(
+            "cannot back up this node: it has not caught up with the master since receiving the log base; back up "
+            "another node"
+        )
     _record_id, offset = retain
     if offset >= size:
         raise OffsetExpired("retention deleted records during the backup; try again", offset=base.begin)
@@ -216,7 +220,7 @@ def _invalid_log_error(offset: int, exc: PeerError | CorruptionError) -> Corrupt
 
 
 def _was_truncated(reader: LogReader, tree: Tree) -> bool:
-    """Return whether the log no longer contains the records covered by ``tree``."""
+    """Return whether the log has been truncated since the records in Merkle tree ``tree`` were copied from it."""
     with contextlib.suppress(CorruptionError):
         return reader.size() < tree.size or reader.root_at(tree.size) != tree.root()
     return False

@@ -24,9 +24,10 @@ def open_log(data_dir: Path) -> Iterator[LogReader]:
 
 
 def reusable_bytes(data_dir: Path) -> int:
-    """Return the free space inside the database file, or 0 if the file cannot be read.
+    """Return the number of unused bytes inside the database file, or 0 if the file cannot be read.
 
-    The file does not shrink when retention deletes records. Instead, new records reuse that space before it grows.
+    The file does not shrink when retention deletes records. Instead, SQLite reuses the freed space for new records
+    before growing the file.
     """
     with suppress(StorageError, DataDirectoryError, OSError):
         path = database.existing_database(data_dir)
@@ -36,7 +37,7 @@ def reusable_bytes(data_dir: Path) -> int:
 
 
 def log_files(data_dir: Path) -> list[Path]:
-    """Return the database path, whether or not it exists, followed by SQLite's auxiliary files."""
+    """Return the database path (even if the file does not exist), followed by the paths of SQLite's auxiliary files."""
     path = database.database_path(data_dir)
     return [path, *data_dir.glob(f"{path.name}-*")]
 

@@ -26,7 +26,9 @@ def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
         # Allow for the copy's write-ahead log, which may occupy twice its normal size.
         needed = source.stat().st_size + 2 * database.WAL_BYTES
     if free < needed:
-        raise DiskFullError(f"{directory} has {free >> 20} MiB free, but {needed >> 20} MiB may be needed; {remedy}")
+        raise DiskFullError(
+            f"{directory} has only {free >> 20} MiB free, but {needed >> 20} MiB may be needed; {remedy}"
+        )
 
 
 @contextmanager

@@ -93,7 +93,7 @@ def check_inodes(directory: Path) -> None:
 def creating_files(directory: Path) -> Iterator[None]:
     """If the ``with`` block fails to create a file, check whether the file system is out of inodes.
 
-    SQLite reports this condition only as a generic failure to open the file.
+    A separate check is needed because SQLite reports inode exhaustion as a generic failure to open the file.
     """
     try:
         yield
@@ -113,7 +113,7 @@ def opening(path: Path) -> Iterator[None]:
         except sqlite3.Error as exc:
             if getattr(exc, "sqlite_errorcode", 0) & _PRIMARY in _CANNOT_OPEN:
                 raise DataDirectoryError(
-                    f"{action}: {exc}; check its owner and mode, and whether another program is using it"
+                    f"{action}: {exc}; check the file's owner and permissions, and whether another program is using it"
                 ) from exc
             raise
 

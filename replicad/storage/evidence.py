@@ -1,8 +1,10 @@
 """Verify a copy of the log against checkpoints (docs/operate/backup.md).
 
-Batch signatures show that a copy is intact, but anyone with a single node's key can produce them. A checkpoint requires
-the keys of a majority, so it authenticates all records below its size. Checkpoints may be embedded in the copy or saved
-separately by the operator (``kept``). Keys are never taken from the copy.
+Batch signatures show that a copy is intact, but they can be forged with a single node's key. A checkpoint is stronger
+evidence because it must be signed by a majority, and it authenticates all records below its size.
+
+Checkpoints may be embedded in the copy or saved separately by the operator (``kept``). The public keys used for
+verification are never read from the copy itself.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ _STORED = "the checkpoint in the backup"
 
 
 class Proof(NamedTuple):
-    """The result of checkpoint verification, including the largest checkpoint that matches the copy."""
+    """The result of verifying a copy of the log against checkpoints, including the largest matching checkpoint."""
 
     cosigned: Cosigned | None = None
     # Whether a separately saved checkpoint matches, which is the only evidence that the copy was not truncated.
@@ -41,10 +43,10 @@ class _Claim(NamedTuple):
 
     @property
     def size(self) -> int:
-        """The number of records in the prefix.
+        """The number of records in the copy that the checkpoint authenticates.
 
-        This is less than the checkpoint's size if the backup was made from an archive that ends before its checkpoint.
-        A consistency proof then links the two sizes.
+        This is normally the checkpoint's size. It is smaller if the backup was made from an archive with fewer records
+        than the checkpoint, in which case a consistency proof links the two sizes.
         """
         return self.consistency.old_size
 
@@ -66,23 +68,23 @@ class _Claim(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """The policies and checkpoints that the operator supplies independently of the copy."""
+    """The policies and checkpoints that the operator supplies in order to verify a copy of the log."""
 
     policies: Sequence[PolicyFor] = ()
     is_required: bool = False  # fail if there is no valid checkpoint
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # saved checkpoints, keyed by file name
 
     def prove(self, stored_note: str | None, *, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
-        """Verify an intact copy against the checkpoints.
+        """Verify an intact copy of the log against its embedded checkpoint and the operator's saved checkpoints.
 
         Args:
             stored_note: The checkpoint embedded in the copy, if any.
-            sizes: The log sizes at which a root is available, from the copy's start offset to its end.
-            root_at: Returns the copy's root at one of these sizes.
+            sizes: The log sizes at which a Merkle root is available, from the copy's start offset to its end.
+            root_at: Returns the copy's Merkle root for a size in ``sizes``.
 
         Raises:
-            VerificationError: A checkpoint contradicts the copy, a saved checkpoint is neither valid nor covered by a
-                valid one, or a valid checkpoint is required but missing.
+            VerificationError: A checkpoint contradicts the copy; a saved checkpoint cannot be verified, either directly
+                or through another valid checkpoint; or a valid checkpoint is required but none is available.
         """
         proof = self._prove_by_stored(stored_note, sizes, root_at)
         # Largest first: a valid checkpoint vouches for all smaller ones that match, whichever keys signed them.
@@ -105,7 +107,7 @@ class Evidence:
         return proof._replace(was_kept=bool(self.kept))
 
     def _prove_by_stored(self, note: str | None, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
-        """Verify the embedded checkpoint. Raises VerificationError if it contradicts the copy."""
+        """Verify the checkpoint embedded in a copy of the log. Raises VerificationError if the two do not match."""
         if note is None:
             return Proof(remark="no checkpoint is embedded")
         try:

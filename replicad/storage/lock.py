@@ -18,7 +18,7 @@ ANOTHER_INSTANCE_NAME = "another-instance"  # marker file: the node stopped beca
 FORK_NAME = "fork"  # marker file: the node's committed records differ from the master's
 #: The remedy for a node that stopped because another process is running under the same name.
 ONE_INSTANCE = (
-    "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
+    "if this host is a copy, remove it; to use this host instead, stop the other instance and run `replicad-cli "
     "reset --follow NODE` here, where NODE is the master"
 )
 
@@ -57,16 +57,16 @@ def check_directory(directory: Path) -> None:
     except FileNotFoundError:
         if not exists(directory.parent):
             raise DataDirectoryError(
-                f"{directory.parent} does not exist; create it with `mkdir -p` or correct data_dir"
+                f"{directory.parent} does not exist; create it with `mkdir -p`, or correct data_dir in the config"
             ) from None
         _check_writable(directory.parent, f"install -d -m 0700 -o {our_user()} {directory}")
         return
     except OSError as exc:
         raise DataDirectoryError(
-            f"data directory {directory} cannot be read ({exc.strerror}); correct data_dir"
+            f"data directory {directory} cannot be read ({exc.strerror}); correct data_dir in the config"
         ) from exc
     if not stat.S_ISDIR(status.st_mode):
-        raise DataDirectoryError(f"data directory {directory} is not a directory; correct data_dir")
+        raise DataDirectoryError(f"data directory {directory} is not a directory; correct data_dir in the config")
     if access_of_others(directory, status) & (stat.S_IWGRP | stat.S_IWOTH):
         raise DataDirectoryError(
             f"data directory {directory} has mode {stat.S_IMODE(status.st_mode):04o}, so other users can write to it; "
@@ -76,13 +76,16 @@ def check_directory(directory: Path) -> None:
 
 
 def check_one_instance(directory: Path, node: str) -> None:
-    """Raise DataDirectoryError if the node previously stopped because it was a duplicate instance.
+    """Raise DataDirectoryError if the node previously shut down because it detected another instance of itself.
 
-    Two processes with the same node name, for example on a cloned host, could both vote as that node.
+    The node must not start again, because two processes with the same node name (for example, after cloning a host)
+    could both vote as that node.
     """
     marker = directory / ANOTHER_INSTANCE_NAME
     if os.path.exists(marker):  # noqa: PTH110 - never raises
-        raise DataDirectoryError(f"{marker} exists: another instance of {node} was running; {ONE_INSTANCE}")
+        raise DataDirectoryError(
+            f"{marker} exists: the node stopped earlier because another instance of {node} was running; {ONE_INSTANCE}"
+        )
 
 
 def _check_writable(directory: Path, remedy: str) -> None:
@@ -98,9 +101,9 @@ def _check_writable(directory: Path, remedy: str) -> None:
 
 
 def owner_for(directory: Path) -> Owner | None:
-    """Return the owner to assign to new files when running as root, or None for other users.
+    """Return the owner to assign to new files in ``directory``, or None if not running as root.
 
-    This is the owner of the directory or, if it does not exist yet, of its parent.
+    New files are assigned to the directory's owner. If the directory does not exist yet, its parent's owner is used.
     """
     if os.geteuid() == 0:
         for path in (directory, directory.parent):
@@ -134,9 +137,12 @@ def as_owner_of(directory: Path) -> Iterator[None]:
 class DirectoryLock:
     """An flock on DATA/lock, held until :meth:`close` is called or the process exits.
 
-    Readers pass ``shared=True``, which writes nothing and excludes the daemon but not other readers. Raises
-    DirectoryInUseError, naming the holder, if the lock is already held, or DataDirectoryError if the lock file cannot
-    be opened.
+    Readers pass ``shared=True``. A shared lock does not write to the lock file, and it blocks the daemon but not other
+    readers.
+
+    Raises:
+        DirectoryInUseError: The lock is already held. The message identifies the holder.
+        DataDirectoryError: The lock file cannot be opened.
     """
 
     def __init__(self, directory: Path, *, shared: bool = False) -> None:
@@ -175,7 +181,7 @@ class DirectoryLock:
 
 
 def _holder(handle: int) -> str:
-    """Describe the lock holder using the PID in the lock file. Holders of a shared lock do not record their PIDs."""
+    """Describe the process that holds the lock. Its PID is available only if it holds an exclusive lock."""
     text = os.pread(handle, 32, 0).decode("ascii", "replace").strip()
     if not text.isdigit():
         return "another process"

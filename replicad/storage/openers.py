@@ -1,13 +1,15 @@
 """Ensure that no other program has a database open while it is being replaced.
 
 Such a program would keep the old file open, but SQLite locates the write-ahead log by name. The program would therefore
-checkpoint the new database's commits into the old file, losing them. Locks cannot detect this, because a ``sqlite3``
-shell holds none until its first statement.
+checkpoint the new database's commits into the old file, and those commits would be lost. Checking for locks is not
+enough, because a ``sqlite3`` shell takes no lock until it runs its first statement.
 
-Instead, we request a write lease, which Linux grants only if the file is not open anywhere else (fcntl(2)). This
-requires no privileges for the file's owner, and detects even root processes and those outside a sandbox or container.
+Instead, we request a write lease, which Linux grants only if the file is not open anywhere else (fcntl(2)). The file's
+owner needs no privileges to do so, and the check works even if the other program runs as root or outside our sandbox or
+container.
 
-The caller must close its own connections first. They would be mistaken for another program and lose their locks.
+The caller must close its own connections first. Otherwise, the check would mistake them for another program and release
+their locks.
 """
 
 from __future__ import annotations
@@ -29,12 +31,15 @@ _POLL_S = 0.05
 
 
 def check_unopened(path: Path) -> None:
-    """Raise DirectoryInUseError if another program keeps the file open, or DataDirectoryError if it is unreadable."""
+    """Check that no other program has the file open.
+
+    Raises DirectoryInUseError if the file remains open elsewhere, or DataDirectoryError if the file is unreadable.
+    """
     with _open(path) as file:
         if _stays_open_elsewhere(file.fileno()):
             raise DirectoryInUseError(
-                f"{path} was not replaced because another program has it open, which could cause future writes to be "
-                f"lost; stop that program (find it with `fuser -v {path}` as root) and try again"
+                f"{path} was not replaced because another program has it open, and replacing an open file could cause "
+                f"future writes to be lost; stop that program (find it with `fuser -v {path}` as root) and try again"
             )
 
 

@@ -19,9 +19,10 @@ class Reserve:
     """Disk space that appends may not use, so that a node with a full disk can still store its promises."""
 
     def __init__(self, directory: Path, reserve_bytes: int, *, growth_bytes: Callable[[], int]) -> None:
-        """Set up the reserve. ``growth_bytes`` returns how much the database will grow at the next WAL checkpoint.
+        """Set up the disk space reserve.
 
-        That space is reserved as well. If appends used it, the checkpoint could not run and the WAL could not shrink.
+        ``growth_bytes`` returns the number of bytes by which the next WAL checkpoint will grow the database. This space
+        is also reserved, because if appends used it up, the checkpoint could not run and the WAL could not shrink.
         """
         self._directory = directory
         self._checkpoint_growth_bytes = growth_bytes
@@ -33,7 +34,7 @@ class Reserve:
         self._unchecked_bytes = 0  # appended since the last measurement
 
     def check(self, new_bytes: int) -> None:
-        """Raise DiskFullError if there is no room to append. Free space is sampled, not measured on every call."""
+        """Raise DiskFullError if there is no room to append. Free space is measured periodically, not on every call."""
         self._unchecked_bytes += new_bytes
         has_written_much = 0 < self.size_bytes <= self._unchecked_bytes * _CHECK_PARTS
         if self.is_disk_full or has_written_much or time.monotonic() >= self._next_check:

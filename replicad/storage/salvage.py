@@ -42,8 +42,8 @@ _DRAFT = "rebuild.unfinished"  # the subdirectory in which the new database is b
 def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Salvaged, SqliteStore]]:
     """Yield the corrupt log and an empty store for the caller to fill.
 
-    On exit, the new log inherits the promise and commit size and replaces the old one. Nothing changes if the caller
-    raises or the new log is too short.
+    When the ``with`` block exits, the node's promise and commit size are copied to the new log, which then replaces the
+    corrupt one. If the block raises an exception or the new log is too short, the corrupt log is left in place.
 
     Raises:
         DataDirectoryError: The log is missing, is in use by a daemon, or belongs to another cluster or node.
@@ -68,10 +68,13 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 
 @contextmanager
 def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
-    """Yield the log for reading. On exit, replace it with an empty log and allow the node to start.
+    """Yield the log for reading, then replace it with an empty log when the ``with`` block exits.
 
-    The log is unchanged if the caller raises. Raises DataDirectoryError in the same cases as :func:`rebuilding`, and
-    may also raise CorruptionError, DiskFullError or DiskFailedError.
+    This also removes the fork and duplicate-instance marker files, which keep the node out of the cluster. If the block
+    raises an exception, the log is left unchanged.
+
+    Raises DataDirectoryError in the same cases as :func:`rebuilding`, and may also raise CorruptionError, DiskFullError
+    or DiskFailedError.
     """
     path = database.existing_database(data_dir)
     with _locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
@@ -103,7 +106,7 @@ def _locked(data_dir: Path) -> Iterator[None]:
 
 
 def _copy_owner(file: Path, *, of: Path) -> None:
-    """When running as root, copy the ownership of ``of`` to ``file`` so that the daemon's user can open it."""
+    """When running as root, give ``file`` the same owner as the path ``of``, so that the daemon can open it."""
     if os.geteuid() == 0:
         status = of.stat()
         set_owner(Owner(status.st_uid, status.st_gid), file)

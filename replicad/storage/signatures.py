@@ -12,13 +12,14 @@ from replicad.storage.sqlite.signers import ends_of_epochs, signed_by
 
 
 def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[TrustedKey]) -> dict[str, int]:
-    """Return the end offset of the last batch that ``node`` signed with each of ``keys``, indexed by key ID.
+    """Find the last batch that ``node`` signed with each of ``keys``, and return the end offsets by key ID.
 
-    Key rotation uses these offsets to keep an old key valid exactly as far as necessary. A key that signed no retained
-    batch maps to the start offset, because it may have signed deleted records.
+    Key rotation uses these offsets to restrict an old key to the records that it has already signed. If a key did not
+    sign any retained batch, its result is the start offset, because it may have signed records that have since been
+    deleted.
 
-    The search runs backward from the end of the log, trying every remaining key on each batch until all are found.
-    Raises DataDirectoryError if the log is missing or cannot be opened, or StorageError if it cannot be read.
+    The log is searched backward from its end until a batch has been found for every key. Raises DataDirectoryError if
+    the log is missing or cannot be opened, or StorageError if it cannot be read.
     """
     missing = {key.key_id: key for key in keys}
     with signed_by(database.existing_database(data_dir), node) as signed:
@@ -33,10 +34,10 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[Trust
 
 
 def epoch_boundary_batches(data_dir: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
-    """Yield each epoch's first and last batch, if intact, paired with the epoch's end offset.
+    """Yield the first and last batch of each epoch, paired with the epoch's end offset. Corrupt batches are skipped.
 
-    This sample is used to report public keys that are missing from the config without reading the entire log. It
-    includes every signing key except those introduced and retired within a single epoch.
+    Checking only these batches is a fast way to find public keys that are missing from the config. A signing key is
+    overlooked if it was both introduced and retired within a single epoch.
 
     ``data_dir`` may be a backup file. Raises DataDirectoryError if it contains no log for ``cluster``, or StorageError.
     """

@@ -35,7 +35,7 @@ _READ_AHEAD_BYTES = 64 << 10  # avoids a separate read for each small block
 class Readable(Protocol):
     """Read access to a log, from the daemon or from another process.
 
-    Records below ``begin``, which never decreases, are invisible. Requesting one raises OffsetExpired.
+    Requesting a record below the start offset, ``begin``, raises OffsetExpired. The start offset never decreases.
     """
 
     @property
@@ -103,11 +103,12 @@ class Readable(Protocol):
         """Return the offset of each ID that exists in the log. Raises CorruptionError if corruption blocks a lookup."""
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:
-        """Return the sorted offsets of candidate records for a source key (:mod:`replicad.log.source_ids`).
+        """Return the sorted offsets of records that may have this source key (:mod:`replicad.log.source_ids`).
 
-        ``limit`` must not exceed MAX_KEY_OFFSETS. A result shorter than ``limit`` includes every match in ``streams``.
-        False positives are rare but possible, so the caller must check each record's key and stream. Raises
-        CorruptionError.
+        The result occasionally includes false positives, so the caller must check each record's key and stream. If
+        fewer than ``limit`` offsets are returned, they include every matching record in ``streams``.
+
+        ``limit`` must not exceed MAX_KEY_OFFSETS. Raises CorruptionError.
         """
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
@@ -117,10 +118,10 @@ class Readable(Protocol):
         """Return the Merkle root of the first ``size`` records, which must be on disk."""
 
     def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
-        """Call ``use`` with a hash lookup function for the stored Merkle tree and return its result.
+        """Call ``use``, passing it a function that looks up hashes in the stored Merkle tree, and return the result.
 
-        The function is valid only during the call. ``size`` is the lowest size or offset for which ``use`` needs a root
-        or proof.
+        The lookup function is valid only until ``use`` returns. ``size`` is the lowest tree size or record offset for
+        which ``use`` will compute a root or proof.
         """
 
 
@@ -136,9 +137,10 @@ class Store(Readable, Protocol):
         """Return the node's startup state. Raises CorruptionError if the end of the log is corrupt."""
 
     def drop(self, base: Base) -> None:
-        """Advance the start offset to ``base.begin`` if that is higher. :meth:`sweep` reclaims the space later.
+        """Advance the start offset to ``base.begin``, unless it is already at or past that offset.
 
-        Raises InvariantError if the batch at the new start offset is not committed.
+        The deleted records' disk space is reclaimed later by :meth:`sweep`. Raises InvariantError if the batch at the
+        new start offset is not committed.
         """
 
     def install(self, base: Base, first: Append) -> None:
@@ -152,9 +154,10 @@ class Store(Readable, Protocol):
         """Spend about 10 ms reclaiming space from deleted records. Return whether more work remains."""
 
     def sweep_ids(self, after: str) -> str | None:
-        """Scan the next chunk of reserved IDs after ``after`` and remove those that belong to deleted records.
+        """Scan the next chunk of the reserved ID index and remove the IDs of deleted records.
 
-        Pass "" to start. Returns the ``after`` value for the next call, or None when finished.
+        ``after`` is the ID at which the previous call stopped, or "" for the first call. Returns the ``after`` value
+        for the next call, or None when the scan is complete.
         """
 
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
@@ -166,7 +169,7 @@ class Store(Readable, Protocol):
 
     @property
     def reusable_bytes(self) -> int:
-        """The free space inside the database file, which appends reuse before growing it."""
+        """The number of unused bytes inside the database file. Appends use this space before growing the file."""
 
     def check_disk_space(self) -> None:
         """Raise DiskFullError if the disk has too little free space to append records."""
@@ -188,7 +191,10 @@ class Store(Readable, Protocol):
         """Return the stored rollback counters, or the defaults for a new disk if they are missing or corrupt."""
 
     def set_stamps(self, stamps: Stamps, *, makes_partial: bool = False) -> None:
-        """Replace the rollback counters. ``makes_partial`` marks the node as recovering in the same transaction."""
+        """Replace the rollback counters.
+
+        If ``makes_partial`` is set, also mark the node as recovering in the same transaction.
+        """
 
     def set_commit_size(self, commit_size: int) -> None:
         """Advance the commit size, ignoring lower values. Raises InvariantError if it exceeds the log size."""
@@ -203,15 +209,16 @@ class Store(Readable, Protocol):
     def verified_batches(self, from_offset: int, *, max_bytes: int, until_offset: int = MAX_INT64) -> list[Batch]:
         """Like :meth:`read`, but also treat a batch as corrupt if its records do not match its signed root.
 
-        Use this when the recipient verifies batches. Otherwise it would reject a modified batch indefinitely, and this
-        node would never learn that it needs repair.
+        Use this when sending batches to a recipient that verifies them. With :meth:`read`, the recipient would keep
+        rejecting a modified batch, and this node would never discover that the batch needs repair.
         """
 
     def check_unedited(self, offsets: range) -> None:
-        """Raise RootMismatchError if a batch in ``offsets``, or the tree before it, does not match its signed root.
+        """Check the batches in ``offsets`` for tampering that checksums cannot detect.
 
-        This detects tampering that checksums miss. Once a committed batch fails this check, :meth:`blocks` and
-        :meth:`records` raise an error for it until it is repaired.
+        Raises RootMismatchError if a batch, or the Merkle tree of the records before it, does not match the
+        corresponding signed root. If a committed batch fails this check, :meth:`blocks` and :meth:`records` refuse to
+        read the batch until it is repaired.
         """
 
     def next_intact(self, offset: int) -> int:
@@ -281,9 +288,10 @@ class RepairableStore(Store, Protocol):
         """
 
     def repair_state(self) -> None:
-        """Rewrite the promise and sizes from memory after a read has raised PromiseLostError.
+        """Repair the stored promise, log size and commit size by rewriting them from their in-memory copies.
 
-        Call this from the writer thread. Raises CorruptionError if the file structure is corrupt.
+        Call this from the writer thread after a read has raised PromiseLostError. Raises CorruptionError if the
+        database file's structure is corrupt.
         """
 
     def id_repair(self) -> IdRepair:
@@ -293,7 +301,10 @@ class RepairableStore(Store, Protocol):
         """Return the corrupt range around the batch containing ``offset``, which is assumed to be corrupt."""
 
     def tree_at(self, size: int) -> Tree:
-        """Return the tree of the first ``size`` records. Raises CorruptionError if it contradicts the signed root."""
+        """Return the Merkle tree of the first ``size`` records.
+
+        Raises CorruptionError if the tree's root does not match the signed root.
+        """
 
     def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
         """Replace a corrupt range with verified batches, including their index entries and tiles.
@@ -383,14 +394,17 @@ def check_promise(epoch: int, master: str, *, promised_epoch: int, promised_to: 
 
 
 def check_drop(base: Base, *, commit_size: int) -> None:
-    """Raise InvariantError unless retention deletes only committed records and leaves at least one."""
+    """Raise InvariantError if retention would delete uncommitted records or leave no committed record in the log."""
     invariant(
         base.begin < commit_size, f"cannot delete below offset {base.begin}: only {commit_size} records are committed"
     )
 
 
 def check_install(base: Base, first: Append, *, size: int) -> int:
-    """Check that the log ends at or before the new start offset and return the new size. Raises InvariantError."""
+    """Check that a log base can be installed, and return the resulting log size.
+
+    Raises InvariantError if the existing log extends beyond the new start offset.
+    """
     invariant(size <= base.begin, f"a log base at offset {base.begin} cannot replace a log of {size} records")
     return check_appends([first], size=base.begin, commit_size=0)
 

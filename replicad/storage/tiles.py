@@ -51,9 +51,10 @@ def hash_in(tile: bytes, index: int) -> bytes:
 
 
 def deleted_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
-    """Return the leaf hashes of the records in ``[start, stop)`` that retention has deleted.
+    """Return the leaf hashes of any records in ``[start, stop)`` that retention has deleted.
 
-    The log base keeps these only for the tile containing the start offset, so ``start`` must not precede that tile.
+    The hashes come from the log base, which preserves them only for the tile that contains the log's start offset. The
+    ``start`` argument must therefore not precede that tile.
     """
     if base is None:
         return []
@@ -73,7 +74,7 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
             continue
         hashes = tile(level, index) or b""
         if len(hashes) != length * HASH_BYTES:
-            raise TreeCorruptionError(f"tile ({level}, {index}) is corrupt or missing")
+            raise TreeCorruptionError(f"Merkle tree tile ({level}, {index}) is corrupt or missing")
         edge.append(single_hashes(hashes))
     return Tree.restore(size, edge)
 

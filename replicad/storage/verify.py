@@ -57,8 +57,9 @@ class SignerRun(NamedTuple):
 class VerificationReport:
     """The result of verifying a log.
 
-    ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the log's valid prefix, which is the
-    entire log if ``fault`` is None. A fault in an index or tile may still refer to a record within that prefix.
+    ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the portion of the log that passed
+    verification, which is the entire log if ``fault`` is None. If the fault is in an index or tile rather than in the
+    records, its offset may lie within that portion.
     """
 
     cluster: str
@@ -193,7 +194,10 @@ class _Verification:
             and self._retention_record_offset >= self._proof.size
         ):
             text = f"the log starts at offset {begin}, but no checkpoint covers the matching retention record"
-            raise VerificationError("begin", f"{text}: older records were removed, or you need a newer checkpoint")
+            raise VerificationError(
+                "begin",
+                f"{text}: either older records were removed without authorization, or you need a newer checkpoint",
+            )
         if self._proof.expired:
             names = ", ".join(self._proof.expired)
             text = f"retention deleted the records below offset {begin}, so the log cannot be compared with {names}"
@@ -216,7 +220,7 @@ class _Verification:
         )
 
     def _check_batch(self, batch: Batch) -> None:
-        """Verify the next batch and its index entries, advancing only if both are valid."""
+        """Verify the next batch and its index entries. The batch counts as verified only if both checks pass."""
         try:
             append, tree = check_batch(
                 batch, tree=self._tree, last_epoch=self._last_epoch, cluster=self._cluster, keyring=self._keyring
@@ -233,7 +237,7 @@ class _Verification:
         self._last_epoch = batch.epoch
 
     def _find_retention_record(self, append: Append) -> None:
-        """Record the offset of the retention record that authorizes the log base, if it is in this batch."""
+        """If this batch contains the retention record that authorizes the log base, remember that record's offset."""
         base = self._stored.base
         if base is None or retention_record_id(base.begin) not in append.ids:
             return

@@ -1,7 +1,8 @@
 """Authenticate gRPC callers by bearer token or client certificate.
 
-A node with no tokens configured (``principals.is_open``) accepts every caller, unless TLS is enabled. ``roles ==
-NODES`` marks an RPC that only other nodes may call.
+If no tokens are configured (``principals.is_open``) and TLS is disabled, the node accepts every caller.
+
+Each RPC lists the ``roles`` that may call it. The special value ``NODES`` restricts an RPC to other nodes.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Access:
 
     1. A token takes precedence over a certificate, so an invalid token is rejected even with a valid certificate.
     2. Over TLS, nodes are identified only by their certificates, and anonymous access is not allowed.
-    3. Roles are attached to a token or certificate, never to a name, because several entries can share a name.
+    3. Roles belong to a token or certificate, not to a principal name, because several credentials can share a name.
     """
 
     def __init__(self, live: LiveConfig) -> None:
@@ -63,9 +64,9 @@ class Access:
         self.writers = max(1, len(self.principals.names_with(Role.WRITER)))
 
     def identify(self, context: Context, roles: tuple[Role, ...]) -> Caller:
-        """Identify the caller of an RPC that requires one of ``roles``, but do not authorize it.
+        """Authenticate the caller of an RPC that requires one of ``roles``. Raises LoginRejected.
 
-        Raises LoginRejected.
+        This does not check whether the caller actually has any of those roles.
         """
         auth = context.auth_context()
         secure = is_secure(auth)
@@ -127,15 +128,16 @@ class Access:
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
     def can_read(self, name: str) -> bool:
-        """Return whether any credential with this name has the ``reader`` role. This is not an authorization check.
+        """Return whether any credential for principal ``name`` has the ``reader`` role.
 
-        It lets a request fail early when an admin assigns a consumer to an owner that could never read.
+        Do not use this for authorization. It exists only to report an error early if an admin assigns a consumer to an
+        owner that cannot read the log.
         """
         return self.principals.is_open or name in self.principals.names_with(Role.READER)
 
 
 def _names_text(names: frozenset[str]) -> str:
-    """Format a certificate's names for the log, so that an operator can add a matching entry."""
+    """Format a certificate's names for a log message, so that an operator can add one of them to the config."""
     return ",".join(sorted(names))[:NAMES_CHARS]
 
 

@@ -1,7 +1,7 @@
-"""Choose the node address that matches the kind of port the caller is connected to.
+"""Choose which of a node's addresses to give to a caller, based on the port that the caller connected to.
 
-With TLS, each node has one port for token authentication and a mutual TLS port for certificate authentication. A caller
-redirected to the wrong kind of port on the master would be unable to authenticate.
+With TLS, each node has one port for token authentication and a mutual TLS port for certificate authentication. If a
+caller were redirected to the wrong kind of port on the master, it would be unable to authenticate.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ def node_named(config: Config, name: str) -> NodeEntry | None:
 
 
 def redirect(worker: Worker, config: Config, why: str) -> NotMaster | Unavailable:
-    """Return the error with which a worker rejects a request that only the master can handle.
+    """Return the error that a worker raises when it receives a master-only request.
 
-    This is NotMaster, with the master's address, if the worker is in contact with a master, and Unavailable otherwise.
+    If the worker is in contact with a master, the error is NotMaster and includes the master's address. Otherwise, it
+    is Unavailable.
     """
     master = worker.known_master(asyncio.get_running_loop().time())
     if not master:

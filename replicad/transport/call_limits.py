@@ -3,10 +3,10 @@
 The limits depend on the kind of caller:
 
 - Nodes are exempt, because clients must not be able to lock out the master.
-- Each unauthenticated method allows a few concurrent RPCs, at most half of them from any one address.
-- A client is limited to CONNECTION_CALLS RPCs per connection and ``limits.principal_calls`` in total. It is also
-  limited to a share of the ``limits.connections`` active connections: three quarters of whatever other principals are
-  not using.
+- Each unauthenticated method allows a few concurrent RPCs, and a single address may use at most half of that limit.
+- A client is limited to CONNECTION_CALLS RPCs per connection and ``limits.principal_calls`` RPCs in total.
+- Clients share a pool of ``limits.connections`` active connections. Each principal may use up to three quarters of the
+  connections that other principals are not using.
 - An admin who reaches these limits is allowed ADMIN_CALLS additional RPCs, to check the status and intervene.
 
 ``peer`` is gRPC's identifier for a connection, consisting of the caller's address and port.
@@ -107,7 +107,10 @@ class CallLimits:
 
     @contextmanager
     def _counting_client(self, peer: str, *, principal: str) -> Iterator[None]:
-        """Count a client RPC. The connection is counted for as long as it has at least one active RPC."""
+        """Count a client RPC as active for the duration of the ``with`` block.
+
+        Its connection counts toward the connection limit for as long as any RPC is active on it.
+        """
         if peer not in self._client_calls_by_peer:
             self._connection_owners[peer] = principal
             self._connections.take(principal)
@@ -132,7 +135,7 @@ class CallLimits:
         limit = self._live.tuning.anonymous_calls
         if self._anonymous_calls_by_path[path] >= limit:
             raise self._limit_log.rejection(
-                "calls", f"this method is at its limit of {limit} active requests", peer=host
+                "calls", f"this RPC method has reached its limit of {limit} active requests", peer=host
             )
         if self._anonymous_calls_by_path_and_host[path, host] >= limit / 2:  # leave room for other hosts' health checks
             text = f"this address is already using half of the {limit} active requests allowed for this method"
@@ -154,7 +157,7 @@ def is_admin_call(call: Call) -> bool:
 
 @contextmanager
 def _counting(counter: Counter[Any], key: Hashable) -> Iterator[None]:
-    """Increment the key's count for the duration of the block."""
+    """Increment ``counter[key]`` for the duration of the ``with`` block."""
     counter[key] += 1
     try:
         yield

@@ -98,10 +98,13 @@ class Gate:
         return Callers(busy=self.limits.busy_peers(), principals=self._guard.trusted)
 
     async def authenticate(self, context: Context, roles: tuple[Role, ...], *, method: str) -> Caller:
-        """Authenticate the caller and require one of ``roles``. ``method`` is for auditing. Raises ServiceError.
+        """Authenticate the caller and check that it has one of ``roles``. Raises ServiceError.
 
-        The guard slows down brute-force attempts by delaying responses to an address that has failed repeatedly. While
-        too many such responses are pending, it rejects the address outright.
+        To slow down brute-force attacks, responses are delayed for any address that has repeatedly failed to
+        authenticate. If too many delayed responses are pending, further attempts from that address are rejected
+        immediately.
+
+        ``method`` is the RPC name to use in audit records.
         """
         peer = context.peer()
         # Certificates cannot be guessed, and a node must not be locked out by other callers that share its address. The
@@ -171,7 +174,7 @@ class Gate:
         return serve
 
     async def _accept(self, rpc: Rpc[Any, Any], context: Context) -> Call:
-        """Authorize an RPC and return its Call, without reading the request. Raises ServiceError."""
+        """Authorize an RPC and return a ``Call`` object for it, without reading the request. Raises ServiceError."""
         if rpc.needs_no_token:
             caller = Caller(ANONYMOUS, secure=False, certificate=b"")
         else:
@@ -221,9 +224,10 @@ class Gate:
         return self._scheduler.of(call.principal.name).run(work)
 
     async def _interrupt(self, stream: OpenStream, fault: ServiceError) -> None:
-        """Tell the client why this node canceled its stream, then exit the stream's task.
+        """Send ``fault`` to the client to explain why its gRPC stream was canceled, then exit the stream's task.
 
-        open_streams.py cancels streams, for example when the caller's token is revoked or the client stops reading.
+        Called after open_streams.py cancels a stream, for example because the caller's token was revoked or the client
+        stopped reading.
         """
         if (task := asyncio.current_task()) is not None:
             task.uncancel()  # otherwise the timeout below would mistake the handled cancellation for a new one
@@ -256,7 +260,7 @@ class Gate:
 
 
 async def _send_all(responses: AsyncGenerator[bytes, None], stream: OpenStream) -> None:
-    """Send a handler's responses, recording in ``stream`` when each write starts so that stalls can be detected."""
+    """Send a handler's responses. Each write's start time is stored in ``stream`` to detect stalled clients."""
     loop = asyncio.get_running_loop()
     async with aclosing(responses):
         async for response in responses:

@@ -11,7 +11,7 @@ Limit = Literal["calls", "connections", "sockets", "rate", "size", "waiting_post
 
 
 class LimitLog:
-    """Logs each time a limit is reached. ``counts`` holds the totals since startup."""
+    """Logs an event whenever a caller reaches a limit. ``counts`` tracks how often this has happened since startup."""
 
     def __init__(self, log: Logger) -> None:
         self._log = log

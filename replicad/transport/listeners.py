@@ -76,7 +76,10 @@ async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
 
 
 def loopback_ports(config: Config, targets: Targets) -> list[LoopbackPort]:
-    """Return the ports that other nodes cannot reach. ``targets`` must include all listen and node addresses."""
+    """Return the ports that other nodes cannot reach because they are bound to loopback.
+
+    ``targets`` must contain the name resolution result for every listen address and node address.
+    """
     nodes = [targets[node.address] for node in config.nodes]
     if all(isinstance(resolved, ConnectionError) or _is_loopback(resolved) for resolved in nodes):
         return []  # no node is known to be on another host

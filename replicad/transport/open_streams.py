@@ -1,9 +1,9 @@
-"""Close gRPC streams whose caller is no longer authorized or has stopped reading.
+"""Close a gRPC stream if its caller is no longer authorized or has stopped reading.
 
-The gate authenticates an RPC only when it starts, but a stream can stay open for days. A stream must not outlive a
-revoked token, and a stalled client must not tie up the node's memory.
+The gate authenticates an RPC only when it starts, but a stream can stay open for days. Without further checks, a stream
+would keep working after its token was revoked, and a stalled client could tie up the node's memory.
 
-A single timer checks all streams once per second, so a stream has no overhead between messages.
+To avoid per-stream overhead, a single timer checks all streams once per second.
 """
 
 from __future__ import annotations
@@ -56,7 +56,10 @@ class OpenStreams:
 
     @contextmanager
     def watching(self, call: Call) -> Iterator[OpenStream]:
-        """Check the stream periodically for the duration of the block, unless the method is unauthenticated."""
+        """Periodically check the gRPC stream for stalls and revoked access while the ``with`` block runs.
+
+        Streams for methods that do not require authentication are not checked.
+        """
         stream = OpenStream(call)
         if not call.rpc.needs_no_token:
             self._streams.add(stream)

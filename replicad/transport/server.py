@@ -92,10 +92,10 @@ class Server:
 
 
 def _as_stream(handler: UnaryHandler) -> StreamHandler:
-    """Convert a unary handler to a single-response stream, which is identical on the wire.
+    """Convert a unary handler to a streaming handler with one response. The two are identical on the wire.
 
-    gRPC sends a unary response only after the handler has returned. A streaming handler stays active until the client
-    has received the response, so the response counts against the caller's memory quota for that time.
+    This keeps the response charged to the caller's memory quota until it has been delivered. A streaming handler stays
+    active until then, whereas a unary handler returns before gRPC sends the response.
     """
 
     async def respond_once(call: Call) -> AsyncGenerator[bytes, None]:
@@ -147,7 +147,7 @@ async def _listen(add_port: Callable[[str], int], address: str, key: str) -> Non
     listening = [target for target in targets if _try_to_listen(add_port, target)]
     if not listening:
         why = "the port is already in use, or the address does not belong to this host"
-        raise BusyError(f"cannot listen on {address}: {why}; change {key}")
+        raise BusyError(f"cannot listen on {address}: {why}; set {key} to a different address")
 
 
 def _try_to_listen(add_port: Callable[[str], int], target: str) -> bool:

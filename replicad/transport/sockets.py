@@ -1,6 +1,6 @@
-"""Count connections to this node's ports, and close idle ones when a port nears its limit.
+"""Count connections to this node's ports, and close idle connections when a port nears its connection limit.
 
-Otherwise, one caller could lock out all others by opening connections up to the limit and sending nothing.
+This prevents one caller from locking out all others by opening the maximum number of connections and sending nothing.
 
 gRPC does not expose a connection before its first RPC and cannot close individual connections. This module therefore
 finds the sockets among the process's open files and shuts them down, which gRPC treats as a client disconnect.
@@ -52,7 +52,7 @@ class _Socket(NamedTuple):
 
 
 class _Owner(NamedTuple):
-    """The party a connection is charged to: its principal, or its address if it is unauthenticated."""
+    """The client that a connection belongs to, identified by principal or, if unauthenticated, by address."""
 
     principal: str = ""
     host: str = ""
@@ -110,9 +110,10 @@ class Sockets:
         return sockets
 
     async def _make_room(self, count: int, candidates: list[_Socket]) -> None:
-        """Close the idle connections among ``candidates``, one owner at a time, until the port has enough headroom.
+        """Close idle connections among ``candidates`` until the port is within three quarters of its limit.
 
-        ``count`` is the port's current number of connections.
+        The client with the most idle connections is disconnected first. ``count`` is the port's current number of
+        connections.
         """
         idle = self._idle_by_owner(candidates)
         for owner in sorted(idle, key=lambda owner: len(idle[owner]), reverse=True):
@@ -159,10 +160,10 @@ def _endpoint_of(peer: str) -> _Endpoint:
 
 @contextmanager
 def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
-    """Temporarily wrap a socket that gRPC owns.
+    """Temporarily wrap a file descriptor that gRPC owns in a socket object, without duplicating it.
 
-    Duplicating the descriptor would be unsafe: gRPC may have closed the socket and SQLite may have reused its number,
-    and closing any duplicate of a file descriptor releases all the process's POSIX locks on that file.
+    A duplicate would be unsafe, because gRPC may already have closed the socket and SQLite may have reused the
+    descriptor number. Closing the duplicate would then release all of the process's POSIX locks on SQLite's file.
     """
     borrowed = socket.socket(fileno=descriptor)
     try:

@@ -54,9 +54,9 @@ def load(config: Config, *, now_s: float) -> Identity | None:
 
 
 class NodeTls:
-    """The node's current TLS credentials. New files are applied together or not at all.
+    """The node's current TLS credentials. The certificate, key and CA bundle are always reloaded as a unit.
 
-    A rotation takes effect on the next incoming handshake and the next outgoing connection.
+    New credentials take effect for the next incoming handshake and the next outgoing connection.
     """
 
     def __init__(
@@ -106,8 +106,11 @@ class NodeTls:
     def admit(self, context: Context) -> None:
         """Check that the connection's client certificate is still trusted. Raises Unauthorized.
 
-        TLS verifies certificates only during the handshake, and a connection can outlive its certificate. This method
-        also records which port the RPC arrived on, so that redirects point to the same kind of port.
+        This is necessary because TLS verifies certificates only during the handshake, and a connection can outlive its
+        certificate.
+
+        The method also records whether the RPC arrived on the mutual TLS port, so that any redirect points to the
+        matching port on the other node.
         """
         pem = peer_pem(context.auth_context())
         by_mutual_port.set(bool(pem))  # only the mutual TLS port requests a client certificate
@@ -128,7 +131,7 @@ class NodeTls:
     # --- rotation ---------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Poll the files and warn about upcoming certificate expiry until canceled."""
+        """Watch the TLS files for changes and warn before the certificate expires. Runs until canceled."""
         while True:
             await self._check_files()
             self._log_expiry()
@@ -144,10 +147,10 @@ class NodeTls:
         self._reconfigured.set()  # the polling interval may have changed
 
     async def _check_files(self, *, requested: bool = False) -> None:
-        """Read the files and apply them if they are valid.
+        """Read the TLS files and start using them if they are valid.
 
-        Because the files may be only partly replaced, an error is logged only if it persists until the next check or if
-        ``requested`` is set.
+        The files can be briefly inconsistent while they are being replaced, so an error is normally logged only if two
+        consecutive checks find it. If ``requested`` is set, errors are logged immediately.
         """
         async with self._check_lock:
             try:
@@ -175,7 +178,7 @@ class NodeTls:
                 self._use(identity)
 
     def problems(self) -> Iterator[Problem]:
-        """Yield problems for rejected files and for a certificate that expires within tls.notice_days."""
+        """Yield a problem if new TLS files were rejected, and one if the certificate expires within tls.notice_days."""
         if self.problem is not None:
             yield self.problem
         if expiry_notice(self.identity.expires_s - self._clock(), self._config) is not None:
@@ -244,9 +247,9 @@ def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:
 
 
 def node_names(context: Context) -> frozenset[str]:
-    """Return the DNS names (SANs) in the caller's certificate, or an empty set if it is absent or client-only.
+    """Return the DNS names (SANs) in the caller's certificate, used to verify which node the caller is.
 
-    The names are used to verify that a caller is the node it claims to be.
+    Return an empty set if the caller presented no certificate or one that is valid only for clients.
     """
     return certificates.names_in(peer_pem(context.auth_context()), of_server=True)
 

@@ -1,10 +1,10 @@
 """Per-RPC audit traces: who made a request, from where, with which filter, and which records were returned.
 
-The gate counts every RPC through its trace, so handlers cannot forget to. Handlers add the filter and the offsets
-before sending a response, so a caller cannot hide a read by disconnecting.
+RPCs are counted by the gate, so that a handler cannot accidentally skip auditing. Handlers add the filter and the
+offsets to the trace before sending a response, so a caller cannot hide a read by disconnecting.
 
-A forwarded RPC is counted by the master. Only the worker's forwarder can exclude an RPC from the worker's counts;
-nothing that the caller sends has this effect.
+If a worker forwards an RPC, the master counts it instead of the worker. Only the worker's forwarding code can suppress
+the local count, so a caller cannot evade auditing by making its request look forwarded.
 """
 
 from __future__ import annotations
@@ -65,7 +65,8 @@ class Activity(NamedTuple):
 def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False) -> str:
     """Serialize a filter as JSON for a read audit record.
 
-    The time range is omitted because it is recorded separately. So is a short ID, unless ``with_id`` is set.
+    The time range is omitted because it is recorded separately. The filter's ID is omitted for the same reason, unless
+    it is longer than ID_BYTES or ``with_id`` is set.
     """
     parts = {
         "id": match.id if with_id or len(to_json(match.id)) > ID_BYTES else "",
@@ -82,7 +83,7 @@ def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False
 
 
 def spanning(first: range, second: range) -> range:
-    """Return the smallest range that contains both ranges, which must be ascending."""
+    """Return the smallest range that contains both ``first`` and ``second``. Neither may have a negative step."""
     if first and second:
         return range(min(first.start, second.start), max(first.stop, second.stop))
     return first or second
@@ -136,26 +137,30 @@ class Trace:
         size_bytes = len(filter_json(match, count_by, with_id=True))
         if size_bytes > FILTER_BYTES:
             raise BadRequest(
-                f"the filter is too large for the read audit: its JSON form is {size_bytes} bytes, but the limit is"
-                f" {FILTER_BYTES}; shorten it, or split it into several searches"
+                f"the filter is too large to be recorded in the read audit: its JSON form is {size_bytes} bytes, but "
+                f"the limit is {FILTER_BYTES}; shorten the filter, or split it into several searches"
             )
 
     def searches(self, offsets: range) -> None:
         """Record the offset range that is about to be searched.
 
-        A caller can test guesses about these records without receiving any of them, by observing an empty result, a
-        page boundary, a hint, an error or the response time.
+        The range is audited even if no records are returned, because a caller can still learn about their content from
+        an empty result, a page boundary, a hint, an error or the response time.
         """
         self._searched = spanning(self._searched, offsets)
 
     def inspects(self, offsets: range) -> None:
-        """Record the offset range examined to explain a query, which can reveal field names and value types."""
+        """Record the offset range examined to explain a query.
+
+        The range is audited because the explanation can reveal the records' field names and value types.
+        """
         self._inspected = spanning(self._inspected, offsets)
 
     def compared(self, comparisons: Sequence[Comparison]) -> None:
-        """Report posted messages that were compared with existing records.
+        """Report posted messages that were compared with existing records during deduplication.
 
-        These are audited because the result, duplicate or conflict, reveals whether the content matches.
+        The comparison is audited because its result (duplicate or conflict) tells the caller whether the message
+        matches the stored record's content.
         """
         if comparisons and self._is_wanted:
             conflicts = sum(comparison.is_conflict for comparison in comparisons)
@@ -174,10 +179,10 @@ class Trace:
 
         Args:
             records: The number of records.
-            offsets: Ascending ranges that cover the records, in any order. Pass a generator to avoid the cost when
-                auditing is disabled.
-            only_system: Whether all are system records. Reading only those must not produce a read record, which would
-                then be read in turn.
+            offsets: The records' offset ranges. Each range must be ascending, but the ranges may be in any order. Pass
+                a generator to avoid computing them when auditing is disabled.
+            only_system: Whether all the records are system records. Such a read must not trigger a new audit record,
+                or a client tailing the log would cause an endless series of them.
         """
         if records and self._is_wanted:
             self._report(self._activity()._replace(records=records, offsets=offsets, only_system=only_system))
@@ -196,7 +201,7 @@ class Trace:
         self.ended(error if isinstance(error, Exception) else None)  # cancellation does not derive from Exception
 
     def count(self) -> None:
-        """Count a read if it has not been counted yet, and report the offsets searched since the last report."""
+        """If this RPC is a read, count it (only once) and report any offsets searched since the last report."""
         has_news = not self._is_counted or self._searched or self._inspected
         if self._is_read and has_news and self._is_wanted:
             self._report(self._activity())
@@ -224,7 +229,7 @@ class Trace:
         return self._traces.on_activity is not None and not self.is_forwarded
 
     def _activity(self) -> Activity:
-        """Return an activity for this RPC with no results filled in."""
+        """Return an ``Activity`` that describes this RPC's request. The caller fills in the results."""
         if self._origin is None:
             self._origin = self._find_origin()
         ids = [self._filter.id] if self._filter.id else []

@@ -27,7 +27,8 @@ class Consumer(NamedTuple):
     Attributes:
         name: The consumer's unique name.
         position: The offset of the next record to process.
-        lag: The number of committed records from the first pending record on. Position records are never pending.
+        lag: The number of committed records from the first pending record onward. A record is pending if the
+            consumer has not processed it and it is not a position record.
         lag_ms: The age of the first pending record, or 0 if there is none.
         warn_after_ms: The cluster status reports a warning if ``lag_ms`` exceeds this threshold.
         owner: The principal allowed to commit, or "" if only admins may.
@@ -40,12 +41,13 @@ class Consumer(NamedTuple):
             archive. None if no archiver has used this consumer.
         release_age_ms: The age of the deletion approval.
         fault: A description of an archive fault that the archiver cannot repair.
-        plain: Whether the consumer is declared not to be an archiver, so that retention follows its position.
+        plain: Whether the consumer is declared not to be an archiver. If so, it allows retention to delete the
+            records below its position without a deletion approval.
         given_up: The offset below which an admin has allowed deletion without waiting for this consumer.
         begin: The oldest offset that all nodes retain.
         expired: The offset below which records have expired and are not held back by another consumer's position.
-        limited: Whether a stream-limited token has committed. If so, retention does not follow the position until an
-            admin resets it.
+        limited: Whether a position was committed with a stream-limited token. If so, the position does not allow
+            retention to delete records until an admin resets the consumer.
     """
 
     name: str

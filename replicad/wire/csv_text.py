@@ -1,7 +1,8 @@
 """Format records and tables as spreadsheet-safe CSV (RFC 4180) for ``replicad-cli`` and the gateway.
 
-Anyone who can trigger an event controls part of its text, which a spreadsheet must not interpret as a formula
-(https://owasp.org/www-community/attacks/CSV_Injection). CSV output is therefore lossy; use JSON for exact values.
+Events can contain attacker-controlled text, so cells are escaped to prevent a spreadsheet from interpreting them as
+formulas (https://owasp.org/www-community/attacks/CSV_Injection). This makes CSV output lossy; use JSON for exact
+values.
 """
 
 from __future__ import annotations

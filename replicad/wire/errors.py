@@ -63,8 +63,8 @@ def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
 def error_from_detail(detail: pb.ErrorDetail) -> ServiceError:
     """Reconstruct an error from its ErrorDetail.
 
-    An unrecognized error name becomes an InternalError whose message includes that name. The sender's ``applied`` value
-    is always preserved.
+    If the error name is not recognized, return an InternalError whose message includes that name. In either case, the
+    result keeps the ``applied`` value from the ErrorDetail.
     """
     kind = SERVICE_ERRORS.get(detail.name)
     message = detail.message
@@ -108,10 +108,11 @@ def failure(error: ServiceError) -> CallFailure:
 
 
 def post_failure(error: ServiceError) -> CallFailure:
-    """Encode an error for the public Post or PostStream, so that the status alone shows whether the post was applied.
+    """Encode an error for the public Post or PostStream RPC.
 
-    gRPC libraries can generate UNAVAILABLE and RESOURCE_EXHAUSTED even after a request has been delivered
-    (https://grpc.io/docs/guides/status-codes/), so those codes are never used to mean "not applied".
+    The gRPC status code is chosen so that it alone tells the client whether the post may have been applied. UNAVAILABLE
+    and RESOURCE_EXHAUSTED are never used to mean "not applied", because gRPC libraries can generate those codes even
+    after a request has been delivered (https://grpc.io/docs/guides/status-codes/).
     """
     code = StatusCode[error.grpc_status]
     if error.applied is Applied.UNKNOWN:
@@ -122,7 +123,10 @@ def post_failure(error: ServiceError) -> CallFailure:
 
 
 def interrupted_posts_failure(error: ServiceError) -> CallFailure:
-    """Encode the error sent when the node closes a public PostStream whose pending posts may have been applied."""
+    """Encode the error to send when the node closes a public PostStream.
+
+    The error is OutcomeUnknown, because the stream's pending posts may have been applied.
+    """
     return post_failure(OutcomeUnknown(f"the node closed the stream: {error.message}"))
 
 

@@ -30,8 +30,10 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 class Filter:
     """Conditions that a record must satisfy. The defaults match every record. Times are Unix milliseconds.
 
-    Events from sources such as log shippers are stored with IDs of the form ``KEY~...``. ``id`` also matches records
-    with that key, unless the node finds a record with the exact ID. System records are written by replicad itself.
+    If no record has exactly the ID ``id``, the filter instead matches IDs of the form ``KEY~...`` where KEY equals
+    ``id``. Events from sources such as log shippers are stored under such IDs.
+
+    ``include_system`` controls whether the records that replicad itself writes are included.
     """
 
     id: str = ""
@@ -60,15 +62,15 @@ class Filter:
         clock: str = "arrival",
         include_system: bool = True,
     ) -> Self:
-        """Build a filter from user arguments. Raises BadRequest.
+        """Build a filter from user-supplied arguments. Raises BadRequest.
 
-        If exactly one stream is specified, its prefix is added to ``id``.
+        If exactly one stream is specified, the stream's ``NAME:`` prefix is prepended to ``id``.
         """
         for name, value in (("query", query), ("id", id), ("author", author)):
             if value == "":  # probably an unset variable; it would match all records
                 raise BadRequest(f"the {name} filter is empty; specify a value or omit the filter")
         if clock not in CLOCKS.values():
-            raise BadRequest(f"clock must be arrival or event, not {clock!r}")
+            raise BadRequest(f"clock must be 'arrival' or 'event', not {clock!r}")
         if not isinstance(include_system, bool):
             raise BadRequest(f"include_system must be True or False, not {include_system!r}")
         now = datetime.now(UTC)
@@ -93,7 +95,8 @@ class Filter:
             )
         except (TypeError, ValueError, AttributeError) as exc:
             raise BadRequest(
-                "invalid filter: query, stream, id, author and text must be strings, and headers a dict of strings"
+                "invalid filter: query, stream, id, author and text must be strings, and headers must be a dict of "
+                "strings"
             ) from exc
         if stream is not None and not message.streams:  # an empty list would match all streams
             raise BadRequest("the stream filter is empty; specify a value or omit the filter")
@@ -177,9 +180,10 @@ def _timestamp(time: datetime | None) -> Timestamp | None:
 
 
 def ms_rounded_up(time: Timestamp) -> int:
-    """Convert to Unix milliseconds, clamped to the range 0 to MAX_INT64.
+    """Convert a time to Unix milliseconds, rounding up and clamping to the range 0 to MAX_INT64.
 
-    Record timestamps are whole milliseconds, so rounding a bound up keeps ``since <= time < until`` exact.
+    Because record timestamps are whole milliseconds, rounding up does not change which records satisfy ``since <= time
+    < until``.
     """
     time_ms = time.seconds * 1000 + (time.nanos + 999_999) // 1_000_000
     return min(max(0, time_ms), MAX_INT64)

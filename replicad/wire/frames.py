@@ -128,7 +128,7 @@ def _kind_and_values(frame: MasterFrame | WorkerFrame) -> dict[str, Any]:
 
 
 def _batch_message(batch: Batch, body: bytes) -> pb.Batch:
-    """Build a Batch message with the given ``body``, which can be empty if the caller serializes it separately."""
+    """Build a protobuf Batch message. Pass an empty ``body`` if the body will be serialized separately."""
     message = pb.Batch(body=body)
     # Assignment is faster than constructor arguments.
     message.epoch = batch.epoch
@@ -142,10 +142,10 @@ def _batch_message(batch: Batch, body: bytes) -> pb.Batch:
 
 
 def _encode_append(frame: AppendBatch) -> bytes:
-    """Encode an Append, the only frame that is both large and frequent.
+    """Encode an Append frame by hand, as an optimization for the only frame type that is both large and frequent.
 
-    Protobuf would copy the body at each level of MasterFrame > Append > Batch. Assembling the fields by hand, from the
-    inside out, copies it only once.
+    The protobuf library would copy the batch body at each nesting level (Batch, Append and MasterFrame), whereas this
+    function copies it only once.
     """
     head = _batch_message(frame.batch, b"")
     batch = [head.SerializeToString(), *bytes_field(pb.Batch.BODY_FIELD_NUMBER, (frame.batch.body,))]

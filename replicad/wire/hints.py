@@ -58,7 +58,10 @@ class HintCode(StrEnum):
 
 
 def hints_in(message: pb.Explanation) -> list[Hint]:
-    """Return the hints that a node sent. A 0.5 node sends only ``notes``, which become hints without a code."""
+    """Return the search hints in a node's response.
+
+    Nodes running release 0.5 send only plain-text ``notes``, which are converted to hints with an empty code.
+    """
     if not message.hints:
         return [Hint("", note) for note in message.notes]
     return [Hint(hint.code, hint.text, dict(sorted(hint.values.items()))) for hint in message.hints]

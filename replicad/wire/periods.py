@@ -23,18 +23,20 @@ _CYCLE_DAYS = 146_097
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """Divides time into consecutive periods of ``every_ms`` milliseconds, which must be positive.
+    """Divides time into consecutive periods of ``every_ms`` milliseconds. ``every_ms`` must be positive.
 
-    Multiples of YEAR_MS are aligned to calendar years, and multiples of WEEK_MS to ISO weeks.
+    If ``every_ms`` is a multiple of YEAR_MS, the periods are aligned to calendar years. If it is a multiple of WEEK_MS,
+    they are aligned to ISO weeks.
     """
 
     every_ms: int
 
     @property
     def bucket_ms(self) -> int:
-        """The bucket width to request from a node.
+        """The width of the time buckets in which the node should count records.
 
-        Nodes running 0.5 do not support calendar weeks or years, so the client requests daily counts and adds them up.
+        For calendar weeks and years, this is one day. Nodes running release 0.5 do not support those periods, so the
+        client requests daily counts and adds them up.
         """
         return DAY_MS if self._years or self._origin_ms else self.every_ms
 
@@ -54,7 +56,7 @@ class Periods:
         return (cycles * _CYCLE_YEARS + (_EPOCH + timedelta(days)).year) // self._years
 
     def start_ms(self, number: int) -> int:
-        """Return the start of a period, clamped to 0 because times are unsigned on the wire."""
+        """Return a period's start time. Negative times are clamped to 0, because times are unsigned on the wire."""
         if not self._years:
             return max(0, self._origin_ms + number * self.every_ms)
         cycles, years = divmod(number * self._years - _EPOCH.year, _CYCLE_YEARS)

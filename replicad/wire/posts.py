@@ -1,7 +1,7 @@
 """Encode and decode post frames and their results.
 
-The decoders validate every message. For speed they check entire lists at a time, and examine individual messages only
-to report which one is invalid. A frame must fit in a single batch.
+The decoders check that every message is valid and that the frame fits in a single batch. For speed, they validate all
+of a frame's messages together, and examine the messages individually only to identify an invalid one.
 """
 
 from __future__ import annotations
@@ -121,10 +121,10 @@ def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admi
 
 
 def parse_frame(kind: type[F], data: bytes, *, fields: int) -> F:
-    """Parse a frame whose messages contain at most ``fields`` protobuf fields in total.
+    """Parse a frame, allowing its messages at most ``fields`` protobuf fields in total.
 
-    The limit bounds the time and memory spent on a frame with millions of tiny fields. Raises FrameError if it is
-    exceeded, and BadRequest if the frame is malformed.
+    Without this limit, a frame with millions of tiny fields could consume excessive time and memory. Raises FrameError
+    if the limit is exceeded, or BadRequest if the frame is malformed.
     """
     try:
         return parse_request(kind, data, fields=fields + len(kind.DESCRIPTOR.fields), small_bytes=SMALL_FRAME_BYTES)
@@ -220,8 +220,8 @@ def _check_messages(
         raise BadRequest("the frame contains no messages; send at least one")
     if len(payloads) != count or len(headers) not in (0, count):
         raise BadRequest(
-            f"the frame contains {count} IDs, {len(payloads)} payloads and {len(headers)} headers; "
-            "send one payload per ID, and either no headers or one entry per ID"
+            f"the frame contains {count} IDs, {len(payloads)} payloads and {len(headers)} headers; send one payload "
+            "per ID, and either no headers or one set of headers per ID"
         )
     _check_ids(ids)
     sizes = list(map(len, payloads))
@@ -229,7 +229,7 @@ def _check_messages(
         index = next(i for i, size in enumerate(sizes) if size > payload_bytes)
         raise TooLarge(
             f"{_message_prefix(index, count)}the payload is {sizes[index]} bytes, but the limit is {payload_bytes}; "
-            "split it, or raise limits.payload on every node"
+            "split the payload, or raise limits.payload on every node"
         )
     size_bytes = sum(sizes) + sum(map(len, headers))
     if size_bytes > payload_bytes + frame_bytes:
@@ -265,5 +265,5 @@ def _check_headers(headers: Sequence[bytes]) -> None:
 
 
 def _message_prefix(index: int, count: int) -> str:
-    """Return an error prefix that identifies the message within its frame, or "" if it is the only message."""
+    """Return an error prefix that identifies a message within its frame, or "" for a single-message frame."""
     return f"message {index}: " if count > 1 else ""

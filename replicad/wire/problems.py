@@ -7,7 +7,7 @@ from replicad.wire.v1 import log_pb2
 
 
 def problem_message(problem: Problem) -> log_pb2.Problem:
-    """Encode a problem without its ``private_text``, which not every caller is allowed to see."""
+    """Encode a problem, omitting ``private_text`` because some callers are not allowed to see it."""
     return log_pb2.Problem(reason=problem.reason, text=problem.text, remedy=problem.remedy, values=dict(problem.values))
 
 
@@ -21,7 +21,7 @@ def corruption(text: str) -> Problem:
 
 
 def missing_key(text: str) -> Problem:
-    """Report public keys that are missing from the config. ``text`` includes the lines to add."""
+    """Return a ``Problem`` for public keys missing from the config. ``text`` includes the config lines to add."""
     return Problem(
         Reason.MISSING_KEY.value, text, "add the keys to the config of every node; then run: replicad-cli doctor"
     )
@@ -35,13 +35,13 @@ def quarantined(records: int, *, node: str) -> Problem:
 
 
 def certificate_expiry(text: str, *, expires_ms: int) -> Problem:
-    """Report a certificate that has expired or is about to."""
+    """Return a ``Problem`` for a certificate that has expired or will expire soon."""
     remedy = "renew the certificate and replace the file; see docs/operate/tls.md"
     return Problem(Reason.CERTIFICATE_EXPIRY.value, text, remedy).with_values(expires_ms=expires_ms)
 
 
 def not_listed(node: str) -> Problem:
-    """Report a new node that is missing from the other nodes' configs."""
+    """Return a ``Problem`` for a new node that is missing from the other nodes' configs."""
     remedy = f"add {node} to `nodes` on the other nodes, and restart them one by one"
     return Problem(Reason.NOT_LISTED.value, "rejected by other nodes because it is not in their configs", remedy)
 
@@ -54,7 +54,7 @@ def retention_consumer_missing(consumer: str) -> Problem:
 
 
 def retention_late(overdue: int, *, node: str, waits_for: str) -> Problem:
-    """Report that a node still holds ``overdue`` records that should have been deleted."""
+    """Return a ``Problem`` for overdue retention. ``overdue`` is the number of records affected."""
     text = f"retention is overdue: {node} still holds {overdue} records that expired more than a day ago"
     remedy = f"retention is waiting for {waits_for or 'its next check'}; see docs/operate/retention.md"
     return Problem(Reason.RETENTION_WAITS.value, text, remedy).with_values(overdue=overdue)

@@ -1,6 +1,7 @@
 """Encode and decode public API messages (proto/replicad/v1/log.proto).
 
-``payload_bytes`` is the size limit for one payload. An entire frame may exceed that limit by ``frame_bytes``.
+The post decoders take two size limits. A single payload may be at most ``payload_bytes`` long, and a frame's payloads
+and headers may total at most ``payload_bytes + frame_bytes``.
 """
 
 from __future__ import annotations
@@ -161,7 +162,7 @@ def decode_fields(data: bytes) -> ReadRequest:
 
 
 def _read_request(request: pb.ListRequest | pb.TailRequest | pb.CountRequest | pb.FieldsRequest) -> ReadRequest:
-    """Decode the range, level and filter common to all read requests. Raises BadRequest."""
+    """Decode the range, read level and filter that all read requests have in common. Raises BadRequest."""
     if request.level not in _LEVELS:
         raise BadRequest(f"level: unknown value {request.level}; use a value from the Level enum")
     from_offset = request.from_offset if request.HasField("from_offset") else None

@@ -88,7 +88,10 @@ class Record(NamedTuple):
             ValueError: The payload is not JSON, or is still encrypted.
         """
         if self.encrypted and not self.decrypted:
-            raise ValueError(f"the record at offset {self.offset} is encrypted; configure the client with its key")
+            raise ValueError(
+                f"the record at offset {self.offset} is encrypted; configure the client with the matching encryption "
+                "key"
+            )
         try:
             return json.loads(self.payload)
         except (ValueError, RecursionError) as exc:
@@ -101,7 +104,7 @@ class Record(NamedTuple):
 
     @property
     def is_system(self) -> bool:
-        """Whether replicad itself wrote the record, as it does for audit records and the first record of an epoch."""
+        """Whether replicad itself wrote the record. Examples are audit records and the first record of each epoch."""
         return self.id.startswith(RESERVED_ID_PREFIX)
 
 
@@ -116,7 +119,7 @@ _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
 def encode_list_response(commit_size: int, blocks: Sequence[EncodedBlock] = (), *, stale: bool = False) -> bytes:
-    """Encode a ListResponse message. The blocks are not parsed and are copied only once."""
+    """Encode a ListResponse message. For speed, each block is copied into it once, without being parsed."""
     parts = integer_field(_COMMIT_SIZE_FIELD, commit_size)
     if stale:
         parts += integer_field(log_pb2.ListResponse.STALE_FIELD_NUMBER, 1)
@@ -128,13 +131,15 @@ def encode_list_response(commit_size: int, blocks: Sequence[EncodedBlock] = (), 
 
 
 def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
-    """Decode a ListResponse message into the commit size and lists of consecutive records.
+    """Decode a ListResponse message. Return the commit size and the records, grouped by consecutive offsets.
 
-    Raises PeerError if it is malformed, and Unavailable if the node is too old to send blocks.
+    Raises PeerError if the message is malformed, or Unavailable if the node runs a release older than 0.5.
     """
     response = parse_peer(log_pb2.ListResponse, data)
     if response.records:
-        raise Unavailable("the node runs a release before 0.5; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE)
+        raise Unavailable(
+            "the node runs a replicad release older than 0.5; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE
+        )
     commit_size = response.commit_size
     try:
         lists = [block_records(block, commit_size) for block in _joined_blocks(response.blocks)]
@@ -144,7 +149,7 @@ def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
 
 
 def _joined_blocks(messages: Iterable[log_pb2.Block]) -> list[Block]:
-    """Decode blocks and merge consecutive ones, because readers incur overhead for each list of records."""
+    """Decode blocks and merge those with consecutive offsets, to reduce the per-block overhead for readers."""
     runs: list[list[Block]] = []
     for message in messages:
         block = EncodedBlock(message.first_offset, message.count, salts=b"", content=message.content).decode()

@@ -71,7 +71,7 @@ class Rpc(Generic[RequestT, ResponseT]):
 
     @property
     def name(self) -> str:
-        """The name used in read audit records. A public method and its internal counterpart share the same name."""
+        """The method name used in audit records. A public method and its internal counterpart share a name."""
         method = self.path.rpartition("/")[2]
         return f"Replication.{method}" if self.is_for_nodes else method
 

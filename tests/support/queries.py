@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 from replicad.errors import BadRequest, ErrorVariant
@@ -39,7 +40,7 @@ def check_canonical_form(condition: Condition) -> None:
     try:
         reparsed = parse_query(canonical)
     except BadRequest as error:
-        if ": more than " in error.message:
+        if re.search(r"more than \d+ (characters|conditions|levels)", error.message):
             return
         raise AssertionError(f"{canonical!r}: {error}") from error
     assert _with_open_periods(reparsed) == _with_open_periods(condition), canonical

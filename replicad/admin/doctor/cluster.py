@@ -13,7 +13,10 @@ from replicad.core.health import Reason
 
 
 def check_peers(results: ProbeResults) -> Iterator[Finding]:
-    """Yield all problems reported by peers, since the verdict includes only the most serious one."""
+    """Yield a finding for each problem that a peer reports.
+
+    This supplements the cluster verdict, which mentions only the most serious problem.
+    """
     local_name = results.config.node
     for probe in results.peers:
         name = probe.node.name
@@ -73,7 +76,7 @@ def _verdict(statuses: Mapping[str, Status]) -> Finding:
 def _different_logs(statuses: Mapping[str, Status]) -> Iterator[Finding]:
     """Yield a failure if the nodes have different log IDs.
 
-    The nodes themselves do not report such a fork until a master contacts them.
+    Doctor compares the IDs itself because a node does not report a mismatch until a master contacts it.
     """
     nodes_by_log_id = defaultdict(list)
     for name, status in statuses.items():

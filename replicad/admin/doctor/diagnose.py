@@ -66,7 +66,7 @@ async def _check_files(site: Site, timeout_s: float) -> list[Finding]:
 
 
 async def _check_service(site: Site, file_findings: list[Finding], timeout_s: float) -> list[Finding]:
-    """Recheck the files with the privileges of the systemd unit, if there is one."""
+    """If the node runs under systemd, check its files again with the unit's privileges."""
     if not site.unit:
         return []
     if any(finding.result is Result.FAILED for finding in file_findings):

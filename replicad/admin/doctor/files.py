@@ -1,4 +1,4 @@
-"""Check the node's files using the daemon's own startup code. All functions here block."""
+"""Check the node's files using the daemon's own startup code. All functions in this module are blocking."""
 
 from __future__ import annotations
 
@@ -97,7 +97,10 @@ def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STO
 
 
 def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Finding]:
-    """Check the tokens file and data directory, which the daemon opens as its own user even under systemd."""
+    """Check the tokens file and the data directory.
+
+    The daemon user needs access to both, because the daemon opens them directly even under systemd.
+    """
     if config.tokens_file:
         if denied := _skip_if_denied("tokens", config.tokens_file, must_read=has_daemon_rights):
             yield denied
@@ -118,7 +121,7 @@ def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Findin
 
 
 def _has_daemon_rights(data_dir: Path) -> bool:
-    """Return whether this process runs as root or as the daemon user, judging by the data directory's owner."""
+    """Return whether this process runs as root or as the daemon user, which is assumed to own ``data_dir``."""
     try:
         return os.geteuid() in (0, data_dir.stat().st_uid)
     except OSError as exc:
@@ -126,7 +129,10 @@ def _has_daemon_rights(data_dir: Path) -> bool:
 
 
 def _is_denied(path: str | Path) -> bool:
-    """Return whether read access to a file is denied. Other errors are left for the file's own check to report."""
+    """Return whether read access to a file is denied.
+
+    Other errors are ignored here because they are reported when the file is validated.
+    """
     try:
         os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as exc:
@@ -137,8 +143,8 @@ def _is_denied(path: str | Path) -> bool:
 def _skip_if_denied(check: str, path: str, *, must_read: bool) -> Finding | None:
     """Return a SKIPPED finding if only the daemon can access the file, or None if the check can proceed.
 
-    ``must_read`` indicates that this process has the privileges used to read the file at startup. In that case, a
-    permission error is a real fault that the check must report.
+    Set ``must_read`` if this process has the same privileges that are used to read the file at node startup. A
+    permission error would then affect the node too, so it does not cause the check to be skipped.
     """
     if path == os.devnull:  # placeholder for a key that is not specified in the config
         return skipped(check, "the key is not in the config; systemd must pass it as a credential")
@@ -157,10 +163,10 @@ def _key(config: Config) -> Finding:
 
 
 def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: bool) -> Iterator[Finding]:
-    """Check the TLS files.
+    """Check the node's TLS certificate, private key and CA file.
 
-    The CA is stored in ``site`` even if the certificate or key is unusable, because connecting with a token requires
-    only the CA.
+    The CA certificate is stored in ``site`` even if the other two files are unusable, because later checks can still
+    use it to connect with a token.
     """
     now_s = time.time()
     with suppress(ConfigError):  # reported below
@@ -254,9 +260,9 @@ def _size_text(size_bytes: int) -> str:
 
 
 def _log(config: Config) -> list[Finding]:
-    """Check that the log belongs to this node and that the config lists the keys that signed it.
+    """Check that the log belongs to this node and that all keys used to sign it are listed in the config.
 
-    The records themselves are not checked; the scrub and `verify` do that.
+    Individual records are not checked, because the background scrub and ``replicad-cli verify`` do that.
     """
     path, *_ = log_files(Path(config.data_dir))
     if not exists(path):
@@ -275,7 +281,11 @@ def _log(config: Config) -> list[Finding]:
 
 
 def _retention(config: Config, keep_s: float) -> Finding:
-    """Report what retention would delete, and warn if backups are in use but too infrequent for ``keep_s``."""
+    """Report which records retention would delete.
+
+    Warn if the last backup is older than half the retention period (``keep_s``), because records could then be deleted
+    before they are backed up. There is no warning if the node has never been backed up.
+    """
     text = preview_text(config) or "nothing to delete"
     backup_s = last_backup_s(Path(config.data_dir))
     if backup_s is None:

@@ -41,12 +41,12 @@ def failed(check: str, message: str, remedy: str) -> Finding:
 
 
 def skipped(check: str, why: str, remedy: str = "") -> Finding:
-    """Return a finding for a check that could not run. ``remedy`` explains how to enable it."""
+    """Return a finding for a check that was skipped. ``remedy`` tells the user how to get the check to run."""
     return Finding(check, Result.SKIPPED, why, remedy)
 
 
 def from_error(check: str, text: str) -> Finding:
-    """Build a failure from a message of the form ``what happened; what to do`` or ``what happened: what to do``."""
+    """Convert an error message to a FAILED finding, splitting it into problem and remedy at a semicolon or colon."""
     separator = "; " if "; " in text else ": "
     message, _, remedy = text.partition(separator)
     return failed(check, message, remedy)

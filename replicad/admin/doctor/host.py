@@ -56,7 +56,11 @@ async def check_names(config: Config) -> tuple[Targets, list[Finding]]:
 
 
 def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Finding]]:
-    """Return whether the node is running (None if this user cannot tell) and a finding for each port."""
+    """Check the ports that the node is configured to listen on.
+
+    Returns:
+        A tuple of whether the node is running (None if this cannot be determined) and one finding per port.
+    """
     addresses = listen_addresses(config)
     errors = {key: _bind_errors(targets[address]) for key, address in addresses.items()}
     # Test the lock only if a port is in use. Otherwise we could lock out a daemon that is just starting.
@@ -70,9 +74,9 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
-    """Try to bind each IP address and return the set of errno values, with ``_BOUND`` for success.
+    """Try to bind to each IP address and return the set of resulting errno values. ``_BOUND`` denotes success.
 
-    The set is empty if the host name did not resolve.
+    If the host name did not resolve, there are no addresses to try, so the set is empty.
     """
     if isinstance(targets, ConnectionError):
         return set()
@@ -91,7 +95,7 @@ def _is_locked(data_dir: Path) -> bool | None:
 
 
 def _port(key: str, address: str, errors: set[int], *, runs: bool | None) -> Finding:
-    """Convert the result of :func:`_bind_errors` into a finding for the address configured as ``key``."""
+    """Convert the result of :func:`_bind_errors` to a finding. ``key`` is the config key that sets ``address``."""
     what = f"{address} ({key})"
     _, port = host_and_port(address)
     if not errors or errno.EACCES in errors:
@@ -126,7 +130,7 @@ def time_sync_finding(*, max_error_us: int) -> Finding:
 
 
 async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
-    """Run ``replicad --check-config``, which reads the files with the unit's user, credentials and sandbox."""
+    """Run ``replicad --check-config`` with the systemd unit's user, credentials and sandbox settings."""
     arguments = ("--check-config", "--config", str(site.config_file))
     command = f"replicad {' '.join(arguments)}"
     # Both options keep the current directory out of sys.path. Match this process's isolation mode.
@@ -154,6 +158,9 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
 
 
 def _service_errors(text: str, command: str) -> Iterator[Finding]:
-    """Yield a failure for each line of error output. The default remedy is to run the command manually."""
+    """Yield a FAILED finding for each line of the config check's error output.
+
+    If a line does not include a remedy, the finding suggests running ``command`` manually.
+    """
     for line in text.splitlines() or ["the config check failed when run with the unit's privileges"]:
         yield from_error("service", line) if "; " in line else failed("service", line, command)

@@ -1,8 +1,9 @@
 """The "node" check: the local node's state, and whether it is running the installed version and config.
 
-A running node compares itself with its peers but does not notice changes to its config file or the installed release,
-so this check compares both with the node's status. If that status is unavailable, the check uses the peers' statuses
-instead, to predict the problems that the node will encounter on startup.
+A running node detects mismatches with its peers, but does not notice when its config file is edited or a new release is
+installed. This check therefore compares the config and version on disk with what the node reports. If the node's status
+is unavailable, they are compared with what its peers report instead, to predict the problems that the node would
+encounter on startup.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _CHECKED_ELSEWHERE = (Reason.LINK_DOWN, Reason.MISSING_KEY, Reason.CERTIFICATE_E
 
 
 def check_local_node(site: Site, results: ProbeResults) -> Iterator[Finding]:
-    """Yield the local node's state, followed by any differences between the installed and running setups."""
+    """Yield findings on the local node's state and on any mismatch with the installed version or config file."""
     name = results.config.node
     if status := results.local_status:
         yield from _reported_state(site, status, _local_row(results, status))
@@ -51,7 +52,10 @@ def _local_row(results: ProbeResults, status: Status) -> Row:
 
 
 def _reported_state(site: Site, status: Status, row: Row) -> list[Finding]:
-    """Return findings for the node's reported problems and any abnormal state, or a single OK finding."""
+    """Return findings for the node's reported problems and any abnormal state.
+
+    If the node is healthy, return a single OK finding.
+    """
     role = "the master" if status.role == "master" else "a worker"
     runs_as = f"{status.node} is running as {role}"
     findings = []

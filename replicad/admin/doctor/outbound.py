@@ -24,7 +24,7 @@ def check_outbound(site: Site, results: ProbeResults) -> Iterator[Finding]:
 
 
 def _connections_to(probe: Probe, site: Site, results: ProbeResults) -> Iterator[Finding]:
-    """Yield the findings for one node. There can be several, because its two ports can fail in different ways."""
+    """Yield the connectivity findings for one node, whose peer and client ports may fail for different reasons."""
     name = probe.node.name
     if probe.unresolved:  # already reported by the "names" check
         yield skipped("outbound", f"{name}: the name in {probe.unresolved[0]} does not resolve")
@@ -43,7 +43,10 @@ def _connections_to(probe: Probe, site: Site, results: ProbeResults) -> Iterator
 
 
 def _reached(probe: Probe, site: Site, results: ProbeResults) -> Finding:
-    """Return the finding for a reachable node, checking that the local daemon is also connected to it."""
+    """Return the finding for a node that this host can reach.
+
+    The finding is OK unless the local daemon reports that its own connection to that node is down.
+    """
     name = probe.node.name
     local_name = results.config.node
     text = f"this host can reach {name} at {' and '.join(probe.addresses)}"
@@ -68,7 +71,7 @@ def _rejected(probe: Probe) -> Finding:
 
 
 def _closed(probe: Probe, results: ProbeResults) -> Finding:
-    """Return the finding for a node when a TCP connection to one of its ports has failed."""
+    """Return the finding for a failed TCP connection to one of a node's ports."""
     name = probe.node.name
     closed = [address for address in probe.addresses if address in probe.closed]
     text = f"this host cannot reach {name} at {' and '.join(closed)}: {probe.closed[closed[0]]}"

@@ -37,7 +37,8 @@ class Probe:
     """The result of probing one node from this host.
 
     1. An address appears in at most one of ``unresolved``, ``closed`` and ``rejected``.
-    2. If both ``status`` and ``error`` are None, no connection or credential was available for the request.
+    2. If both ``status`` and ``error`` are None, the status was never requested, because no connection or credentials
+       were available.
     """
 
     node: NodeEntry
@@ -69,7 +70,7 @@ class Probe:
 
 
 def _node_dial(node: NodeEntry, identity: Identity) -> Dial:
-    """Return a Dial that connects to the node's mutual TLS address using the local node's certificate."""
+    """Return the settings for connecting to a node's mutual TLS address with the local node's certificate."""
     credentials = grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
     return Dial(node.mutual_address, name=node.name, credentials=credentials, shows_certificate=True)
 
@@ -79,7 +80,7 @@ async def fetch_status_as_node(address: str, *, config: Config, identity: Identi
     nodes_by_address = {node.mutual_address: node for node in config.nodes}
     node = nodes_by_address.get(address)
     if node is None:
-        raise Unavailable(f"{address} is not in this host's config")
+        raise Unavailable(f"cannot probe {address}: the address is not in this host's config")
     dial = _node_dial(node, identity)
     try:
         await resolve_with_timeout(node.mutual_address)
@@ -152,7 +153,7 @@ class Prober:
             return None
 
     def _dial(self, node: NodeEntry, address: str) -> Dial | None:
-        """Return a Dial with the node or client credentials that ``address`` needs, or None if they are missing."""
+        """Return the settings for connecting to ``address``, or None if the required TLS files are unavailable."""
         identity = self._site.identity
         ca_pem = self._site.ca_pem
         if self._config.tls is None:

@@ -20,13 +20,13 @@ class ProbeResults:
         config: The local node's config.
         local: The probe of the local node.
         peers: The probes of all other nodes.
-        statuses: Statuses by node name, excluding responses from a node other than the one expected at the address.
+        statuses: The statuses, keyed by node name. If the wrong node responded at an address, its status is omitted.
         local_status: The local node's status, or None if unavailable.
         is_stopped: Whether the local node is known to be stopped.
     """
 
     def __init__(self, config: Config, probes: Sequence[Probe], *, runs: bool | None) -> None:
-        """``runs`` indicates whether the local node is running, judging by its ports and lock (None if unknown)."""
+        """Organize the probe results. ``runs`` is whether the local node is running, or None if that is unknown."""
         self.config = config
         [self.local] = [probe for probe in probes if probe.node.name == config.node]
         self.peers = [probe for probe in probes if probe is not self.local]
@@ -47,7 +47,7 @@ class ProbeResults:
         return None
 
     def has_just_started(self, name: str) -> bool:
-        """Return whether the node started so recently that its links may not be up yet."""
+        """Return whether the node started so recently that it may not have connected to its peers yet."""
         return name in self.statuses and self.statuses[name].uptime_ms < STARTING_MS
 
     def skip_without_status(self, check: str, probe: Probe) -> Finding:

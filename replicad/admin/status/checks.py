@@ -1,13 +1,16 @@
 """Derive the cluster verdict from the status rows.
 
-The master determines whether posts can commit and, if not, reports the reason in ``obstacle``. Each node also reports
-the problems that it detects locally. These checks rank those reports and add conditions that no single node can see.
+If posts cannot commit, the master reports the reason in the ``obstacle`` field of its status. Each node also reports
+the problems that it detects locally. The checks in this module rank these reports by severity and also detect
+conditions that no single node can see.
 
 Each check takes the master's status and all rows, and returns a verdict or None. Register new checks in ``_CHECKS``.
 Adding a new kind of node problem requires no change here.
 
-Faults rank above warnings, such as an expiring certificate, which can persist for days without affecting replication.
-The master rates a worker DEGRADED if it responds but is too slow to store new records.
+Faults take precedence over warnings, because a warning (such as an expiring certificate) can persist for days without
+affecting replication.
+
+A worker's health is DEGRADED if it responds to the master but is too slow to store new records.
 """
 
 from __future__ import annotations
@@ -90,7 +93,10 @@ def _remedy_for_fork(rows: Sequence[Row]) -> str:
 
 
 def _remedy_for_new_disks(rows: Sequence[Row]) -> str:
-    """Return the remedy if all nodes respond but too many are recovering to elect a master; otherwise ""."""
+    """Return the remedy for a cluster that cannot elect a master because too many nodes are recovering.
+
+    Return "" if that is not the cause, or if any node is unreachable.
+    """
     voters = [row for row in rows if row.voter]
     partial = [row.name for row in voters if row.partial]
     if any(row.status is None for row in rows) or not any(status.size for status in statuses_of(rows)):
@@ -136,14 +142,17 @@ def _promotion_without_majority(candidate: Status, rows: Sequence[Row]) -> str:
 
 
 def _fullest_voter(voters: Sequence[Row]) -> Status:
-    """Return the voter with the most records, preferring a recovered one if several have the same log."""
+    """Return the voter with the most records. Among voters with identical logs, prefer one that is not recovering."""
     fullest = max(statuses_of(voters), key=_progress)
     whole = statuses_of(row for row in voters if not row.partial)
     return next((status for status in whole if (status.size, status.root) == (fullest.size, fullest.root)), fullest)
 
 
 def _progress(status: Status) -> tuple[int, int]:
-    """Return a sort key for log progress. Commit size comes first because uncommitted records may be stale."""
+    """Return a sort key that ranks nodes by how up to date their logs are.
+
+    The commit size is compared first because uncommitted records may be stale.
+    """
     return status.commit_size, status.size
 
 
@@ -175,7 +184,7 @@ def _votes(status: Status) -> dict[str, bool]:
 
 
 def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report why the master cannot commit. Unknown obstacles from newer releases use the generic messages."""
+    """Report why the master cannot commit. If a newer release reports an unknown reason, use a generic message."""
     obstacle = master.obstacle
     if not obstacle:
         return None
@@ -230,7 +239,7 @@ def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
 def _nodes_differ(master: Status, rows: Sequence[Row]) -> Verdict | None:
     """Warn if any node's `nodes` setting differs from the master's.
 
-    Each node makes the same comparison, but only against the peers in its own config.
+    The nodes can miss such a mismatch, because each compares its settings only with the peers listed in its own config.
     """
     names = [status.node for status in statuses_of(rows) if _votes(status) != _votes(master)]
     if not names:
@@ -241,7 +250,7 @@ def _nodes_differ(master: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _node_has_fault(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report node faults, which may be the cause of the symptoms that later checks detect."""
+    """Report the most serious fault on any node. This runs early because later checks may detect only its symptoms."""
     return _worst_problem(rows, with_warnings=False)
 
 
@@ -263,7 +272,7 @@ def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | Non
 
 
 def _partial_view(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Warn if some nodes could not be queried through a proxy, because they may have unreported problems."""
+    """Warn if some nodes are behind a proxy and could not be queried, since their problems would go unnoticed."""
     names = ", ".join(row.name for row in rows if row.is_out_of_reach)
     if not names:
         return None
@@ -282,7 +291,10 @@ def _node_behind(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _node_has_warning(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report any remaining node problem, unless doing so would mask an unhealthy node."""
+    """Report the most serious warning on any node.
+
+    This check is skipped if any node is unhealthy, so that a mere warning does not hide the more important problem.
+    """
     if any(row.health != "HEALTHY" for row in rows):
         return None
     return _worst_problem(rows, with_warnings=True)
@@ -336,7 +348,10 @@ _CHECKS = (
 
 
 def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
-    """Return the remedy for unreachable nodes or, if there are none, for the most serious node fault."""
+    """Return advice on restoring unreachable nodes.
+
+    If all nodes are reachable, return the remedy for the most serious node fault, falling back to ``otherwise``.
+    """
     stopped = ", ".join(_unreachable(row for row in rows if not row.runs))
     hidden = ", ".join(_unreachable(row for row in rows if row.runs))
     remedies = []

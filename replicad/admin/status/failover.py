@@ -1,8 +1,9 @@
 """Predict the effect of the next node failure.
 
-The master reports which workers are ready (in sync and keeping up) and the cluster's fault tolerance, which is negative
-if too many voters have already failed. Because the master's view may be stale, this module cross-checks that number
-against the workers' own configs and links. If no further failure can be tolerated, it explains why.
+The master reports which workers are ready (in sync and keeping up). It also reports the cluster's fault tolerance,
+which is negative if too many voters have already failed. Because the master's view may be stale, this module
+cross-checks the fault tolerance against the configs and connections that the workers report. If the cluster cannot
+tolerate another failure, the resulting text explains why.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def failover_of(rows: Sequence[Row]) -> Failover:
 
 
 def fault_tolerance_of(rows: Sequence[Row]) -> int | None:
-    """Return how many more voters can fail, or None if no master reports this."""
+    """Return how many more voter failures the cluster can tolerate, or None if no master reports this number."""
     master_row = open_master(rows)
     if master_row is None or master_row.status is None:
         return None
@@ -155,7 +156,7 @@ def _why_not_ready(row: Row) -> str:
 
 
 def _why_not_electable(row: Row, ready: Sequence[Row], quorum: int) -> str:
-    """Explain why the ``ready`` workers cannot elect ``row``, or return "" if they can."""
+    """Explain why the ``ready`` workers cannot elect the node in ``row`` as master. Return "" if they can."""
     if row.priority == 0:
         return f"{row.name} has priority 0"
     if row.status and row.status.failover == "manual":

@@ -1,7 +1,8 @@
-"""Status checks for consumers, the archive and retention. Each returns a warning or None.
+"""Status checks for consumers, the archive and retention. Each check returns a warning or None.
 
-Only the master reports consumers. Before deleting expired records, retention waits for the consumers listed in
-retention.wait_for: an archiver must approve the deletion, whereas a plain consumer only needs to have read the records.
+Retention does not delete expired records until every consumer listed in retention.wait_for is done with them. An
+ordinary consumer only needs to have read the records, whereas an archiver must explicitly approve their deletion. The
+checks take consumer information from the master's status, because workers do not report it.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ def archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:
 
 
 def archive_not_awaited(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Warn if an archiver exists but retention.wait_for is unset on any node."""
+    """Warn if the cluster has an archiver but retention.wait_for is unset on any node.
+
+    Such a node could delete records before they are archived.
+    """
     archives = ", ".join(consumer.name for consumer in master.consumers if consumer.released is not None)
     nodes = ", ".join(row.name for row in rows if row.status and row.status.wait_for_unset)
     if not (archives and nodes):

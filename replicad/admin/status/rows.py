@@ -1,8 +1,8 @@
 """Merge status responses into one row per node.
 
-A row combines the state and problems that a node reports about itself with its entry in another node's status. Every
-status includes an entry for each configured node, but only the master's entries contain the other nodes' health and
-lag.
+Each row combines what a node reports about itself (its state and problems) with what another node reports about it.
+Every status response describes all configured nodes, but only the master's response includes the other nodes' health
+and lag.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Row:
 
     @property
     def _best_entry(self) -> NodeStatus | None:
-        """The node's own view of itself or, if that is unavailable, another node's view of it."""
+        """The node's details as reported by the node itself or, failing that, by another node."""
         if self.status is not None:
             for entry in self.status.nodes:
                 if entry.name == self.name:
@@ -99,7 +99,7 @@ class Row:
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the node failed to respond for a reason other than being behind a proxy."""
+        """Whether the node failed to respond. Nodes that are merely hidden behind a proxy do not count."""
         return self.status is None and not self.is_out_of_reach
 
     @property
@@ -229,8 +229,8 @@ def _links_down(status: Status, responding: Mapping[str, Status]) -> tuple[str, 
 def _lag_of(entry: NodeStatus, status: Status | None) -> int | None:
     """Return the node's lag as reported by the master, or None if it is unknown.
 
-    The master reports size 0 for a node that it has never reached, so that size is trusted only if the node confirms
-    it.
+    The master reports a log size of 0 for any node that it has never contacted. If the reported size is 0, the lag is
+    therefore treated as unknown unless the node itself confirms that its log is empty.
     """
     is_empty = status is not None and status.size == 0
     return entry.lag if entry.size or is_empty else None
@@ -242,7 +242,10 @@ def statuses_of(rows: Iterable[Row]) -> list[Status]:
 
 
 def newest_master(statuses: Iterable[Status]) -> Status | None:
-    """Return the master with the highest epoch, since a deposed master may still claim the role."""
+    """Return the master with the highest epoch.
+
+    There can be more than one, because a deposed master may not yet know that it has been replaced.
+    """
     masters = [status for status in statuses if status.role == "master"]
     return max(masters, key=lambda master: master.epoch, default=None)
 

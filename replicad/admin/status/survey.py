@@ -1,11 +1,11 @@
 """Survey the cluster by requesting every node's status.
 
-One address is enough, because each status lists the configured addresses of all nodes. A second round queries the nodes
-that the first round did not cover.
+One initial address is enough, because each status response lists the addresses of all configured nodes. The remaining
+nodes are then queried in a second round.
 
-The initial address may belong to a proxy, with no direct route from this host to any node. In that case, an unreachable
-address does not imply that the node is down, so the survey queries the proxy repeatedly in an attempt to reach each
-node through it.
+If the initial address belongs to a proxy, this host may have no direct route to any node, so a failed connection does
+not imply that a node is down. In that case, the survey sends repeated requests to the proxy in an attempt to reach
+every node.
 """
 
 from __future__ import annotations
@@ -99,8 +99,8 @@ async def _through_proxy(
     followed = [status.master for status in statuses.values() if status.state == "following" and status.master]
     if followed and not masters:
         raise Unavailable(
-            f"cannot determine the status: {proxy} routes to {', '.join(sorted(statuses))}, and the master"
-            f" {followed[0]} cannot be reached from this host; check from a host that can reach the nodes directly"
+            f"cannot determine cluster status: master {followed[0]} is unreachable ({proxy} routes only to "
+            f"{', '.join(sorted(statuses))}); run the command on a host that can reach the nodes directly"
         )
 
     corrected = dict(responses)
@@ -119,15 +119,15 @@ async def fetch_statuses(
 ) -> dict[str, StatusResult]:
     """Query all addresses concurrently and return each status or error, keyed by address.
 
-    Outstanding requests time out after ``within_s``, or ``straggler_s`` after the first status arrives, whichever is
-    sooner.
+    The overall timeout is ``within_s`` seconds. Once the first status arrives, the remaining requests are allowed at
+    most another ``straggler_s`` seconds.
     """
     responses: dict[str, StatusResult] = {
         address: Unavailable(f"{address}: request timed out") for address in addresses
     }
 
     def wait_at_most(seconds: float) -> None:
-        """Shorten the timeout to ``seconds`` from now, but never extend it."""
+        """Move the deadline to ``seconds`` from now, unless it is already earlier."""
         deadline = asyncio.get_running_loop().time() + seconds
         if deadline < (limit.when() or math.inf) and not limit.expired():
             limit.reschedule(deadline)

@@ -10,7 +10,7 @@ from replicad.core.health import Reason
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The condition of a cluster. ``reason`` and ``remedy`` are empty only if it is OK."""
+    """The overall health of a cluster. ``reason`` and ``remedy`` are always set unless the condition is OK."""
 
     condition: Condition
     reason: str  # stable and machine-readable, unlike ``summary`` and ``remedy``
@@ -21,7 +21,8 @@ class Verdict:
     def accepts_posts(self) -> bool:
         """Whether posts can commit at the default write concern.
 
-        A fork is critical but is reported as the verdict only while the master can still commit.
+        A critical verdict normally means that posts cannot commit. The exception is a fork verdict, which is issued
+        only if the master can still commit.
         """
         return self.condition is not Condition.CRITICAL or self.reason == Reason.FORK
 

@@ -22,9 +22,10 @@ PARENT_CHECK_S = 1.0
 
 
 class Requests:
-    """Executes the client's requests. The client assigns a number to every request, connection and stream.
+    """Executes the requests that the client sends to the helper process.
 
-    Each request names a public method of this class. For coroutine methods, the result or error is sent back.
+    Each request invokes a public method of this class. If the method is a coroutine, its result or error is sent back
+    to the client. Requests, connections and gRPC streams are identified by numbers that the client assigns.
     """
 
     def __init__(self) -> None:
@@ -51,7 +52,7 @@ class Requests:
             self.link.send(number, InternalError(f"a call in the helper process failed: {error!r}"))
 
     async def greet(self) -> None:
-        """Do nothing. The response confirms that the helper is running."""
+        """Handle a no-op request, which the client sends to check that the helper process is running."""
 
     async def ready(self, connection: int, address: str, token: str, tls: ClientTls | None) -> None:
         """Wait until the connection with this number is ready, creating it on first use."""

@@ -12,10 +12,13 @@ _LENGTH = struct.Struct(">I")
 
 
 class ProcessLink(asyncio.Protocol):
-    """Sends and receives pickled tuples. The socket is unnamed, so only the two processes can write to it."""
+    """Exchanges pickled tuples between a client and its helper process.
+
+    Unpickling is safe here because the socket is unnamed, so no other process can write to it.
+    """
 
     def __init__(self, on_tuple: Callable[..., None], on_close: Callable[[], None]) -> None:
-        """``on_tuple`` is called with the items of each tuple, and ``on_close`` when the socket is closed."""
+        """Set the callbacks: ``on_tuple`` receives each incoming tuple's items, and ``on_close`` runs on disconnect."""
         self._on_tuple = on_tuple
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None

@@ -1,11 +1,12 @@
 """Connections that relay RPCs through a helper process, because gRPC cannot run after a fork or under gevent.
 
-The helper (:mod:`replicad.client.fork.helper`) only forwards bytes. IDs, batching, retries, timeouts and encryption
-remain in the client, which treats a dead helper like a lost connection: it starts a new one and resends the same IDs.
+The helper (:mod:`replicad.client.fork.helper`) only forwards bytes, while the client still handles IDs, batching,
+retries, timeouts and encryption. If the helper dies, the client treats this like a lost connection: it starts a new
+helper and resends the pending messages with the same IDs.
 
-These classes are drop-in replacements for the ones in :mod:`replicad.client.connection`. Each operation sends a request
-number, a helper method name and its arguments over a socket, and the response carries the same number. gRPC methods are
-identified only by path, so adding one requires no change to this package.
+The classes in this module are drop-in replacements for those in :mod:`replicad.client.connection`. Each operation sends
+a request number, a helper method name and arguments over a socket, and the response carries the same number. gRPC
+methods are identified only by path, so adding a gRPC method requires no change to this package.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class Helper:
         return waiter
 
     def _forget(self, number: int) -> None:
-        """Remove a finished request, notifying the helper if it was canceled."""
+        """Stop tracking a finished request. If the request was canceled, tell the helper process to cancel it too."""
         if self._waiters.pop(number).cancelled():
             self.send("cancel", number)
 
@@ -151,9 +152,9 @@ def _kill_and_reap(pid: int) -> None:
 
 
 def _close_in_child(link: socket.socket) -> None:
-    """Close a forked child's copy of the socket to the parent's helper process.
+    """After a fork, close the child's inherited copy of the socket to the helper process.
 
-    Otherwise a child that drops privileges could use the socket to run code in the still-privileged helper.
+    Otherwise, a child that drops privileges could use the socket to run code in the still-privileged helper.
     """
     if link.fileno() >= 0:
         os.close(link.detach())  # if uvloop is using the socket, close() would only mark it as closed
@@ -195,7 +196,7 @@ class RelayedStream:
         return True
 
     async def _request(self, name: str, argument: object) -> object:
-        """Send the helper a request for this stream. :meth:`cancel` interrupts the wait."""
+        """Send the helper a request for this gRPC stream and wait until it responds or :meth:`cancel` is called."""
         waiter = self._helper.request(name, self.number, argument)
         self._waiters.add(waiter)
         try:
@@ -235,9 +236,10 @@ class RelayedConnection(Connection):
 
     @contextmanager
     def _connecting_step(self, obstacle: str) -> Iterator[None]:
-        """Track why there is no connection yet, so that a caller that times out can report it.
+        """Wrap one step of connection setup, recording the reason to report if a caller times out.
 
-        The reason is ``obstacle`` while the step is running, or the step's error if it fails.
+        While the step is running, the reported reason is ``obstacle``. If the step fails, its error is reported
+        instead.
         """
         self._check_open()
         self._step_obstacle = f"{self.address}: {obstacle}"
@@ -304,7 +306,7 @@ class RelayedConnections(Connections):
         return self.helper
 
     def _refresh_settings(self) -> bool:
-        """Check whether a helper is now needed or the TLS files have changed. Return True if either is the case."""
+        """Return whether connections must be replaced because the TLS files changed or a helper is now required."""
         if not self._relays and os_fork.needs_helper():  # gevent may patch the program after the first RPC
             self._relays = True
             return True

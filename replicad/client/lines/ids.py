@@ -1,8 +1,10 @@
-"""Deterministic line IDs, which let the log deduplicate a repeated run.
+"""Deterministic message IDs for input lines, so that posting the same input again does not create duplicates.
 
-:class:`LineIds` derives each ID from the line number, starting at 1, and :class:`TextIds` from the line's content.
+:class:`LineIds` derives each ID from the line number (starting at 1), whereas :class:`TextIds` derives it from the
+line's content.
 
-Because these IDs are predictable, another writer can *take* one by posting something else under it first.
+Because these IDs are predictable, another writer may use one first for a different message. Such an ID is said to be
+*taken*.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ ID_DIGITS = 32  # hex digits of SHA-256; 128 bits make collisions practically im
 
 
 class LineIds:
-    """Sequential UUIDs. To resume a run, post the same lines with the same first ID."""
+    """Assigns sequential UUIDs to input lines. To resume after a failure, repost the input with the same first ID."""
 
     def __init__(self, first_id: str | None, *, stream: str = "") -> None:
         """Start the sequence at ``first_id`` (default: a new UUID). Raises ValueError if ``first_id`` is not a UUID."""
@@ -33,9 +35,11 @@ class LineIds:
         self._may_resume = first_id is not None  # an earlier run may have used the same IDs
 
     def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
-        """Return whether another writer caused the conflict, rather than an earlier run with different input.
+        """Return whether an ID conflict was caused by another writer.
 
-        ``after_new_lines`` means that a preceding line was not yet in the log, so no earlier run got this far.
+        The other possible cause is an earlier run of the command with the same first ID but different input.
+        ``after_new_lines`` rules this out: it means that a preceding line was new to the log, so no earlier run reached
+        the conflicting line.
         """
         del conflict
         return after_new_lines or not self._may_resume
@@ -51,10 +55,11 @@ class LineIds:
 
 
 class TextIds:
-    """Derives each ID from a hash of the line and headers, so that the input can resume anywhere after a restart.
+    """Derives each ID from a hash of the line and headers, so that posting can resume at any line after a restart.
 
-    The IDs start with "0-" so that they sort before every UUIDv7. The log can skip the disk lookup for a new ID only if
-    it is greater than all existing IDs, so hashes that sorted last would slow down every client's posts.
+    The IDs start with "0-" so that they sort before every UUIDv7. This matters because a node can skip the on-disk
+    duplicate check only if a new ID is greater than all existing IDs. If a hashed ID sorted after the UUIDs, it would
+    defeat this optimization for every client.
     """
 
     def __init__(self, headers: Mapping[str, str]) -> None:

@@ -26,7 +26,7 @@ from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLa
 
 
 class _Piece(bytes):
-    """A fragment of a split line, other than the last. The type indicates that the line is not yet complete."""
+    """A non-final fragment of a line that was split. This separate type signals that more fragments will follow."""
 
     __slots__ = ()
 
@@ -101,14 +101,14 @@ class LinePoster:
 
     @property
     def applied(self) -> Applied:
-        """Whether the lines that were read are in the log."""
+        """Whether the lines read so far are in the log. This is UNKNOWN as long as any line is in flight."""
         if self._in_flight:
             return Applied.UNKNOWN
         return Applied.YES if self.counts.confirmed else Applied.NO
 
     @property
     def waited_s(self) -> float:
-        """The number of seconds for which lines have been in flight without any being confirmed."""
+        """How many seconds posting has been waiting for the next confirmation, or 0 if no lines are in flight."""
         return time.monotonic() - self._waiting_since if self._in_flight else 0.0
 
     async def post(self, client: AsyncClient, descriptor: int) -> AsyncIterator[list[Posted]]:
@@ -131,7 +131,7 @@ class LinePoster:
                     raise error
 
     async def _repost_taken(self, client: AsyncClient, results: list[PostResult]) -> list[PostResult]:
-        """Repost each message whose ID another writer has used, under a new ID. Return the updated results."""
+        """Repost messages under new IDs if another writer has used their original IDs. Return the updated results."""
         conflicts: list[IdConflict] = []
         substitutes: dict[int, NewMessage] = {}  # by index in results
         for index, (result, message) in enumerate(zip(results, self._in_flight, strict=False)):
@@ -195,7 +195,7 @@ class LinePoster:
 
 
 def _until_first_error(results: Sequence[PostResult]) -> list[Posted]:
-    """Return the results before the first error. Only these count as confirmed."""
+    """Return the results that precede the first error, since no line after a failed line counts as confirmed."""
     posted = []
     for result in results:
         if not isinstance(result, Posted):

@@ -16,7 +16,10 @@ _UTF8_CONTINUATION = range(0x80, 0xC0)  # the range of UTF-8 continuation bytes
 
 
 class UnreadableInput(Exception):
-    """The input could not be read. Not an OSError, to distinguish it from socket and output errors."""
+    """Raised when the input cannot be read.
+
+    This does not inherit from OSError, so that callers can distinguish it from socket and output errors.
+    """
 
     def __init__(self, error: OSError) -> None:
         super().__init__(error)
@@ -63,7 +66,8 @@ async def read_lines(
 async def read_chunks(descriptor: int) -> AsyncIterator[bytes]:
     """Yield data as soon as it is available, without blocking the event loop. Raises UnreadableInput.
 
-    The descriptor is left in blocking mode because it may be shared with other programs, as a terminal is.
+    The descriptor is not switched to non-blocking mode, because that would affect any other programs that share it (for
+    example, if it is a terminal).
     """
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()

@@ -68,7 +68,7 @@ class Lanes:
         self._lanes: dict[LaneKey, Lane] = {}  # in round-robin order
 
     def add(self, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> asyncio.Future[Posted]:
-        """Add a message to the lane's open frame and return a future for its result."""
+        """Add a message to the frame currently being filled, and return a future for the message's result."""
         lane = self.of(key)
         frame = lane.open
         now = self._loop.time()
@@ -94,7 +94,7 @@ class Lanes:
         insort(self.of(frame.key).ready, frame, key=lambda queued: queued.first_sequence or inf)
 
     def of(self, key: LaneKey) -> Lane:
-        """Return the lane for this key, creating it if necessary."""
+        """Return the send queue for a write concern and timeout, creating it if necessary."""
         lane = self._lanes.get(key)
         if lane is None:
             if len(self._lanes) >= _IDLE_LANES:
@@ -105,7 +105,7 @@ class Lanes:
         return lane
 
     def take(self) -> PendingFrame | None:
-        """Remove and return the next frame to send, if any, serving the lanes round-robin."""
+        """Remove and return the next frame to send, if any, serving the send queues in round-robin order."""
         for key, lane in self._lanes.items():
             if lane.in_flight_bytes >= WINDOW_BYTES or lane.pauses:
                 continue

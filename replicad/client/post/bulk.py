@@ -34,7 +34,7 @@ Submit = Callable[[Part], asyncio.Future[list[PostResult]]]
 
 
 class Waiter(Protocol):
-    """An asyncio future, or a call running in the blocking client's thread."""
+    """A pending operation that can be canceled: an asyncio future, or a call in the blocking client's thread."""
 
     def cancel(self) -> bool: ...
 
@@ -45,8 +45,8 @@ W = TypeVar("W", bound=Waiter)
 class UnreadWarning:
     """Emits a warning if a ``post_many`` generator is discarded without ever being iterated.
 
-    This resembles Python's "never awaited" warning. Create the object directly in ``post_many``, so that the warning
-    points to that method's caller.
+    This resembles Python's "never awaited" warning. Instantiate this class directly in ``post_many``; otherwise the
+    warning will not point to the line that called ``post_many``.
     """
 
     def __init__(self) -> None:
@@ -69,10 +69,10 @@ class UnreadWarning:
 
 
 def submit_ahead(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> Generator[W, None, None]:
-    """Submit the messages in frames and yield their futures in input order.
+    """Submit the messages in frames and yield one future per frame, in input order.
 
-    An error from the input or from ``submit`` is deferred until all earlier futures have been yielded, because those
-    frames may be in the log. Closing the generator cancels any futures not yet yielded.
+    If ``messages`` or ``submit`` raises an exception, the futures of the frames already submitted are yielded first,
+    because those frames may have reached the log. Closing the generator cancels any futures not yet yielded.
     """
     in_flight: deque[W] = deque()
     error: Exception | None = None
@@ -177,7 +177,10 @@ class _Feed:
 
 
 def check_results(results: Iterable[PostResult]) -> None:
-    """Raise the first error that is not specific to one message, since later messages would fail too."""
+    """Raise the first error in ``results`` that would make later messages fail too.
+
+    Errors that affect only one message, such as an ID conflict, are not raised.
+    """
     for result in results:
         if (
             not isinstance(result, (Posted, BadRequest, TooLarge, IdConflict))

@@ -95,7 +95,7 @@ class EncryptedPosts:
         return results
 
     async def _post(self, send: Send, key: LaneKey, message: Plaintext, sealed: Sealed) -> Posted:
-        """Post one ciphertext, handling errors that encryption may have caused."""
+        """Post one encrypted message, handling IdConflict and TooLarge because encryption itself can cause them."""
         deadline = asyncio.get_running_loop().time() + key.timeout_s
         try:
             return await send(key, message.id, sealed.payload, sealed.headers)
@@ -126,9 +126,10 @@ class EncryptedPosts:
     # --- conflicts --------------------------------------------------------------------------------------------------
 
     async def _same_message(self, conflict: IdConflict, message: Plaintext, deadline: float) -> Sealed:
-        """Return the conflicting record's ciphertext if it decrypts to ``message``, and raise ``conflict`` otherwise.
+        """Return the stored ciphertext if the conflicting record decrypts to ``message``. Otherwise raise IdConflict.
 
-        If the two cannot be compared, the error's ``applied`` attribute is set to unknown.
+        If the record cannot be read or decrypted, it may still match, so the error's ``applied`` attribute is set to
+        ``UNKNOWN``.
         """
         try:
             async with asyncio.timeout_at(deadline):
@@ -179,7 +180,7 @@ async def decrypt_batches(batches: RecordBatches, encryption: Encryption) -> Rec
 
 
 def _unknown_conflict(conflict: IdConflict, reason: str) -> ServiceError:
-    """Copy the conflict with ``applied`` set to unknown, because the stored record may contain the same plaintext."""
+    """Return a copy of ``conflict`` with an unknown outcome, because the stored record may be the same message."""
     error = copy_error(
         conflict,
         f"{conflict.message} (the stored record may be an encrypted copy of this message, but they can't be compared:"

@@ -88,7 +88,7 @@ class PendingFrame:
             self._deliver(outcomes)
 
     def fail(self, error: ServiceError) -> None:
-        """Fail every message with a copy of the error, setting ``applied`` to account for earlier attempts."""
+        """Fail every message with a copy of ``error``. See :func:`final_error` for how ``applied`` is set."""
         self.settle([error] * len(self.ids))
 
     def split(self, *groups: Sequence[int]) -> list[CallsFrame]:
@@ -118,9 +118,9 @@ class PendingFrame:
 
 
 class CallsFrame(PendingFrame):
-    """A frame that batches individual ``post`` calls, each of which waits for its own message.
+    """A frame that batches individual ``post`` calls. Each caller waits only for the result of its own message.
 
-    Empty IDs are replaced with new UUIDv7s when the frame is first sent.
+    Messages without an ID are assigned a UUIDv7 when the frame is first sent.
     """
 
     def __init__(self, key: LaneKey, *, deadline: float, closes_at: float = 0.0) -> None:
@@ -184,8 +184,9 @@ class BulkFrame(PendingFrame):
 def final_error(frame: PendingFrame, error: ServiceError, index: int) -> ServiceError:
     """Return the error to report for the message at ``index``.
 
-    If an earlier attempt received no response, a later rejection does not prove that the message is absent from the
-    log, because limits and voters may have changed in between. Only an IdConflict proves that.
+    If an earlier attempt received no response, a rejection is reported as an unknown outcome: that attempt may have
+    succeeded before the limits or the voters changed. IdConflict is the exception, because it proves that the message
+    is not in the log.
     """
     final = copy_error(error, id=frame.ids[index])
     if frame.maybe_applied and final.applied is Applied.NO and not isinstance(error, IdConflict):

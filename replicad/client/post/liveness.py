@@ -1,8 +1,8 @@
-"""Detect whether a master that has stopped responding to posts has been replaced.
+"""Detect whether an unresponsive master has been replaced.
 
-Silence alone is inconclusive, because a post may simply be waiting for a worker that is down. The client therefore
-opens a PostStream to the other nodes. Only a master accepts it, and its first response contains its epoch. If two nodes
-claim to be the master, the higher epoch wins.
+A missing response does not prove that the master has failed, because the post may simply be waiting for a worker that
+is down. The client therefore tries to open a PostStream to each of the other nodes. Only a master accepts the stream,
+and it reports its epoch in the first response. If two nodes claim to be the master, the higher epoch wins.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ class _FoundMaster(NamedTuple):
 async def wait_for_newer_master(
     stream: PostStream, connections: Connections, address: str, *, known: tuple[str, ...], silence_s: float
 ) -> str | None:
-    """Poll the node at ``address`` for a newer master whenever the stream is silent.
+    """Poll the node at ``address`` for a newer master whenever ``stream`` is unresponsive.
 
     Args:
-        stream: The stream to watch.
+        stream: The post stream to the current master.
         connections: The client's connections.
         address: The node to poll.
-        known: Addresses that other tasks already cover. Redirects to them are ignored.
-        silence_s: How long a frame must wait before polling starts.
+        known: Addresses that other tasks are already monitoring. Redirects to these addresses are ignored.
+        silence_s: How long a frame must wait for a response before polling starts.
 
     Returns:
-        The address of a master with a higher epoch than the stream's, or None if the stream has ended.
+        The address of a master whose epoch is higher than ``stream.epoch``, or None if the stream has ended.
     """
     while not stream.ended:
         if not stream.is_silent(silence_s):

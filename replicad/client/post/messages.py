@@ -54,7 +54,9 @@ def payload_bytes(payload: object) -> bytes:
         try:
             return _to_json(dict(payload)).encode()
         except (TypeError, ValueError, RecursionError) as exc:
-            raise BadRequest(f"payload can't be encoded as JSON: {exc}; convert the value, for example to str") from exc
+            raise BadRequest(
+                f"payload can't be encoded as JSON: {exc}; convert the value to a JSON-serializable type, such as str"
+            ) from exc
     if isinstance(payload, BadRequest):  # from _frozen()
         raise payload
     raise BadRequest(f"payload must be bytes, str or dict, not {type(payload).__name__}")
@@ -69,7 +71,7 @@ def checked_id(message_id: str) -> str:
 
 
 def headers_bytes(headers: Mapping[str, str] | None) -> bytes:
-    """Encode headers canonically. Raises BadRequest if there are too many, or if any is too long or reserved."""
+    """Encode headers canonically. Raises BadRequest if they exceed the count or length limits or use a reserved key."""
     encoded = record_headers_bytes(headers)
     for key in headers or ():
         fault = header_key_fault(key)
@@ -202,7 +204,7 @@ def _all_headers(all_headers: Sequence[Mapping[str, str] | None]) -> list[bytes]
 
 
 def split(content: Content) -> Iterator[Content]:
-    """Split the content into frames of at most FRAME_BYTES. A larger message is placed in a frame alone."""
+    """Split the messages into frames of at most FRAME_BYTES. A message above that size gets a frame of its own."""
     if content.size_bytes <= FRAME_BYTES:
         yield content
         return

@@ -137,7 +137,7 @@ class Poster:
         self._fail_all(Unavailable("the client was closed"))
 
     def _fail_all(self, reason: ServiceError) -> None:
-        """Fail all pending posts, with OutcomeUnknown if they may have been applied and with ``reason`` otherwise."""
+        """Fail each pending post with ``reason``, or with OutcomeUnknown if the post may have been applied."""
         for stream in self._streams:
             for frame in stream.in_flight.values():
                 frame.maybe_applied = True
@@ -189,7 +189,7 @@ class Poster:
     def _is_too_late_to_retry(self, frame: PendingFrame) -> bool:
         """Return whether a rejected frame is too close to its deadline to be retried.
 
-        Such a retry would time out and report an unknown outcome for messages that are known not to be in the log.
+        A last-moment retry would time out, turning a definite rejection into an unknown outcome.
         """
         was_rejected = frame.last_error is not None and not frame.maybe_applied
         return was_rejected and self._left_s(frame) < self._timing.min_retry_left_s

@@ -34,7 +34,8 @@ class PostStream:
     def silent_s(self) -> float:
         """Return how long the oldest in-flight frame has been waiting, or 0.0 if there is none.
 
-        Responses to other frames are ignored, because a replaced master still acknowledges frames with write concern 1.
+        Responses to newer frames do not reset this time, because even a master that has been replaced still
+        acknowledges frames with write concern 1.
         """
         if not self.in_flight:
             return 0.0

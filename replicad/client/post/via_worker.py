@@ -1,6 +1,7 @@
 """Post through a worker when the client cannot connect to the master.
 
-Workers forward only the public PostStream, which is more expensive per message, so this is just a fallback.
+This is only a fallback, because forwarded posts must use the public PostStream RPC, which has a higher per-message
+cost.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """A minimal HTTP server for unauthenticated GET requests, with one request per connection and strict limits.
 
-The server runs in threads so that TLS handshakes do not delay the event loop and a hung loop can still be reported.
+The server runs in its own threads, so TLS handshakes do not delay the event loop, and health checks still receive a
+response if the event loop hangs.
 """
 
 from __future__ import annotations
@@ -201,7 +202,8 @@ def server_context(identity: Identity) -> ssl.SSLContext:
 def _as_file(content: bytes) -> Iterator[str]:
     """Yield the path of a pipe containing ``content``, which must not exceed 1 MiB.
 
-    The ssl module can load keys only from files, and the files on disk may be in the process of being replaced.
+    This is needed because the ssl module can load keys only from a path. The original files cannot be used, because
+    they might be in the middle of being replaced.
     """
     reading, writing = os.pipe()
     try:

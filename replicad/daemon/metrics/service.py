@@ -48,7 +48,7 @@ class Monitoring(Service):
             self._port.http.close()
 
     async def run(self) -> None:
-        """Measure how late a timer fires. Heartbeats and RPCs share the event loop, so they see the same delay."""
+        """Measure event loop lag by checking how late a timer fires. Heartbeats and RPCs suffer the same delay."""
         if self._port is None:
             return
         while True:

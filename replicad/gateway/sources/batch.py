@@ -1,9 +1,9 @@
 """Parse /v1/batch request bodies: batches and files containing JSON or lines of text.
 
-framing.py splits the body into frames, and each frame becomes an entry with the same bytes. JSON pointers in the query
-string specify the event key (``id=``), the values to copy into headers (``header=``) and the location of each
-document's event array (``each=``). Entries that do not have this structure are still stored, but are marked with a
-``Flaw``.
+framing.py splits the body into one frame per event, and each frame becomes the payload of an entry. JSON pointers in
+the query string specify the event key (``id=``), the values to copy into headers (``header=``) and the location of each
+document's event array (``each=``). If an entry does not have the expected structure, it is marked with a ``Flaw`` but
+still stored.
 
 The functions are cooperative generators; see stream.py.
 """
@@ -69,14 +69,15 @@ class Selection:
 def parse_batch(
     stream: Stream, *, selection: Selection, array_pointer: Pointer = (), file: str = ""
 ) -> Iterator[Entry | None]:
-    """Yield the body's entries, or None to pause.
+    """Yield the body's entries. A yielded None lets other requests run.
 
     Args:
         stream: The request body.
         selection: Selects each entry's key and headers.
         array_pointer: Location of the event array in each document (``each=``), or () if unspecified.
-        file: Name of the uploaded file. If set, entries are yielded as the body arrives, and keys default to the file
-            name and position. Otherwise, the body is read in full first and any content is accepted.
+        file: Name of the uploaded file. If set, entries are yielded as the body arrives, and each entry's key defaults
+            to the file name and its position in the file. Otherwise, the body is read in full first and is never
+            rejected because of its content.
 
     Raises:
         ValueError: The file is truncated, or its first entry indicates that the wrong file was uploaded.
@@ -141,7 +142,7 @@ def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
 
 
 def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Pointer) -> Flaw | None:
-    """Return the entry's flaw, or None if the entry has the structure that the sender specified."""
+    """Return why the entry does not have the structure that the request specified, or None if it does."""
     if entry.key is None:
         if frame.kind is FrameKind.BINARY:
             return Flaw.BINARY
@@ -167,19 +168,24 @@ def _is_json(frame: Frame) -> bool:
 
 
 def _check_first_entry(flaw: Flaw) -> None:
-    """Raise ValueError if a flaw in a file's first entry indicates a wrong file or wrong parameters.
+    """Raise ValueError if a file's first entry suggests that the user chose the wrong file or parameters.
 
-    This avoids filling the log with useless records that cannot be deleted. Only files are rejected, because a user can
-    repeat an upload whereas a log shipper would discard its batch.
+    This avoids filling the log with useless records that cannot be deleted. The check applies only to file uploads,
+    because a user can repeat an upload whereas a log shipper would discard a rejected batch.
     """
     if flaw is Flaw.BINARY:
         raise ValueError(
             "the file starts with binary data that is neither gzip nor zstd; unpack the file or remove the binary data"
         )
     if flaw is Flaw.TOO_LARGE:
-        raise ValueError(f"the first entry exceeds {FILE.max_bytes} bytes; use each= to select the array of events")
+        raise ValueError(
+            f"the first entry exceeds {FILE.max_bytes} bytes; if it contains an array of events, select the array "
+            "with the `each` parameter"
+        )
     if flaw is Flaw.NO_ARRAY:
-        raise ValueError("the first document has no array at the each= pointer; fix the pointer or skip this file")
+        raise ValueError(
+            "the first document has no array at the JSON pointer specified by `each`; fix the pointer or skip this file"
+        )
 
 
 def _text_at(value: Any, pointer: Pointer) -> str:

@@ -67,10 +67,10 @@ class Flaw(StrEnum):
 class Entry(NamedTuple):
     """An event received from a source. Resending the event produces an identical entry.
 
-    1. ``key`` identifies the event within its source, or is None if nothing does.
+    1. ``key`` identifies the event within its source, or is None if the event has no identifier.
     2. ``key`` and the ``headers`` values have been sanitized by :func:`short_text`.
-    3. ``hash_in_key`` is the content hash embedded in ``key``, if any. :func:`id_of` masks it.
-    4. ``stream_value`` is the unvalidated value at ``stream_from=``, which routing.py maps to a stream.
+    3. ``hash_in_key`` is the content hash embedded in ``key``, if any. :func:`id_of` masks this hash in the record ID.
+    4. ``stream_value`` is the unvalidated value selected by ``stream_from=``. routing.py maps it to a stream.
     """
 
     key: str | None
@@ -118,12 +118,12 @@ def short_text(text: str) -> str:
 
 
 def key_of(values: Sequence[str]) -> str | None:
-    """Join values into a key. Return None if there are no values or any is missing ("")."""
+    """Join values into an event key. Return None if there are no values or if any value is empty."""
     return short_text("/".join(values)) if values and all(values) else None
 
 
 def marked(entry: Entry, flaw: Flaw) -> Entry:
-    """Return the entry marked with ``flaw``. Entries without a key also record the flaw in a header."""
+    """Return a copy of the entry with ``flaw`` set. If the entry has no key, also record the flaw in a header."""
     # If an entry has a key, its ID depends on its headers. Storing the flaw in a header would change the ID, so
     # resending the event with a corrected each= would store it twice.
     if entry.key is not None:
@@ -142,11 +142,13 @@ def without_tokens(content: bytes) -> bytes:
 
 
 def id_of(entry: Entry, sender: SenderIdentity, *, stream: str = "") -> str:
-    """Derive an entry's ID, or generate a unique ID if the entry has no key.
+    """Derive an entry's ID from its event key and content hash, or generate a unique ID if it has no event key.
 
-    The key distinguishes otherwise identical events and keeps a source's IDs close together in the index. The hash
-    ensures that reusing a key for different content creates a second record rather than a conflict. Every receipt
-    reveals the ID, so without an ID key, anyone holding a receipt can test guesses about the content.
+    The event key distinguishes otherwise identical events and keeps a source's IDs close together in the index. The
+    hash ensures that reusing an event key for different content creates a second record rather than a conflict.
+
+    Receipts reveal the ID and therefore the hash. Unless the hash is protected by the cluster's secret ID key, anyone
+    with a receipt can use it to confirm a guess about the content.
     """
     key, payload, headers, hash_in_key, _, _ = entry
     if key is None:
@@ -168,8 +170,9 @@ def id_of(entry: Entry, sender: SenderIdentity, *, stream: str = "") -> str:
 def id_after_conflict(taken_id: str) -> str:
     """Return the next ID to try after a conflict: ID~2 through ID~4, then an unpredictable ID.
 
-    Another writer must not be able to keep an event out of the log by claiming its ID. The first substitutes are
-    deterministic so that retries are still deduplicated, while the last cannot be claimed in advance.
+    Without these fallbacks, another writer could keep an event out of the log by using its ID first. The numbered IDs
+    are deterministic so that retries are still deduplicated. The final ID is unpredictable so that no other writer can
+    use it first.
     """
     suffix = _SUBSTITUTE.search(taken_id)
     if suffix is None:

@@ -88,7 +88,7 @@ class FrameKind(Enum):
 
 @dataclass(slots=True)  # not frozen, to avoid per-event overhead
 class Frame:
-    """An event's bytes and their position in the body. ``document`` is set if they have already been decoded."""
+    """An event's bytes and its position in the body. ``document`` is the parsed JSON, if already available."""
 
     content: bytes
     position: int
@@ -115,7 +115,7 @@ class _Attempt(Stream):
         return self.read_bytes - unparsed_bytes
 
     def more(self) -> Work[bool]:
-        """Copy the next window from the body. Windows start small and double, which keeps short events cheap."""
+        """Copy the next chunk of the body. Chunks start small and grow, so short events need little copying."""
         start = self.read_bytes
         if start >= WINDOW_BYTES:
             yield
@@ -127,12 +127,12 @@ class _Attempt(Stream):
 
 
 class Framer:
-    """Splits a request body into frames.
+    """Splits a request body into frames, one per event.
 
     Args:
         body: The unconsumed request body.
         array_pointer: Location of the event array in each document, or () if unspecified.
-        events_are_arrays: Whether events are themselves arrays, in which case a line holding one is not split.
+        events_are_arrays: Whether each event is itself a JSON array. If so, such arrays are not split into elements.
         max_bytes: Maximum frame size.
     """
 
@@ -182,9 +182,10 @@ class Framer:
         yield frame
 
     def _simple_lines(self) -> Iterator[Frame | None]:
-        """Fast path for buffered lines that each contain a single object or plain text. Pauses after each window.
+        """Yield frames for buffered lines that each contain a single JSON object or plain text.
 
-        Produces the same frames as :meth:`_next_frames`, but is several times faster.
+        This fast path produces the same frames as :meth:`_next_frames`, but is several times faster. It lets other
+        requests run after each window of input.
         """
         body = self._body
         while whole_lines := body.data[: body.data.rfind(b"\n", 0, WINDOW_BYTES) + 1]:
@@ -208,7 +209,10 @@ class Framer:
             yield None
 
     def _object(self) -> Work[Frame]:
-        """Consume the next JSON object (rule 2) or, if it is malformed, the lines that belong to it (rule 3)."""
+        """Consume the next JSON object. If it is malformed, consume its first line and any indented lines after it.
+
+        These are rules 2 and 3 in the module docstring.
+        """
         size_bytes = yield from self._measure(json_stream.skip_value)
         if size_bytes:
             end = yield from self._body.match(_AFTER_VALUE, size_bytes)
@@ -239,7 +243,7 @@ class Framer:
         return is_small(content) and decoded(content) is None
 
     def _is_array_of_events(self) -> Work[bool]:
-        """Return whether the input at the current position looks like an array of events. Does not use ``each=``."""
+        """Return whether the next value looks like an array of events, judging by its content alone."""
         body = self._body
         empty_page = _EMPTY_PAGE if self._has_arrays else _EMPTY_FIRST_PAGE
         looks_like_one = (yield from body.match(_ARRAY_OF_OBJECTS)) or (yield from body.match(empty_page))
@@ -288,7 +292,10 @@ class Framer:
         body.skip(end_with_space or end)
 
     def _line_or_binary(self) -> Work[Frame]:
-        """Consume binary data up to the next text line (rule 4), or one line including its indentation (rule 5)."""
+        """Consume binary data up to the next line of text, or else a single line including its indentation.
+
+        These are rules 4 and 5 in the module docstring.
+        """
         body = self._body
         yield from body.fill(SAMPLE_BYTES)
         if _begins_with_binary(bytes(body.data[:SAMPLE_BYTES])):

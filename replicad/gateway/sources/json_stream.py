@@ -56,7 +56,7 @@ _DECODE = _DECODER().raw_decode
 
 
 class Value(NamedTuple):
-    """A raw JSON value. If truncated, it includes the length and SHA-256 hash of the discarded bytes."""
+    """A raw JSON value. If it was truncated, the length and SHA-256 hash of the discarded bytes are recorded too."""
 
     content: bytes
     cut_bytes: int = 0
@@ -95,7 +95,7 @@ _DECODE_UNIQUE = _DECODER(object_pairs_hook=_unique_members).raw_decode
 def decoded(text: bytes, *, unique: bool = False) -> Any:
     """Decode JSON, keeping numbers as strings. Return None if the input is invalid.
 
-    If an object repeats a name, the last value wins. With ``unique``, the value is None instead.
+    If an object contains a duplicate key, the last value wins. If ``unique`` is set, that key maps to None instead.
     """
     decode = _DECODE_UNIQUE if unique else _DECODE
     stripped = text.decode(errors="replace").strip(" \t\r\n")
@@ -107,9 +107,10 @@ def decoded(text: bytes, *, unique: bool = False) -> Any:
 
 
 def value_at(content: bytes, pointer: Pointer, *, unique: bool = False) -> Work[bytes | None]:
-    """Return the raw bytes of the first value at the pointer, or None if there is none.
+    """Return the raw bytes of the value at the JSON pointer, or None if it does not exist.
 
-    With ``unique``, the content must be a single document with no duplicate names along the pointer's path.
+    If a key on the pointer's path is duplicated, its first occurrence is used. If ``unique`` is set, such a duplicate
+    raises ValueError instead, as does any data after the document.
     """
     stream = Stream(content)
     if not (yield from _go_to(stream, pointer)):
@@ -156,7 +157,10 @@ def _collect_scalars(
 
 
 def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
-    """Yield an object's (name, value) pairs, or None to pause. Other JSON types produce no pairs."""
+    """Yield a JSON object's (name, value) pairs. If the content is not an object, no pairs are produced.
+
+    A yielded None lets other requests run.
+    """
     stream = Stream(content)
     if (yield from _peek(stream)) != b"{":
         return
@@ -168,9 +172,9 @@ def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
 
 
 def _steps(stream: Stream) -> Iterator[str | None]:
-    """Iterate over the next object or array, yielding each member name or index, or None to pause.
+    """Yield the member names of the next JSON object, or the indexes of the next array.
 
-    After each name or index, the caller must consume the corresponding value.
+    After each name or index, the caller must consume the corresponding value. A yielded None lets other requests run.
     """
     is_object = (yield from _peek(stream)) == b"{"
     stream.at += 1
@@ -190,7 +194,7 @@ def _name(stream: Stream) -> Work[str | None]:
     """Read an object member's name and the colon after it. Return None if the name exceeds NAME_BYTES."""
     name = yield from _value(stream, keep_bytes=NAME_BYTES)
     if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
-        raise ValueError("an object member has no name")
+        raise ValueError("a JSON object member has no name")
     return None if name.cut_bytes else str(_DECODE(name.content.decode(errors="replace"))[0])
 
 
@@ -202,9 +206,9 @@ def check_one_value(content: bytes) -> Work[None]:
 
 
 def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsize) -> Iterator[Value | None]:
-    """Yield the elements of the array at the pointer, truncated to ``keep_bytes``, or None to pause.
+    """Yield the elements of the array at the JSON pointer, then consume the rest of the input.
 
-    The rest of the input is consumed afterward.
+    Each element is truncated to ``keep_bytes``. A yielded None lets other requests run.
     """
     yield from enter_array(stream, pointer)
     has_more = not (yield from _take(stream, b"]"))
@@ -220,7 +224,7 @@ def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsi
 def enter_array(stream: Stream, pointer: Pointer) -> Work[None]:
     """Advance to the first element of the array at the pointer."""
     if not ((yield from _go_to(stream, pointer)) and (yield from _take(stream, b"["))):
-        raise ValueError(f"no array at /{'/'.join(pointer)}")
+        raise ValueError(f"expected a JSON array at /{'/'.join(pointer)}")
 
 
 def leave_array(stream: Stream, pointer: Pointer) -> Work[None]:
@@ -407,12 +411,12 @@ def _scan(data: bytes, at: int, depth: int, in_string: bool) -> tuple[int, int, 
 
 
 def _skip_pieces(data: bytes, at: int, depth: int) -> tuple[int, int]:
-    """Skip ahead in chunks, stopping before the chunk in which the value ends.
+    """Skip ahead in chunks, stopping before the chunk in which the JSON value ends.
 
     Return the updated ``at`` and ``depth``. The new position is never inside a string.
 
-    An attacker could fill an event with brackets to make the sender's request time out. This function avoids a
-    per-bracket Python loop, which makes it twenty times faster than :func:`_scan`.
+    This is twenty times faster than :func:`_scan`, which loops over every bracket in Python. Without it, an attacker
+    could make a log shipper's request time out by filling an event with brackets.
     """
     piece_bytes = PIECE_BYTES
     while True:

@@ -1,7 +1,7 @@
 """Parse Kubernetes audit webhook requests, which contain an audit.k8s.io/v1 EventList.
 
-Kubernetes API clients control much of an event, including its auditID. The list has no size or depth limit, so that a
-client cannot hide an event by making it too large or too deeply nested.
+Kubernetes API clients control much of an event's content, including its auditID. The parser therefore does not limit
+the size or nesting depth of the list. Otherwise, a client could keep an event out of the log by exceeding the limit.
 
 The parser is a cooperative generator; see stream.py.
 """

@@ -87,11 +87,13 @@ def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
             yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index=record_count)
     if not record_count and not has_unknown_form and not (yield from _is_empty(content, encoding)):
         # Reporting success would hide the fact that nothing was stored.
-        raise ValueError("found unknown fields instead of resourceLogs[].scopeLogs[].logRecords; send OTLP 1.x logs")
+        raise ValueError(
+            "expected resourceLogs[].scopeLogs[].logRecords, but found unknown fields; send logs in OTLP 1.x format"
+        )
 
 
 def _is_empty(content: bytes, encoding: Encoding, *, level: int = 0) -> Work[bool]:
-    """Return whether this part of a request contains no records, even in unknown fields."""
+    """Return whether an OTLP message contains neither log records nor unknown fields that might contain some."""
     if level == len(_LEVELS) or not (yield from encoding.has_only(content, _LEVELS[level])):
         return False
     for child in encoding.children(content, _LEVELS[level][0]):
@@ -102,7 +104,7 @@ def _is_empty(content: bytes, encoding: Encoding, *, level: int = 0) -> Work[boo
 
 
 def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None]:
-    """Yield a resource's log records with the resource and scope attached, or None to pause."""
+    """Yield a resource's log records with the resource and scope attached. A yielded None lets other requests run."""
     encoded_resource = yield from encoding.child(resource_logs, "resource")
     resource = _decode_fields(encoded_resource, "resource", encoding)
     for scope_logs in encoding.children(resource_logs, "scopeLogs"):
@@ -161,7 +163,7 @@ def _has_precise_time(record: Fields) -> bool:
 
 
 def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:
-    """Return a log record's non-empty fields. A body such as 0 or "" is meaningful and is kept."""
+    """Return a log record's fields, omitting empty ones. The body is kept even if it is 0 or ""."""
     fields = _without_empty({"time": _time_text(time), "observed_time": _time_text(observed_time), **others})
     return fields if body is None else fields | {"body": body}
 
@@ -173,7 +175,7 @@ def _without_empty(fields: Mapping[str, object]) -> Fields:
 def _time_text(time_ns: int) -> str:
     """Format a timestamp as RFC 3339, or return "" if it is unset.
 
-    A string is used because many JSON parsers would round a timestamp in nanoseconds.
+    Timestamps are stored as strings because many JSON parsers would lose precision on an integer count of nanoseconds.
     """
     if not 0 <= time_ns < 1 << 64:
         raise ValueError("timestamp out of range")
@@ -200,7 +202,7 @@ def _deeper(depth: int) -> int:
 
 
 def _protobuf_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    """Yield each value of the named field, and None (a pause) for every other field."""
+    """Yield each value of the named field. For any other field, yield None to let other requests run."""
     for number, value in fields_in(memoryview(content), "OTLP"):
         yield bytes(value) if number == _FIELD_NUMBERS[name] and value is not None else None
 
@@ -291,7 +293,10 @@ _PROTOBUF_SCALARS: Mapping[str, Callable[[Any], object]] = {
 
 
 def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    """Yield the elements of every array called ``name``, or None to pause. Missing and null arrays are skipped."""
+    """Yield the elements of every array called ``name``, treating a missing or null array as empty.
+
+    A yielded None lets other requests run.
+    """
     if name == "resourceLogs":  # top level: reject trailing data, which would otherwise be lost
         yield from check_one_value(content)
     for member in members_of(content):
@@ -305,9 +310,10 @@ def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
 
 
 def _json_has_only(content: bytes, names: tuple[str, ...]) -> Work[bool]:
-    """Return whether the content is an object in which only the fields in ``names`` could contain log records.
+    """Return whether ``content`` is a JSON object with no unknown fields that might contain log records.
 
-    Unknown scalar fields are tolerated alongside a known field, because later OTLP versions may add some.
+    ``names`` lists the known fields. If at least one is present, unknown scalar fields are tolerated, because later
+    OTLP versions may add such fields.
     """
     has_known = False
     has_unknown = False

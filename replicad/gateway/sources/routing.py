@@ -40,11 +40,11 @@ class Routing:
     allowed: Streams = ALL_STREAMS
 
     def for_token(self, allowed: Streams) -> Self:
-        """Return this routing restricted to a token's streams.
+        """Return a copy of this routing that is restricted to the streams that a token can access.
 
         Raises:
-            Forbidden: The token cannot access the default stream. This is checked even if no entry needs that stream
-                yet, so that the error appears during setup rather than when an unusual entry blocks the sender.
+            Forbidden: The token cannot access the default stream. This is checked up front so that the mistake is
+                caught during setup. Otherwise, the first unroutable entry would block the sender later.
         """
         default = self.default or allowed.only_name
         if allowed.includes(default):

@@ -43,14 +43,14 @@ class Stream:
         self._taken_bytes = len(self.data)  # bytes of that part already copied into the window
 
     def add(self, part: bytes) -> None:
-        """Supply the next part, or b"" for EOF. The stream must be new or waiting."""
+        """Supply the next chunk of the body, or b"" for EOF. Call only on a new stream or if ``is_waiting`` is set."""
         self._part = part
         self._taken_bytes = 0
         self.is_complete = not part
         self.is_waiting = False
 
     def more(self) -> Work[bool]:
-        """Pause, then discard the parsed bytes and refill the window. Return False at EOF."""
+        """Let other requests run, then discard the parsed bytes and refill ``data``. Return False at EOF."""
         yield
         while self._taken_bytes == len(self._part) and not self.is_complete:
             self.is_waiting = True

@@ -1,9 +1,10 @@
 """Describe a config for audit records and detect changes to it.
 
-An *entry* is a JSON object that describes one node, key, token or retention setting. Entries are compared by
-fingerprint, so a modified entry appears as a removal and an addition.
+An *entry* is a JSON object that describes one node, key, token or retention setting. Entries are compared by hash, so a
+modified entry appears as a removal and an addition.
 
-A former key is valid only for records below its ``until`` offset. Nodes know the ID key only by its fingerprint.
+In the entry for a retired signing key, ``until`` is the offset at which the key stops being valid. The gateways' ID key
+is represented by its fingerprint, because nodes never see the key itself.
 """
 
 from __future__ import annotations
@@ -55,9 +56,9 @@ def changes_between(before: Entries | None, now: Entries) -> Iterator[dict[str, 
 
 
 def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
-    """Return the config entries tracked for one ``audit.events`` value.
+    """Return the config entries that are audited for one of the event types in ``audit.events``.
 
-    The result is empty for "master", "logins" and "reads", which do not describe the config.
+    The result is empty for "master", "logins" and "reads", because those event types are unrelated to the config.
     """
     if kind == "nodes":
         return {_fingerprint(entry): entry for entry in _nodes(config)}
@@ -75,9 +76,10 @@ def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
 
 
 def _fingerprint(entry: Mapping[str, Any], *, secret: str = "") -> str:
-    """Return a hash of an entry and ``secret``.
+    """Hash a config entry together with ``secret``.
 
-    Passing a token's hash as ``secret`` makes it possible to detect a replaced token without recording that hash.
+    For a token, pass the token's hash as ``secret``. The result then changes if the token is replaced, even though the
+    token's hash never appears in an audit record.
     """
     return sha256(to_json([entry, secret]).encode()).hexdigest()
 

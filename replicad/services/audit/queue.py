@@ -31,11 +31,12 @@ class AuditQueue:
     """Audit events waiting to be posted.
 
     1. An event's ID and payload stay the same until the master confirms it, so it is always safe to resend.
-    2. The queue holds at most ``max_events``. Further events are dropped, and a ``dropped`` event is queued as soon as
-       there is room.
-    3. ``recorded_config`` is saved together with the events that describe its changes, so a restart never repeats or
-       skips a change.
-    4. Read records are never dropped, and reduce the capacity for other events by at most a quarter of ``max_events``.
+    2. The queue holds at most ``max_events`` events. Further events are dropped, and the loss is reported in a
+       ``dropped`` event as soon as there is room.
+    3. ``recorded_config`` is saved together with the events that describe its changes, so a restart never causes a
+       config change to be recorded twice or missed.
+    4. "read" events are never dropped. They reduce the space available to other events by at most a quarter of
+       ``max_events``.
     """
 
     def __init__(self, data_dir: Path, *, log: Logger, max_events: int = MAX_EVENTS) -> None:
@@ -76,7 +77,7 @@ class AuditQueue:
         self._mark_dirty()
 
     def add_read(self, fields: Mapping[str, object]) -> None:
-        """Queue an audit record of reads. Except during shutdown, check :attr:`has_room_for_read` first."""
+        """Queue a "read" audit event. Unless the node is shutting down, check :attr:`has_room_for_read` first."""
         event = _new_event(READ_EVENT, fields)
         invariant(len(event.payload) <= PAYLOAD_BYTES, "a read record exceeds the master's size limit")
         self.events.append(event)
@@ -86,7 +87,7 @@ class AuditQueue:
 
     @property
     def has_room_for_read(self) -> bool:
-        """Whether there is room for another read record of any size."""
+        """Whether the queue has room for another "read" audit event of the maximum size."""
         return self.room > 0 and self._reads < self._max_reads and self._reads_bytes + PAYLOAD_BYTES <= READS_BYTES
 
     def _count_reads(self) -> None:
@@ -133,7 +134,7 @@ class AuditQueue:
     def is_saved(self) -> bool:
         """Whether the queue is unchanged since the last attempt to save it.
 
-        This is true even if the attempt failed, so that callers do not retry in a tight loop.
+        A failed attempt also counts, so that callers do not retry in a tight loop.
         """
         return self._saved_version == self._version
 

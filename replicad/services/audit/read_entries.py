@@ -1,6 +1,6 @@
 """Aggregate read activity into the entries of a "read" audit record (docs/understand/formats.md).
 
-Most of the content is controlled by callers, so the JSON size of each part is limited.
+Clients control most of an entry's content, such as the search filter, so its fields are limited in size.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Entry:
             self.offsets = joined(self.offsets)
 
     def exceeds(self, recorded: Entry | None, *, client_records_end: int) -> bool:
-        """Return whether this entry searched any client records that the earlier entry ``recorded`` did not."""
+        """Return whether this entry's searches extended to client records beyond those in the ``recorded`` entry."""
         searched = range(self.searched.start, min(self.searched.stop, client_records_end))
         inspected = range(self.inspected.start, min(self.inspected.stop, client_records_end))
         if recorded is None:
@@ -160,7 +160,10 @@ class Entry:
 
 
 def joined(ranges: Iterable[range], limit: int = MAX_RANGES) -> list[range]:
-    """Merge ranges into at most ``limit`` sorted ranges. If there are too many, join those closest together."""
+    """Merge offset ranges into a sorted list of at most ``limit`` ranges.
+
+    If too many disjoint ranges remain, the ranges separated by the smallest gaps are combined.
+    """
     starts: list[int] = []
     stops: list[int] = []
     for offsets in sorted(ranges, key=attrgetter("start")):
@@ -186,7 +189,10 @@ def _without_empty(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _cut(text: str, max_bytes: int) -> str:
-    """Truncate ``text`` so that its JSON encoding fits in ``max_bytes``. An escaped character can take 12 bytes."""
+    """Truncate ``text`` so that its JSON encoding fits in ``max_bytes``.
+
+    Counting characters is not enough, because JSON escaping can expand one character to 12 bytes.
+    """
     text = text[:max_bytes]
     while (size_bytes := len(to_json(text))) > max_bytes:
         text = text[: len(text) * max_bytes // size_bytes]

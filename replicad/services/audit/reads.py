@@ -1,18 +1,18 @@
 """Count reads and denied requests in memory and write the counts to audit records (docs/operate/audit.md).
 
-Each token or certificate has an *account*, with one entry per combination of address, method and filter. Accounts are
-checked in periodic rounds, and the entries of an account that is due are written as one *read record*. An entry is
-*known* if the same combination appeared in an earlier record. An account is due:
+Each token or certificate has an *account*, with one entry per combination of address, method and filter. An entry is
+*known* if the same combination appeared in an earlier audit record. Accounts are checked in periodic rounds to decide
+whether to write their entries to the log as a *read record*:
 
-- in the next round, if it has an entry that is not known;
-- ``audit_known_reads_s`` after its last record, if an RPC has since returned a client record, been denied, or searched
-  client records beyond those already recorded for the entry;
-- otherwise only on reload or shutdown. A client that tails the log receives every read record. If that triggered
-  another record, an idle cluster would never stop writing.
+- If an account has an entry that is not yet known, it is written in the next round.
+- If an RPC has returned a client record, been denied, or searched client records beyond those already recorded for its
+  entry, the account is written ``audit_known_reads_s`` after its previous read record.
+- Otherwise, the account is written only on reload or shutdown. This prevents a feedback loop: a client that tails the
+  log receives every read record, so if each delivery produced a new one, an idle cluster would never stop writing.
 
-Counts are never dropped, and keep accumulating while the queue is full. Entries that do not fit in a record are
-deferred to the next round, so that a caller cannot hide a query by filling the record with others. If there are too
-many entries to defer or to keep in memory, the excess is merged into a catch-all entry named "other".
+Counts are never dropped; they keep accumulating while the queue is full. Entries that do not fit in a record are
+deferred to the next round, so that a caller cannot hide a query by filling the record with other queries. If there are
+too many entries to defer or to keep in memory, the excess is merged into a catch-all entry named "other".
 """
 
 from __future__ import annotations
@@ -83,10 +83,10 @@ class _Account:
             self._notable.add(slot)
 
     def _key_of(self, activity: Activity) -> EntryKey:
-        """Return the key under which to aggregate an activity.
+        """Return the key of the audit entry under which to count this read.
 
-        A search for an ID gets its own key if it found nothing and the entry's ID list is full. Otherwise, the audit
-        record would not show which ID was searched for.
+        If a search for a record ID found nothing and the usual entry cannot list any more IDs, the search is given a
+        separate entry. Without that entry, the audit record would not show which ID was searched for.
         """
         key = key_of(activity)
         ids = self._entries[key].ids if key in self._entries else []
@@ -101,7 +101,7 @@ class _Account:
             self._entries[key] = entry
 
     def take(self, *, max_bytes: int, now_s: float) -> dict[str, Any]:
-        """Remove up to ``max_bytes`` of entries and return the "since" and "entries" fields for their record."""
+        """Remove up to ``max_bytes`` of entries and return them as an audit record's "since" and "entries" fields."""
         since_ms = min(entry.first_ms for entry in self._entries.values())
         keys = [key for key in self._entries if key is not None]
         fitting = self._fitting(sorted(keys, key=lambda key: key not in self._notable), max_bytes)
@@ -123,7 +123,7 @@ class _Account:
         return {"since": time_text(since_ms), "entries": entries}
 
     def _fitting(self, keys: list[EntryKey], room_bytes: int) -> dict[EntryKey, dict[str, Any]]:
-        """Return the fields of the entries that fit into ``room_bytes``, preferring earlier keys."""
+        """Select entries in ``keys`` order, skipping any that would overflow ``room_bytes``. Return their fields."""
         fitting = {}
         for key in keys:
             if len(key.filter) > room_bytes:
@@ -155,7 +155,11 @@ class ReadRecorder:
         client_records_end: Callable[[], int] = lambda: MAX_INT64,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """``client_records_end`` returns the offset past the last client record. ``clock`` returns Unix seconds."""
+        """Create the recorder.
+
+        ``client_records_end`` returns the offset just past the last record posted by a client. ``clock`` returns the
+        current Unix time in seconds.
+        """
         self._client_records_end = client_records_end
         self._live = live
         self._traces = traces
@@ -182,7 +186,10 @@ class ReadRecorder:
         )
 
     def record_due(self, *, now_s: float) -> None:
-        """Queue an audit record for each account that is due, until the queue is full. ``now_s`` is monotonic time."""
+        """Queue a read record for each principal whose read counts are due to be recorded.
+
+        If the audit queue fills up, the remaining principals are skipped. ``now_s`` is monotonic time.
+        """
         # Start with the accounts that have waited longest, so that busy principals cannot starve the others.
         for principal in sorted(self._accounts, key=lambda principal: self._accounts[principal].recorded_at):
             account = self._accounts[principal]
@@ -192,7 +199,7 @@ class ReadRecorder:
                 self._record(principal, now_s)
 
     def record_all(self, *, now_s: float) -> None:
-        """Queue all remaining counts at shutdown, ignoring the queue limits."""
+        """Queue read records for all unrecorded counts, even if the audit queue is full. Called at shutdown."""
         for principal, account in self._accounts.items():
             while not account.is_empty:
                 self._record(principal, now_s)

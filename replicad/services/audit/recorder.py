@@ -29,7 +29,7 @@ ERROR_CHARS = 1000  # maximum length of an error message in a record
 
 
 class _LoginInterval(NamedTuple):
-    """The start of an interval whose rejected logins are summarized in one record."""
+    """The starting point for counting rejected logins, which are summarized in one audit record per interval."""
 
     rejected_before: Counter[str]  # totals since startup, by reason
     since: str  # in ISO 8601
@@ -37,9 +37,10 @@ class _LoginInterval(NamedTuple):
 
 
 class AuditRecorder:
-    """Creates this node's audit events, as selected by its own config rather than the master's.
+    """Creates the audit events that are enabled in this node's config. The master's config does not apply.
 
-    Config changes are detected by comparison with the last recorded state, which survives restarts.
+    To detect config changes, the recorder compares the current config with a persistent copy of the last one it
+    recorded.
     """
 
     def __init__(
@@ -50,7 +51,11 @@ class AuditRecorder:
         rejected_logins: Callable[[], Mapping[str, int]],
         log: Logger,
     ) -> None:
-        """``own_keys`` returns the keys in use. ``rejected_logins`` returns the totals since startup, by reason."""
+        """Create the recorder and its queue.
+
+        ``own_keys`` returns the keys that this node is using. ``rejected_logins`` returns the number of logins rejected
+        since startup, keyed by reason.
+        """
         self._live = live
         self._own_keys = own_keys
         self._rejected_logins = rejected_logins
@@ -71,7 +76,7 @@ class AuditRecorder:
         return len(self.queue.events)
 
     async def run(self) -> None:
-        """Detect changes that occur without a reload, and save the queue after each change. Runs until canceled."""
+        """Record key changes and rejected logins, and save the queue whenever it changes. Runs until canceled."""
         while True:
             if self._own_keys() != self._compared_keys:
                 self._record_changes()
@@ -94,9 +99,10 @@ class AuditRecorder:
 
     @contextmanager
     def command(self, name: str, **arguments: object) -> Iterator[dict[str, object]]:
-        """Record an operator command on entering the block and its result on exit.
+        """Record one audit event when an operator command starts and another when it finishes.
 
-        The block can add fields to the result. If the caller disconnects first, the result is "unknown".
+        The ``with`` block can add fields to the second event through the yielded dict. If the client disconnects before
+        the command finishes, the result is recorded as "unknown".
         """
         result: dict[str, object] = {"result": "unknown"}
         is_recorded = "master" in self._live.config.audit.events
@@ -113,7 +119,7 @@ class AuditRecorder:
                 self.queue.add(f"{name}_ended", arguments | result)
 
     def campaign_started(self, former: Machine, lead: Lead) -> None:
-        """Store the cause of a new campaign. ``former`` is the state machine from before the campaign."""
+        """Remember why a campaign started, for the "elected" event. ``former`` is the previous state machine."""
         cause = self._cause_of(former, lead)
         self._campaign = {"cause": cause, "accept_data_loss": lead.accept_data_loss, "voters": lead.voters}
 
@@ -145,7 +151,7 @@ class AuditRecorder:
     # --- logins ---------------------------------------------------------------------------------------------------
 
     def count_logins(self) -> None:
-        """Close the current interval and record any rejected logins in it."""
+        """Record the logins rejected during the current interval, if any, and start a new interval."""
         total = Counter(self._rejected_logins())
         rejected = total - self._logins.rejected_before
         # Check the recorded state, not the config, so that a reload that disables "logins" still records this interval.
@@ -169,16 +175,17 @@ class AuditRecorder:
         self._record_changes()
 
     def _reloaded(self) -> None:
-        """Record the config changes made by a reload. If the queue is full, count their events as dropped."""
+        """Queue audit events for the config changes made by a reload. Count them as dropped if the queue is full."""
         for name in self._record_changes():
             # The change will be recorded later if it persists. However, a token that is added and then removed while
             # the queue is full would leave no trace, so count the event as dropped.
             self.queue.count_as_dropped(name)
 
     def _record_changes(self) -> list[str]:
-        """Record the differences between the current config and the last recorded one.
+        """Queue audit events for the differences between the current config and the last recorded config.
 
-        If the events do not fit in the queue, return their names and defer them to the next comparison.
+        If the events do not fit in the queue, return their names. The next call then detects the same differences
+        again.
         """
         config = self._live.config
         keys = self._own_keys()

@@ -103,7 +103,10 @@ class AuditService(Service):
                 f"node {request.node[:64]!r} of cluster {request.cluster[:64]!r} is not in the config of {config.node}"
             )
         if self._tls is not None and request.node not in node_names(call.context):
-            raise Forbidden(f"the certificate of {call.principal.name} cannot write audit records for {request.node}")
+            raise Forbidden(
+                f"the certificate of {call.principal.name} does not authorize it to write audit records for "
+                f"{request.node}"
+            )
         await self._append(request.node, request.events)
         return b""
 
@@ -131,7 +134,10 @@ class AuditService(Service):
                 await self._send_while_master(master)
 
     async def _send_while_master(self, master: _KnownMaster) -> None:
-        """Send events until the queue is empty. Abort if the master changes, as the old one may never respond."""
+        """Send events until the queue is empty.
+
+        If the master changes, abort the request in flight, because the previous master may never respond.
+        """
         sending = asyncio.create_task(self._send_all(master.name))
         try:
             while not sending.done() and self._master() == master:

@@ -73,7 +73,10 @@ class Changes:
         self._retention = retention
 
     async def apply(self, request: Change, newest: Position | None, size: int, call: Call) -> Position:
-        """Return the state after the request. ``newest`` is the consumer's last state, if any. Raises ServiceError."""
+        """Return the consumer state that results from ``request``. Raises ServiceError.
+
+        ``newest`` is the consumer's current state, or None if it has none.
+        """
         if isinstance(request, pb.AddConsumerRequest):
             return await self._add(request, newest, size, call)
         state = existing(request.name, newest, call.principal)
@@ -103,10 +106,13 @@ class Changes:
             is_repeated = state._replace(number=newest.number) == newest
             if is_repeated:
                 return newest
-            raise IdConflict(f"consumer {state.name} already exists at position {newest.position}; reset it instead")
+            raise IdConflict(
+                f"consumer {state.name} already exists at position {newest.position}; to change it, use `replicad-cli "
+                "consumers reset`"
+            )
         consumers = await self._runtime.read(lambda: self._positions.all(size), call.principal.name)
         if len(consumers) >= MAX_CONSUMERS:
-            raise BadRequest(f"the limit of {MAX_CONSUMERS} consumers has been reached; remove one first")
+            raise BadRequest(f"the limit of {MAX_CONSUMERS} consumers has been reached; remove a consumer first")
         return state
 
     async def _reset(self, request: pb.ResetConsumerRequest, state: Position, size: int, call: Call) -> Position:
@@ -124,9 +130,9 @@ class Changes:
             has_archiver = state.released is not None
             if request.plain and has_archiver:
                 raise BadRequest(
-                    f"consumer {state.name} belongs to an archiver and cannot be plain; to let retention delete "
-                    f"records that may not be archived, run: replicad-cli consumers reset {state.name} "
-                    "--give-up-below OFFSET"
+                    f"consumer {state.name} cannot be marked `plain`, because it belongs to an archiver; to let "
+                    "retention delete records even if they have not been archived, run: replicad-cli consumers reset "
+                    f"{state.name} --give-up-below OFFSET"
                 )
             state = state._replace(plain=request.plain)
         if request.HasField("place"):
@@ -134,7 +140,7 @@ class Changes:
             state = state.moved(RESET, position, origin=origin_at(self._runtime.machine))._replace(limited=False)
         if request.HasField("give_up_below"):
             if request.give_up_below > size:
-                raise BadRequest(f"give_up_below is {request.give_up_below}; it must not exceed the log size, {size}")
+                raise BadRequest(f"give_up_below ({request.give_up_below}) must not exceed the log size ({size})")
             state = state._replace(given_up=request.give_up_below, position=max(state.position, request.give_up_below))
         return state
 
@@ -143,7 +149,7 @@ class Changes:
         caller = call.principal.name
         if caller != state.owner and not call.has_role(Role.ADMIN):
             raise Forbidden(
-                f"{caller} is not the owner of consumer {state.name}; an admin can transfer it with: "
+                f"{caller} is not the owner of consumer {state.name}; an admin can transfer ownership with: "
                 f"replicad-cli consumers reset {state.name} --owner {caller}",
                 variant=ErrorVariant.NOT_OWNER,
             )
@@ -171,7 +177,9 @@ class Changes:
 
         least = 0 if is_from_archiver else state.position  # an archiver rewinds if its archive has lost files
         if not least <= request.position <= size:
-            raise BadRequest(f"position is {request.position}; it must be between {least} and the log size, {size}")
+            raise BadRequest(
+                f"position {request.position} is out of range; it must be between {least} and the log size ({size})"
+            )
         if not is_from_archiver and not await self._is_progress(state, request.position, size, call):
             return state
         await asyncio.sleep(self._node.tuning.consumer_pace_s)
@@ -185,8 +193,8 @@ class Changes:
     async def _is_progress(self, state: Position, position: int, size: int, call: Call) -> bool:
         """Return whether committing this position warrants a new position record.
 
-        It does not if the consumer's only unprocessed records are themselves position records. Otherwise, each commit
-        would create a record to consume, and idle consumers would keep committing forever.
+        Return False if the consumer's only unprocessed records are position records. Without this rule, each commit
+        would create another record to consume, and idle consumers would keep committing forever.
         """
         find = partial(self._positions.first_waiting, state, size, now_ms=now_ms())
         waiting = await self._runtime.read(find, call.principal.name)
@@ -194,7 +202,10 @@ class Changes:
 
     def _checked_owner(self, owner: str) -> str:
         if owner and not self._access.can_read(owner):
-            raise BadRequest(f"owner {owner[:70]!r} is not a principal with the reader role; create its token first")
+            raise BadRequest(
+                f"owner {owner[:70]!r} is not a principal with the reader role; create a reader token for the owner "
+                "first"
+            )
         return owner
 
     async def _offset_of(self, place: pb.Place, size: int, call: Call) -> int:
@@ -230,14 +241,19 @@ class Changes:
 
 
 def _with_report(state: Position, report: pb.ArchiveReport, *, expired_size: int) -> Position:
-    """Apply an archiver's report to the consumer state. Only this function can increase ``released``."""
+    """Apply an archiver's report to the consumer state.
+
+    This is the only function that can advance the deletion approval (``released``).
+    """
     state = state._replace(plain=False, fault=_checked_text("fault", report.fault))
     if state.released is None:  # any number, even 0, permanently marks the consumer as an archiver's
         state = state._replace(released=0)
     if not report.HasField("released"):
         return state
     if report.released > state.position:
-        raise BadRequest(f"released is {report.released}; it must not exceed the position, {state.position}")
+        raise BadRequest(
+            f"the `released` offset ({report.released}) must not exceed the consumer's position ({state.position})"
+        )
     # Clamp the approval to expired records, or it would remain effective after a stolen token is revoked. Exceeding the
     # bound is not an error, because a new master may consider fewer records expired than the one the archiver queried.
     return state._replace(released=min(report.released, expired_size), released_ms=now_ms())
@@ -251,7 +267,7 @@ def _checked_text(name: str, text: str) -> str:
 
 def _checked_warn_after(warn_after_ms: int) -> int:
     if warn_after_ms > MAX_WARN_AFTER_MS:
-        raise BadRequest(f"warn_after_ms is {warn_after_ms}; it must not exceed {MAX_WARN_AFTER_MS}")
+        raise BadRequest(f"warn_after_ms ({warn_after_ms}) must not exceed {MAX_WARN_AFTER_MS}")
     return warn_after_ms
 
 
@@ -261,10 +277,10 @@ def now_ms() -> int:
 
 
 def version_of(number: int, origin: str) -> str:
-    """Return the version string for a consumer state. A commit must supply it in order to update that state.
+    """Return a consumer state's version string, which a client must supply when committing a new position.
 
-    The version consists of the sequence number and the log's history. The history is included because, after a restore,
-    the offsets that a running consumer has read may refer to different records.
+    The version consists of the sequence number and the log's history ID. The history ID is included because, after a
+    restore, the offsets that a running consumer has read may refer to different records.
     """
     _, _, history = origin.rpartition("-")
     return f"{number}-{history}"
@@ -276,7 +292,7 @@ def may_see(principal: Principal, *, owner: str) -> bool:
 
 
 def existing(name: str, state: Position | None, principal: Principal) -> Position:
-    """Return ``state``. Raises NotFound if the consumer never existed, was removed, or is hidden from the principal."""
+    """Return ``state`` if the consumer exists and is visible to the principal. Otherwise, raise NotFound."""
     if state is not None and state.action != REMOVE and may_see(principal, owner=state.owner):
         return state
     remedy = f"an admin can create it with: replicad-cli consumers add {name} --from start"
@@ -286,7 +302,7 @@ def existing(name: str, state: Position | None, principal: Principal) -> Positio
 
 
 def conflict(name: str) -> IdConflict:
-    """Return the error for a change that lost a race with another change."""
+    """Return the error for an update that failed because the consumer was modified concurrently."""
     return IdConflict(
         f"consumer {name} has changed: another instance committed, an admin reset it, or the log was restored; "
         "resume from its current position"

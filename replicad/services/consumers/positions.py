@@ -36,7 +36,8 @@ class _Lag(NamedTuple):
 class Positions:
     """Reads position records. All methods are thread-safe and blocking, and may raise CorruptionError.
 
-    ``size`` must not exceed the commit size. Committed records never change, so results are cached.
+    Results are cached, which is safe only for committed records. The ``size`` argument must therefore not exceed the
+    commit size.
     """
 
     def __init__(self, store: Readable) -> None:
@@ -61,7 +62,7 @@ class Positions:
         return sorted(states)
 
     def newest(self, name: str, size: int) -> Position | None:
-        """Return the consumer's latest state, even if it records a removal."""
+        """Return the consumer's latest state, even if the consumer has been removed."""
         last = self._store.last_id(position_id(name, 0), position_id(name, MAX_INT64), size=size)
         return self._state_at(*last) if last else None
 

@@ -1,7 +1,8 @@
-"""Consumer RPCs, and consumer lag for the status and metrics. These are available only on the master.
+"""Serve the consumer RPCs and report consumer lag in the status and metrics. Only the master does either.
 
-A change performs a linearizable read of the consumer's latest record and appends a record with the next sequence
-number. The number is part of the record ID and IDs are unique, so only one of two concurrent changes can succeed.
+To update a consumer, the master performs a linearizable read of its latest position record and appends a record with
+the next sequence number. Because that number is part of the record ID and IDs are unique, only one of two concurrent
+updates can succeed.
 """
 
 from __future__ import annotations
@@ -176,7 +177,7 @@ class ConsumerService(Service):
             raise Unavailable(f"the change to consumer {state.name} is not committed yet; try again") from exc
 
     async def _read_all(self, size: int, principal: str = "") -> Sequence[pb.Consumer]:
-        """Return all consumers as of this commit size and update the snapshot."""
+        """Return all consumers as of commit size ``size``, and update the cached consumer list."""
         origin = origin_at(self._runtime.machine)
 
         def describe_all() -> list[pb.Consumer]:
@@ -216,7 +217,8 @@ class ConsumerService(Service):
     def _size_to_release(self, archiver: str, size: int) -> int:
         """Return the offset up to which an archiver should verify its archive and approve deletion.
 
-        Approvals expire, so there is no point in approving records that another consumer is still holding back.
+        Records that retention must keep for another consumer are excluded, because the approval could expire before
+        they can be deleted.
         """
         settings = self._node.config.retention
         if settings is None:

@@ -1,11 +1,10 @@
 """Delay the responses to a principal that keeps causing ID conflicts.
 
 Repeated conflicts can mean that a writer is trying to guess the content of records. Each principal's conflicts are
-tracked in a leaky bucket. While the bucket overflows, responses that report a conflict or a duplicate are delayed by
-the same amount.
+tracked in a leaky bucket. While the bucket overflows, both conflict and duplicate responses are delayed equally.
 
-The delay is capped so that a legitimate shipper that reuses IDs does not time out. As a result, it slows down only
-sequential guesses. :mod:`replicad.core.guesses` limits batched and concurrent ones.
+The delay is capped so that a legitimate log shipper that reuses IDs does not time out. As a result, it is effective
+only against sequential guesses. Batched and concurrent guesses are limited by :mod:`replicad.core.guesses`.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ class PostCounts:
         self.durations: defaultdict[str, Histogram] = defaultdict(Histogram, majority=Histogram())
 
     def completed(self, result: FrameResult, *, messages: int, write_concern: str, duration_s: float) -> None:
-        """Count the result of a frame. No duration is recorded if the entire frame was rejected."""
+        """Update the metrics with a frame's result. If the entire frame was rejected, its latency is not recorded."""
         if result.error is not None:
             self.by_code[result.error.code] += messages
             if result.error.applied is Applied.NO:

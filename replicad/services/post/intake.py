@@ -104,7 +104,10 @@ class _Arrivals:
         self.expected_until = asyncio.get_running_loop().time() + self._live.tuning.gather_s
 
     def frame_arrived(self) -> None:
-        """Record that the current task has received its post. Unless a newer RPC has started, no more are expected."""
+        """Record that the current task has received its post.
+
+        If no other unary RPC has started in the meantime, the master no longer needs to delay its next batch.
+        """
         if self._newest_call is asyncio.current_task():
             self.expected_until = 0.0
 
@@ -147,7 +150,7 @@ class Intake:
             await self._runtime.turns.of(author).wait()
 
     def admit(self, results: PostResults, message_count: int) -> None:
-        """Raise RateLimited if a frame with this many messages must be rejected regardless of its content."""
+        """Raise RateLimited if a frame's message count alone is enough to exceed a limit."""
         author = results.author
         if results.is_full:
             text = f"this gRPC stream is at its limit of {STREAM_FRAMES} pending frames"
@@ -220,7 +223,7 @@ class Intake:
         return pending.ticket
 
     def reject(self, results: PostResults, error: ServiceError, *, sequence: int, message_count: int) -> None:
-        """Fail the frame with this sequence number and count the error."""
+        """Report ``error`` as the result of frame number ``sequence``, and update the error metrics."""
         self.counts.by_code[error.code] += message_count
         if isinstance(error, TooLarge):
             self._limit_log.reached("size", error.message, principal=results.author)
@@ -228,7 +231,7 @@ class Intake:
 
 
 def _trace_denial(call: Call, ids: Sequence[str]) -> None:
-    """Report the messages that were denied with 403 to the audit trace."""
+    """Add any messages that were denied (status 403) to the RPC's audit trace."""
     if call.rpc is rpcs.POST:  # the entire RPC fails, so the gate counts it
         call.trace.set_filter(Filter(id=ids[0]))
     else:

@@ -1,6 +1,7 @@
-"""Reject the messages in a frame that belong to streams the caller cannot access.
+"""Reject any messages in a frame that are addressed to a stream the caller cannot access.
 
-Only those messages fail. Clients combine unrelated posts into one frame, so one bad ID must not affect the others.
+The rest of the frame is still submitted, because clients combine unrelated posts into one frame and one forbidden ID
+must not cause the other posts to fail.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from replicad.security.roles import forbidden_id_error
 class PartialRejection:
     """A frame in which only some of the messages are allowed.
 
-    ``allowed`` lists the indexes of the messages to submit, and ``rejected`` those that fail with ``error``. Neither
-    list is empty.
+    ``allowed`` contains the indexes of the messages to submit. ``rejected`` contains the indexes of the messages that
+    fail with ``error``. Both lists are non-empty.
     """
 
     allowed: Sequence[int]
@@ -48,7 +49,11 @@ class PartialRejection:
         return replace(result, runs=runs, errors=errors)
 
     def _pieces_of(self, run: Run) -> Iterator[Run]:
-        """Map a run of stored messages back to their indexes in the original frame, splitting it at rejected ones."""
+        """Convert the message indexes in ``run`` back to indexes in the original frame.
+
+        A ``Run`` describes consecutive messages, so it is split wherever the original frame contained a rejected
+        message.
+        """
         indexes = range(run.first_index, run.first_index + run.count)
         for rejected_before, group in groupby(indexes, key=lambda index: self.allowed[index] - index):
             piece = list(group)
@@ -57,7 +62,10 @@ class PartialRejection:
 
 
 def rejection_of(principal: Principal, ids: Sequence[str]) -> PartialRejection | None:
-    """Split the IDs into allowed and rejected. Return None if all are allowed, and raise Forbidden if none are."""
+    """Determine which of the message IDs the caller may post.
+
+    Return None if every ID is allowed. Raise Forbidden if every ID is rejected.
+    """
     if not principal.streams.is_limited:
         return None
     streams = list(map(stream_of, ids))

@@ -64,7 +64,7 @@ class PostResults:
 
     @property
     def is_full(self) -> bool:
-        """Whether the RPC has reached its limit of pending frames, so that new frames must be rejected."""
+        """Whether the RPC has reached its limit of pending frames. If so, new frames must be rejected."""
         return len(self._pending) >= STREAM_FRAMES
 
     @property
@@ -118,7 +118,10 @@ class PostResults:
         self._changed.set()
 
     async def take(self) -> list[FrameResult]:
-        """Mark the previous results as sent and wait for more. Return an empty list when none remain."""
+        """Mark the previously returned results as sent, then wait for new results and return them.
+
+        An empty list means that there will be no more results.
+        """
         self._waiting.give(self.author, self.sending_weight)
         self.sending_weight = 0
         while not self._ready:

@@ -1,7 +1,9 @@
-"""The post RPCs: the public Post and PostStream, and the internal stream used by replicad's own clients.
+"""The post RPCs: the public Post and PostStream, and the internal streaming RPC used by replicad's own clients.
 
-``Intake`` checks each frame against the limits and submits it to the master. The result consists of *runs* of messages
-with consecutive offsets. Work done within a caller's time slice is charged to its CPU share.
+``Intake`` checks each frame against the limits and submits it to the master. The master's result groups messages with
+consecutive offsets into *runs*.
+
+Handlers do their work in the caller's time slice, so that it is charged to the caller's CPU share.
 """
 
 from __future__ import annotations
@@ -140,7 +142,7 @@ class PostService(Service):
     def _decode_public(self, request: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit) -> PostFrame:
         """Decode a PostStream request.
 
-        If this node is no longer the master, fail the stream, because an open stream cannot be forwarded.
+        If this node is no longer the master, the RPC fails, because a gRPC stream cannot be forwarded once it is open.
         """
         try:
             self._node.master_for_posts()

@@ -54,7 +54,7 @@ class PostStream:
         self._idle_timer: asyncio.TimerHandle | None = None
 
     async def responses(self) -> AsyncGenerator[bytes, None]:
-        """Yield the encoded results. A stream error is raised only after the results of all earlier frames."""
+        """Yield the encoded results. If the stream fails, yield the results of all earlier frames before raising."""
         reader = asyncio.create_task(self._read_frames())
         self._check_idle_later(reader)
         try:
@@ -77,7 +77,10 @@ class PostStream:
             self._results.close()
 
     async def _read_frames(self) -> None:
-        """Read and submit frames until the client closes the stream. Waiting here applies backpressure."""
+        """Read and submit frames until the client closes the stream.
+
+        No frames are read while this task waits to submit one, which applies backpressure to the client.
+        """
         try:
             while (request := await self._call.read()) is not None:
                 self._has_heard = True
@@ -118,7 +121,7 @@ class PostStream:
         self._idle_timer = asyncio.get_running_loop().call_later(interval_s, self._check_idle, reader)
 
     def _check_idle(self, reader: asyncio.Task[None]) -> None:
-        """Stop reading if nothing has arrived for a full interval and no frames are outstanding."""
+        """Close the stream as idle if nothing has arrived since the last check and no frames are outstanding."""
         if reader.done():
             return
         if not self._has_heard and not self._results.is_busy:

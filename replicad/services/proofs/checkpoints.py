@@ -66,7 +66,10 @@ class _Round:
         return len(self.checkpoint.signatures) - 1  # the first signature is the log's
 
     def next_at(self, longest_s: float) -> float:
-        """Return the earliest start time for the next round, at most ``longest_s`` after this one started."""
+        """Return the earliest time at which the next cosigning round may start.
+
+        This is never more than ``longest_s`` seconds after the start of this round.
+        """
         if not self.is_over or self.faults:
             # Avoid piling up RPCs on an unresponsive voter or redialing a failed one in a tight loop.
             return self.started_at + longest_s
@@ -137,7 +140,7 @@ class Checkpoints:
 
     @property
     def _next_round_at(self) -> float:
-        """The earliest start time for the next round. Rounds are spaced out to limit the load on the voters."""
+        """The earliest start time for the next cosigning round. Rounds are spaced out to limit load on the voters."""
         if not self._rounds:
             return -math.inf
         return self._rounds[-1].next_at(self._node.tuning.cosign_every_s)
@@ -216,7 +219,7 @@ class Checkpoints:
 
 
 def _shortfall_text(rounds: list[_Round], cosigners: int) -> str:
-    """Explain why no round has enough cosignatures, including each node's latest error."""
+    """Return an error message explaining why too few voters cosigned, including each node's latest error."""
     faults: dict[str, str] = {}
     for round_ in rounds:
         faults.update(round_.faults)
@@ -231,7 +234,7 @@ class _Connection(NamedTuple):
 
 
 class _Channels:
-    """Caches one connection per peer until it fails or this node's certificate changes."""
+    """Caches one connection per peer. A connection is discarded if it fails or this node's certificate changes."""
 
     def __init__(self, tls: NodeTls | None) -> None:
         self._tls = tls

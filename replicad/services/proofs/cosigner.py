@@ -1,8 +1,10 @@
-"""Cosign checkpoints on a voter, using the root from its own disk.
+"""Cosign checkpoints on a voter.
 
-The request does not include a root, so a master cannot trick a voter into signing a different log. A cosignature is
-timestamped and asserts that the size is the largest the voter has signed so far, so a voter must never sign a smaller
-size afterward.
+The voter reads the Merkle root from its own disk instead of receiving it in the request, so a master cannot trick it
+into signing a different log.
+
+A cosignature asserts that, as of its timestamp, the voter has not signed a larger checkpoint. A voter must therefore
+never sign a checkpoint smaller than one it has already signed.
 """
 
 from __future__ import annotations
@@ -35,15 +37,16 @@ class Cosigner:
         self._in_order = asyncio.Lock()  # a later, larger request must not overtake a smaller one during its read
 
     async def cosign(self, request: CosignRequest, *, as_master: bool = False) -> Checkpoint:
-        """Return a checkpoint with this node's cosignature, preceded by the log's signature if ``as_master``.
+        """Return a checkpoint cosigned by this node. If ``as_master`` is set, also sign it on behalf of the log.
 
-        Raises ServiceError. The master prefixes the error message with this node's name.
+        Raises ServiceError. The error message does not need to identify this node, because the master adds the node
+        name.
         """
         runtime = self._runtime
         size = request.size
         await runtime.wait_for_size("committed", size, COMMIT_WAIT_S)
         if (size_on_disk := await runtime.visible_size("committed")) < size:
-            raise Unavailable(f"only {size_on_disk} of {size} records are committed on disk")
+            raise Unavailable(f"cannot cosign yet: only {size_on_disk} of {size} records are committed on disk")
         async with self._in_order:
             root = await runtime.read(lambda: _root_at(runtime.store, size))
             self._check_may_sign(request)  # nothing is awaited after this check, so it remains valid
@@ -71,7 +74,7 @@ class Cosigner:
                 f"log mismatch: the node stores log {log.membership.log_id:016x} of cluster {settings.cluster}"
             )
         if settings.node in settings.non_voters or log.membership.partial:
-            raise Unavailable("the node is not a voter or is still recovering")
+            raise Unavailable("cannot cosign: the node is not a voter or is still recovering")
         # The origin is derived from the first record of the last epoch, so the checkpoint must cover that record.
         is_current_epoch = request.epoch == machine.epoch == log.last_epoch
         covers_epoch_record = request.size > log.epoch_offset
@@ -82,8 +85,8 @@ class Cosigner:
             )
         if request.size < self._greatest_signed_size:
             raise Unavailable(
-                f"the node may have signed {self._greatest_signed_size} records already,"
-                f" so it cannot sign a smaller checkpoint of size {request.size}"
+                f"the node may already have signed a checkpoint of size {self._greatest_signed_size}, so it cannot "
+                f"sign a smaller checkpoint of size {request.size}"
             )
 
 

@@ -1,7 +1,8 @@
 """Coalesce a principal's concurrent small reads into a single job on a reader thread.
 
-All callers waiting for a checkpoint resume together. If the thread returned each proof separately, it would constantly
-contend with the event loop for the GIL, and each caller's next post would end up in a separate batch.
+When a checkpoint becomes available, all the callers waiting for it read their proofs at the same time. If the reader
+thread returned each proof separately, it would constantly contend with the event loop for the GIL. The callers would
+also resume one by one, so their next posts could not be batched together.
 """
 
 from __future__ import annotations
@@ -44,7 +45,10 @@ class GroupedReads:
         self._queues = WeakValueDictionary[str, _Queue]()  # an entry is removed when the principal's last call returns
 
     async def read(self, function: Callable[[], T], principal: str) -> T:
-        """Return ``function()`` or propagate its exception. Corruption is raised as Unavailable."""
+        """Run ``function`` on a reader thread and return its result.
+
+        Exceptions are propagated, except that corruption errors are converted to Unavailable.
+        """
         result: Future[T] = Future()
         queue = self._queues.setdefault(principal, _Queue())
         queue.reads.append(_Read(function, result))

@@ -154,7 +154,7 @@ class ProofService(Service):
         return response.SerializeToString()
 
     async def _checkpoint(self, call: Call) -> bytes:
-        """Handle Checkpoint: return a fresh checkpoint and a consistency proof from the caller's older one."""
+        """Handle Checkpoint: return a fresh checkpoint and proof that it extends the caller's previous checkpoint."""
         request = parse_request(pb.CheckpointRequest, call.request)
         master = self._acting_master()
         checkpoint = await self._checkpoints.get(
@@ -181,7 +181,7 @@ class ProofService(Service):
         return pb.PolicyResponse(policy=text).SerializeToString()
 
     async def _cosign(self, call: Call) -> bytes:
-        """Handle Cosign: sign this voter's log at the size that the master requests."""
+        """Handle Cosign: cosign a checkpoint of this voter's log at the size requested by the master."""
         checkpoint = await self._cosigner.cosign(parse_request(CosignRequest, call.request))
         [signature] = checkpoint.signatures
         return CosignResponse(signature=signature.line.rstrip()).SerializeToString()
@@ -203,7 +203,9 @@ def _required_cosigners(master: Master, requested: int) -> int:
     """Return the requested number of cosignatures, defaulting to a majority. Raises BadRequest."""
     voters = master.settings.voters
     if requested > voters:
-        raise BadRequest(f"cosigners is {requested}; it must not exceed the number of voters, {voters}")
+        raise BadRequest(
+            f"the requested number of cosigners ({requested}) must not exceed the number of voters ({voters})"
+        )
     return requested or master.settings.commit_quorum
 
 
@@ -240,8 +242,8 @@ def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[b
 def _blame_edited_batch(store: Store, offset: int, size: int) -> None:
     """Check whether a modified batch caused an invalid proof, and raise RootMismatchError if so.
 
-    Identifying the batch lets the node repair it without waiting for a scrub. Only the records from which the proof is
-    computed are checked: those in the tile containing ``offset`` and in the last tile below ``size``.
+    Identifying the batch lets the node repair it without waiting for a scrub. The check is limited to the records used
+    to compute the proof, which lie in two tiles: the tile containing ``offset`` and the last tile below ``size``.
     """
     for start in sorted({edge_start(offset, 0), edge_start(size - 1, 0)}):
         store.check_unedited(range(max(start, store.begin), min(start + TILE_WIDTH, size)))

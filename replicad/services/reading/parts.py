@@ -32,7 +32,7 @@ class Part(NamedTuple):
 
 
 def part_bytes(part: Part | None) -> int:
-    """Return the number of bytes charged to the RPC's memory quota for this part."""
+    """Return the number of bytes to charge to the RPC's memory quota for one List or Tail response."""
     if part is None:
         return 0
     return contents_bytes(part.blocks)
@@ -73,9 +73,9 @@ def next_part(log: Readable, offsets: range, *, times: range, limit: int, max_by
 
 
 def _within_times(block: EncodedBlock, times: range) -> Iterator[EncodedBlock]:
-    """Yield the slices of the block that fall within ``times``. Raises ValueError if the block is malformed.
+    """Yield the slices of the block whose timestamps are in ``times``. Raises ValueError if it is malformed.
 
-    There can be several slices, because a master's clock may have been set back.
+    The matching records are not necessarily contiguous, because a master's clock may have been set back.
     """
     arrivals = block.arrivals(block.borders()[-1])  # parse even without a time filter, to catch malformed blocks
     if times == ALL_TIMES or all(arrival.time_ms in times for arrival in set(arrivals)):

@@ -64,10 +64,10 @@ class LogReader:
         return await self._wait_until_visible(level, min_size)
 
     async def _wait_until_visible(self, level: str, min_size: int) -> int:
-        """Wait for the visible size to reach ``min_size`` and return it. Raises Unavailable on timeout.
+        """Wait until ``min_size`` records are visible to readers, and return the number of visible records.
 
-        The records must first arrive or commit. The commit size must then be persisted, which requires polling because
-        no event signals it.
+        First wait for the records to arrive or commit, depending on ``level``. Then poll until the commit size has been
+        written to disk, because there is no notification for that write. Raises Unavailable on timeout.
         """
         runtime = self._runtime
         wait_s = self._node.tuning.read_wait_s
@@ -77,8 +77,9 @@ class LogReader:
             if not has_records or asyncio.get_running_loop().time() >= deadline:
                 log = runtime.log
                 raise Unavailable(
-                    f"offset {min_size - 1} cannot be read on {self._node.config.node} after {wait_s:g} s: it has "
-                    f"{log.stored_size} records, {log.commit_size} of them committed and {size} readable"
+                    f"timed out after {wait_s:g} s waiting for offset {min_size - 1} to become readable on "
+                    f"{self._node.config.node}: the node has {log.stored_size} records ({log.commit_size} committed, "
+                    f"{size} readable)"
                 )
             await asyncio.sleep(POLL_S)
         return size
@@ -134,14 +135,14 @@ class LogReader:
         return result
 
     async def blocks(self, share: Share, offset: int, ranges: Iterable[range]) -> list[EncodedBlock]:
-        """Read the first blocks in these offset ranges using :meth:`read`."""
+        """Read about a megabyte of blocks from the start of ``ranges``. See :meth:`read` for the other arguments."""
         return await self.read(share, offset, partial(self._runtime.store.blocks, ranges), contents_bytes)
 
     async def missing(self, share: Share, offset: int) -> Unavailable:
         """Return the error for a record that could not be found even though its offset is within the log.
 
-        Either the disk is corrupt, or this node has truncated (and possibly replaced) records after a master change.
-        The client must never mistake the gap for the end of the log.
+        This happens if the disk is corrupt, or if this node truncated (and possibly replaced) records after a master
+        change. It must be reported as an error, or the client could mistake the gap for the end of the log.
         """
         is_truncated = offset >= self._runtime.log.stored_size
         if is_truncated or await self.blocks(share, offset, [range(offset, offset + 1)]):

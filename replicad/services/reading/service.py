@@ -87,7 +87,7 @@ class ReadingService(Service):
             yield self._response(request.level, commit_size)  # an empty response still carries the commit size
 
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle Tail: send records as they arrive, and empty responses while idle."""
+        """Handle Tail: send records as they arrive. While the log is idle, send an empty response periodically."""
         runtime = self._runtime
         request = parse_request(pb.TailRequest, call.request)
         _reject_old_client(request)
@@ -138,7 +138,7 @@ class ReadingService(Service):
     async def _read(
         self, call: Call, offset: int, *, stop: int, times: range = ALL_TIMES, limit: int = MAX_INT64
     ) -> Part | None:
-        """Return the next part between ``offset`` and ``stop``, or None if there is none."""
+        """Read the records for the next response, between ``offset`` and ``stop``. Return None if there are none."""
         if offset >= stop or limit <= 0:
             return None
         store = self._runtime.store

@@ -1,7 +1,8 @@
 """Determine the age of records from this node's own clock.
 
-Batch timestamps come from the master's clock, which may be wrong. Each node therefore stores an hourly *mark*
-consisting of its own time and commit size. All records below a mark's size are at least as old as the mark.
+Batch timestamps come from the master's clock, which may be wrong. Each node therefore stores an hourly *time mark*
+(``Mark``), consisting of its current time and commit size. The mark shows that all records below that size already
+existed at that time.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class ReadInThread(Protocol):
 
 
 class Ages(NamedTuple):
-    """A snapshot of which records have expired. The fields have their default values until it is first computed."""
+    """The offsets below which records have expired or are overdue for deletion. Both are 0 until first computed."""
 
     settings: Retention | None  # the settings used to compute the sizes
     computed_at: Mark = Mark(0, 0)
@@ -42,7 +43,7 @@ def keep_ms_of(keep_s: float, tuning: Tuning) -> int:
 
 
 class MarkKeeper:
-    """Maintains this node's marks in memory and on disk, and computes record ages from them."""
+    """Computes record ages from this node's hourly (time, commit size) marks, which it keeps in memory and on disk."""
 
     def __init__(
         self, data_dir: Path, store: Readable, tuning: Tuning, *, read: ReadInThread, last_write: Mark
@@ -59,13 +60,13 @@ class MarkKeeper:
 
     @property
     def has_marks(self) -> bool:
-        """Whether there is a mark at or after the start offset."""
+        """Whether any time mark has a commit size at or above the start offset."""
         return bool(self._marks) and self._marks[-1].size >= self._store.begin
 
     async def update(self, now: Mark, settings: Retention | None, *, is_in_sync: bool) -> Ages:
-        """Store the mark ``now`` and return the record ages as of that time.
+        """Store ``now`` as a new time mark and return the record ages as of that time.
 
-        Marks are stored even if ``settings`` is None, so that they are available when retention is enabled.
+        The mark is stored even if retention is disabled (``settings`` is None), in case it is enabled later.
         """
         if not self._is_loaded:
             await self._load(now)
@@ -83,9 +84,10 @@ class MarkKeeper:
         return ages
 
     async def _load(self, now: Mark) -> None:
-        """Load the marks and add one for any records that the previous process committed after its last mark.
+        """Load the saved time marks.
 
-        Those records would otherwise appear new, no matter how long the node was stopped.
+        If records were committed after the last saved mark, add a mark for the last write before startup. Otherwise,
+        those records would appear new no matter how long the node had been stopped.
         """
         self._marks = await self._read(partial(expiry.load_marks, self._data_dir, self._store, size=now.size))
         self._is_loaded = True
@@ -94,9 +96,9 @@ class MarkKeeper:
             self._marks = expiry.with_mark(self._marks, mark, begin=self._store.begin)
 
     async def _mark_of_last_write(self, now: Mark) -> Mark:
-        """Return a mark for the last write before startup.
+        """Return a time mark for the last log write before startup.
 
-        Its time is that of the write or the last batch's timestamp, whichever is later.
+        The mark uses either the time of the write or the last batch's timestamp, whichever is later.
         """
         time_ms, size = self._last_write
         if batch := await self._read(partial(self._store.find_batch, size - 1)):

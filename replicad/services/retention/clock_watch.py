@@ -11,10 +11,11 @@ from replicad.files import exists, sync_directory
 
 
 class ClockWatch:
-    """Distrusts the wall clock for a while after a forward jump, allowing time for it to be corrected.
+    """Distrusts the wall clock for a while after a forward jump, allowing time for the clock to be corrected.
 
-    The difference between the wall clock and the monotonic clock changes only when the wall clock is set. A long
-    downtime is indistinguishable from a jump and is treated as one. A marker file preserves the wait across restarts.
+    Jumps are detected by comparing the wall clock with the monotonic clock, since their difference changes only when
+    the wall clock is set. A long downtime is indistinguishable from a jump and is treated as one. A marker file ensures
+    that a restart does not cut the waiting period short.
     """
 
     def __init__(self, data_dir: Path, tuning: Tuning, *, written_ms: int, is_only_voter: bool) -> None:
@@ -34,7 +35,10 @@ class ClockWatch:
         return time.monotonic() >= self._trusted_at
 
     def check(self) -> None:
-        """Check for a jump since the last call, and create or remove the marker file. Blocks on disk I/O."""
+        """Check whether the clock has jumped forward since the last call.
+
+        Creates or removes the marker file as needed, and therefore blocks on disk I/O.
+        """
         before_s = self._difference_s
         self._difference_s = time.time() - time.monotonic()
         with suppress(OSError):  # this process waits even if the file cannot be written

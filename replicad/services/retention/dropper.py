@@ -30,7 +30,7 @@ class Dropper:
         read: ReadInThread,
         drop: Callable[[Base], Awaitable[None]],
     ) -> None:
-        """``settings`` returns the current retention settings. ``drop`` advances the log to a new log base."""
+        """``settings`` returns the current retention settings. ``drop`` deletes the records before a given log base."""
         self._store = store
         self._clock = clock
         self._settings = settings
@@ -40,23 +40,27 @@ class Dropper:
         self.consent = Consent(0)  # from the consumers in ``retention.wait_for``
 
     def set_ages(self, ages: Ages) -> None:
-        """Update the record ages. If the settings changed, reset ``consent``, since the consumers may differ."""
+        """Update the record ages.
+
+        If the retention settings changed, also reset ``consent``, because ``retention.wait_for`` may now list different
+        consumers.
+        """
         if ages.settings != self.ages.settings:
             self.consent = Consent(0)
         self.ages = ages
 
     @property
     def allowed_size(self) -> int:
-        """The offset below which this node allows deletion. The master collects it as this node's vote."""
+        """The offset below which this node allows deletion. This value is sent to the master as the node's vote."""
         is_outdated = self.ages.settings != self._settings()  # after a reload
         if is_outdated or not self._clock.is_trusted:
             return 0
         return min(self.ages.expired_size, self.consent.size)
 
     async def drop_allowed(self, settings: Retention, *, commit_size: int) -> None:
-        """Apply the latest retention record that this node allows.
+        """Apply the latest committed retention record whose start offset does not exceed ``allowed_size``.
 
-        ``self.consent`` must have been computed from the same ``settings``.
+        The caller must first compute ``self.consent`` from the same ``settings``.
         """
         base = await self._read(partial(expiry.base_to_drop, self._store, self.allowed_size, size=commit_size))
         # Recheck, because a reload during the read may have increased ``keep`` or added a consumer to wait for.

@@ -39,11 +39,11 @@ class Mark(NamedTuple):
 
 
 def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
-    """Append ``mark`` and prune marks that are no longer needed.
+    """Return ``marks`` with ``mark`` appended and redundant time marks removed, preserving creation order.
 
-    While the log is idle, only the first and latest marks at its current size are kept. The latest one bounds the age
-    of subsequent records if the clock later falls behind. For example, marks for size 50 at 1:00, 2:00 and 3:00 are
-    reduced to 1:00 and 3:00. Marks are kept in creation order.
+    While the log is idle, successive marks have the same size, and only the first and last are kept. For example, marks
+    for size 50 at 1:00, 2:00 and 3:00 are reduced to 1:00 and 3:00. The last mark is needed to bound the age of
+    subsequent records in case the clock later falls behind.
     """
     kept = [older for older in marks if older.size >= begin]
     if mark.size == 0:
@@ -63,9 +63,9 @@ def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
 def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: int) -> int:
     """Return the batch boundary below which all records are at least ``keep_ms`` old.
 
-    ``now`` holds this node's time and persisted commit size. Ages are based on the node's marks, falling back to the
-    master's batch timestamps only below the first mark. Future timestamps are ignored, and no record is considered
-    older than one that precedes it.
+    ``now`` contains this node's current time and persisted commit size. Record ages come from the node's hourly time
+    marks. For records that predate the first mark, the master's batch timestamps are used instead. Timestamps in the
+    future are ignored, and a record is never considered older than the records before it.
     """
     begin = store.begin
     cut_ms = now.time_ms - keep_ms  # records at or before this time have expired
@@ -87,9 +87,11 @@ def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: 
 def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, latest_ms: int) -> int:
     """Return the offset, at most ``stop``, below which all records have expired according to batch timestamps.
 
-    A batch is *old* if its timestamp is at most ``cut_ms``, and otherwise *young* if it is at most ``latest_ms``. Any
-    later timestamp is wrong, because this node already had the batch by then. Such a batch expires together with the
-    next old one. Expiry stops at the first young batch.
+    Each batch is classified by its timestamp:
+
+    - *old*: at or before ``cut_ms``. The batch has expired.
+    - *young*: after ``cut_ms``, but no later than ``latest_ms``. Expiry stops at the first such batch.
+    - *wrong*: after ``latest_ms``, when this node already had the batch. It expires with the next old batch.
 
     For example, in the sequence "old, wrong, old, wrong, young, old", the first three batches have expired.
     """
@@ -109,7 +111,10 @@ def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, 
 
 
 class Consent(NamedTuple):
-    """The consumers' permission to delete records below ``size``. ``wait`` identifies the limiting consumer."""
+    """The consumers' permission to delete records below ``size``.
+
+    ``wait`` identifies the consumer that is preventing further deletion, if any.
+    """
 
     size: int
     wait: Wait | None = None
@@ -120,9 +125,10 @@ def consent_of(
 ) -> Consent:
     """Return the offset below which all the named consumers allow deletion, based on the first ``size`` records.
 
-    Positions written under a different ``origin`` are ignored; pass None to accept any origin. If ``now_ms`` is
-    specified, expired deletion approvals are ignored too. The master needs a recent approval to append a retention
-    record, but nodes may apply an existing record at any time.
+    Consumer positions written under a different log ``origin`` are ignored; pass None to accept any origin.
+
+    If ``now_ms`` is specified, expired deletion approvals are also ignored. This check is optional because a recent
+    approval is required only to append a retention record, not to apply an existing one.
     """
     least = Consent(MAX_INT64)  # without consumers, there is no limit
     for name in sorted(names):  # ties are broken by name
@@ -220,10 +226,10 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> RetentionRecord 
 
 
 def base_for(store: Readable, retain: RetentionRecord) -> Base:
-    """Build the log base for a retention record and verify it against the first retained batch's signed root.
+    """Build the log base for a retention record, and verify it against the signed root of the first retained batch.
 
-    The log base stores the tree's *edge*, the hashes needed to continue the tree from the start offset. Once the
-    records are deleted, a corrupt edge can no longer be recomputed locally.
+    The log base stores the hashes needed to continue the Merkle tree from the start offset (the tree's *edge*). They
+    must be verified now, because they cannot be recomputed locally once the records are deleted.
     """
     begin = retain.begin
     batch = batch_at(store, begin)
@@ -246,15 +252,18 @@ def _payload(store: Readable, record_id: str, offset: int) -> bytes:
 
 
 def save_marks(data_dir: Path, store: Readable, marks: Sequence[Mark]) -> None:
-    """Save a non-empty list of marks, along with a root that ties them to this log. Raises OSError."""
+    """Save the time marks, with a Merkle root that identifies the log they describe.
+
+    ``marks`` must not be empty. Raises OSError.
+    """
     content = json.dumps({"root": store.root_at(marks[-1].size).hex(), "marks": marks}, separators=(",", ":"))
     replace_atomically(data_dir / MARKS_NAME, content.encode(), mode=0o600)
 
 
 def load_marks(data_dir: Path, store: Readable, *, size: int) -> list[Mark]:
-    """Return the saved marks, or an empty list if the file is missing, corrupt or from a different log.
+    """Return the saved time marks, or an empty list if the file is missing, corrupt or from a different log.
 
-    ``size`` is the commit size.
+    ``size`` is the node's current commit size.
     """
     try:
         saved = json.loads((data_dir / MARKS_NAME).read_bytes())

@@ -26,7 +26,10 @@ from replicad.storage.store import Readable
 
 
 class Proposer:
-    """Polls the voters and proposes the deletions that a majority allows. Polls less often while nothing changes."""
+    """Polls the voters and proposes the deletions that a majority allows.
+
+    The polling interval increases for as long as nothing changes.
+    """
 
     def __init__(
         self,
@@ -54,7 +57,8 @@ class Proposer:
     def start_poll_if_due(self, situation: object, *, now_s: float) -> bool:
         """Return whether to poll the voters now and, if so, schedule the next poll.
 
-        ``situation`` is an opaque value. When it changes, the votes may also have changed, so the backoff is reset.
+        ``situation`` is an opaque summary of the state that can affect the votes. If it has changed, the polling
+        backoff is reset.
         """
         if situation != self._situation:
             self._situation = situation
@@ -67,7 +71,7 @@ class Proposer:
         return True
 
     def end_pause(self) -> None:
-        """Allow another retention record immediately, however recent the last one is."""
+        """Allow the next retention record to be appended without waiting for the usual minimum interval."""
         self._pause_until = 0.0
 
     async def propose(self, voters: Sequence[str], consent: Consent, *, commit_size: int, overdue_size: int) -> None:

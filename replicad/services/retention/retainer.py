@@ -45,7 +45,7 @@ from replicad.services.retention.proposer import Proposer
 
 
 class Retainer:
-    """Runs retention on a node: finds expired records, proposes their deletion if master, and deletes them."""
+    """Finds and deletes a node's expired records. On the master, it also proposes deletions to the cluster."""
 
     def __init__(
         self,
@@ -141,9 +141,9 @@ class Retainer:
         await self._dropper.drop_allowed(settings, commit_size=commit_size)
 
     async def _commit_size_on_disk(self) -> int:
-        """Return the commit size stored on disk.
+        """Return the commit size stored on disk, after bringing it up to date if the log is idle.
 
-        The commit size is normally written along with new batches, so this method writes it first if the log is idle.
+        The update is needed because the commit size is normally written only together with new batches.
         """
         commit_size = self._runtime.machine.log.commit_size
         if commit_size == self._last_commit_size:
@@ -152,7 +152,7 @@ class Retainer:
         return self._runtime.commit_on_disk
 
     def _are_ages_due(self) -> bool:
-        """Return whether it is time to store a mark and recompute the ages."""
+        """Return whether it is time to store a new time mark and recompute the record ages."""
         computed_at = self.ages.computed_at
         if abs(time.time() - computed_at.time_ms / 1000) >= self._live.tuning.retention_mark_s:
             return True  # the interval has elapsed, or the clock was set back by that much
@@ -181,7 +181,8 @@ class Retainer:
     async def _propose(self, master: Master, settings: Retention, commit_size: int) -> None:
         """Poll the voters if a poll is due, and append a retention record if they allow it.
 
-        Only recent deletion approvals are considered here, unlike when an existing retention record is applied.
+        Expired deletion approvals are ignored here, although they remain sufficient for applying an existing retention
+        record.
         """
         now_ms = time.time_ns() // 1_000_000
         read_consent = partial(
@@ -204,7 +205,7 @@ class Retainer:
         return await self._request_vote(name)
 
     async def _drop(self, base: Base) -> None:
-        """Advance the log to this log base, first on disk and then in the state machine."""
+        """Advance the log's start offset to ``base.begin``, first on disk and then in the state machine."""
         runtime = self._runtime
         count = base.begin - runtime.store.begin
         await runtime.disk.written(partial(runtime.store.drop, base))

@@ -93,8 +93,8 @@ class RetentionService(Service):
     def common_begin(self, commit_size: int) -> int:
         """Return the oldest offset that all nodes retain. Reads from disk.
 
-        This can exceed the local start offset, because other nodes may apply a retention record first. The consumer
-        service needs it because a consumer may read from any node.
+        The result can exceed the local start offset, because other nodes may apply a retention record before this node
+        does. The consumer service uses this offset instead of the local one, since a consumer may read from any node.
         """
         retain = last_retain(self._store, size=commit_size)
         return max(self._store.begin, retain.begin if retain else 0)

@@ -29,7 +29,10 @@ IDLE_REST = 1.0  # seconds of pause per second of work while the log is idle
 
 
 class Sweeper:
-    """Removes deleted records from disk at startup and after each deletion. Their IDs are removed once per day."""
+    """Reclaims the disk space of records that retention has deleted.
+
+    Their rows are removed at startup and after each deletion. Their ID index entries are removed once per day.
+    """
 
     def __init__(self, runtime: Runtime, tuning: Tuning, *, log: Logger) -> None:
         self._runtime = runtime
@@ -76,7 +79,7 @@ class Sweeper:
         self._ids_swept_at_s = time.time()
 
     async def _step(self, work: Callable[[], T]) -> T:
-        """Run ``work`` in the writer thread, pause to yield the disk to posts, and return the result."""
+        """Run ``work`` in the writer thread and return its result, after a pause that lets posts use the disk."""
 
         def timed() -> tuple[T, float] | CorruptionError:
             started_at = time.monotonic()

@@ -57,7 +57,7 @@ _NEXT_BATCH = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
 
 
 def checksum_of(batch: Batch) -> int:
-    """Return the CRC-32 of a ``batches`` row. It detects disk corruption; detecting forgery requires signatures."""
+    """Return the CRC-32 of a ``batches`` row. The checksum detects disk corruption but not deliberate tampering."""
     signer = batch.signer.encode()
     head = _BATCH_NUMBERS.pack(
         batch.first_offset,
@@ -184,8 +184,8 @@ def intact_after(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]
 def _intact_batches(connection: sqlite3.Connection, offset: int, *, ascending: bool) -> Iterator[Batch]:
     """Yield the intact batches before or after ``offset``, nearest first.
 
-    Each row is fetched with a separate query, so that an unreadable row does not abort the iteration. Raises
-    CorruptionError if the keys are out of order, which could otherwise cause an infinite loop.
+    Each row is fetched with a separate query, so that an unreadable row does not abort the iteration. If the table's
+    primary keys are out of order, raise CorruptionError to avoid an infinite loop.
     """
     while True:
         (neighbor,) = connection.execute(_NEXT_BATCH if ascending else _PREVIOUS_BATCH, (offset,)).fetchone()
@@ -215,7 +215,7 @@ class LogEnd(NamedTuple):
 
 
 def log_end(connection: sqlite3.Connection, size: int = MAX_INT64) -> LogEnd:
-    """Return the size, epoch and root after the last batch that starts below offset ``size``."""
+    """Return the log's size, epoch and Merkle root, considering only batches that start below offset ``size``."""
     row = connection.execute(_END, (size,)).fetchone()
     if row is None:
         return LogEnd(size=0, last_epoch=0, root=EMPTY_ROOT)
@@ -229,10 +229,10 @@ def last_batch_offset(connection: sqlite3.Connection) -> int | None:
 
 
 def epoch_record(connection: sqlite3.Connection, epoch: int) -> EpochRecord | None:
-    """Return the epoch record for the log's latest epoch, or None if there is none. Raises CorruptionError.
+    """Return the record that started the log's latest epoch, or None if there is none. Raises CorruptionError.
 
-    Epochs never decrease, so this uses binary search. An ID index lookup would be simpler, but a corrupt index could
-    then hide a voter change from the node.
+    The record is found by binary search, which works because epochs never decrease. An ID index lookup would be
+    simpler, but a corrupt index could then cause the node to miss a change of voters.
     """
     last_offset = last_batch_offset(connection)
     if last_offset is None:
@@ -270,9 +270,9 @@ def _start_of_epoch(connection: sqlite3.Connection, epoch: int, *, low: int, hig
 
 
 def _check_epoch(connection: sqlite3.Connection, offset: int, *, below: int) -> None:
-    """Raise CorruptionError unless the batch containing ``offset`` has an epoch less than ``below``.
+    """Check that the batch containing ``offset`` predates epoch ``below``, and raise CorruptionError otherwise.
 
-    Corruption in the batch's other fields is tolerated.
+    Only the batch's epoch has to be intact; corruption in its other fields is ignored.
     """
     with closing(stored_heads(connection, offset, until=offset + 1)) as heads:
         for head, intact in heads:

@@ -102,9 +102,9 @@ def _decompress(frame: memoryview) -> bytes:
 
 
 def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Generator[EncodedBlock, None, None]:
-    """Yield each block that overlaps ``[start, stop)``, without trimming it.
+    """Yield each block that overlaps ``[start, stop)``, including any of its records outside that range.
 
-    If a block is corrupt or missing, raises CorruptionError with the first unreadable offset.
+    If a block is corrupt or missing, raise CorruptionError with the first unreadable offset.
     """
     if start >= stop:
         return
@@ -144,7 +144,8 @@ def block_at(connection: sqlite3.Connection, offset: int) -> EncodedBlock:
 def check_no_overlap(connection: sqlite3.Connection, start: int, stop: int) -> None:
     """Raise CorruptionError if a block that starts in ``[start, stop)`` overlaps an earlier block.
 
-    A sequential read can miss such a block, but a read that starts at its offset would return its records.
+    This needs a separate check because a sequential read can skip the overlapping block without noticing it, whereas a
+    read that starts at that block's offset would return its records.
     """
     for (offset,) in connection.execute(_STARTS_BETWEEN_BORDERS, (start, stop, BLOCK_RECORDS)).fetchall():
         if _block_across(connection, offset) is not None:
@@ -170,7 +171,7 @@ class BlockChange(NamedTuple):
 
 
 def plan_append(loose: Loose, new: Block) -> BlockChange:
-    """Compute the changes needed to append any number of records."""
+    """Compute the changes to the ``blocks`` table that append the records in ``new``, which may fill several blocks."""
     if new.end < next_border(new.first_offset):
         size_bytes = loose.size_bytes + new.size_bytes
         if size_bytes < BLOCK_BYTES:
@@ -196,9 +197,9 @@ def _split(records: Block) -> Iterator[Block]:
 
 
 def _cut_at_size(block: Block) -> Block:
-    """Trim the block after the record that brings its size to BLOCK_BYTES.
+    """Return the block's leading records, up to and including the record at which the total reaches BLOCK_BYTES.
 
-    A record that reaches BLOCK_BYTES on its own is placed in a separate block.
+    If a single record is at least BLOCK_BYTES long, it is placed in a separate block.
     """
     count = 0
     size_bytes = 0
@@ -212,9 +213,10 @@ def _cut_at_size(block: Block) -> Block:
 
 
 def stored_loose(connection: sqlite3.Connection, *, begin: int, size: int) -> Loose:
-    """Load the uncompressed records after the last full block of a log that spans offsets ``[begin, size)``.
+    """Load the uncompressed records that follow the last full block. The log spans offsets ``[begin, size)``.
 
-    A corrupt row and all rows before it are excluded, so that appends leave them in place for repair.
+    If a row is corrupt, only the rows after it are loaded, so that appends leave the corrupt row in place to be
+    repaired.
     """
     blocks: list[Block] = []
     end = size
@@ -233,9 +235,11 @@ def stored_loose(connection: sqlite3.Connection, *, begin: int, size: int) -> Lo
 def splice(connection: sqlite3.Connection, start: int, stop: int, new: Sequence[Block] = ()) -> None:
     """Replace the records in ``[start, stop)`` with ``new``, or delete them if ``new`` is empty.
 
-    A replacement (repair) must cover the same offsets, and a deletion must be at the start of the log (retention) or at
-    its end (truncation). A block that straddles either boundary is rewritten to preserve its records outside the range.
-    If that block is corrupt, those records remain unreadable.
+    When replacing records during a repair, ``new`` must span the same offsets. Records can be deleted only from the
+    start of the log (retention) or from its end (truncation).
+
+    If a block lies partly outside the range, it is rewritten to preserve the records outside the range. If that block
+    is corrupt, those records remain unreadable.
     """
     parts = list(new)
     delete_from = start

@@ -1,10 +1,11 @@
 """Locate, create and connect to the database file.
 
 The database uses WAL mode (https://www.sqlite.org/wal.html): a commit appends the modified pages to the write-ahead log
-as frames, and a WAL checkpoint later copies them into the database. A commit torn by power loss was never acknowledged,
-so SQLite is right to ignore it.
+as frames, and a WAL checkpoint later copies them into the database. If a power loss interrupts a commit, SQLite ignores
+the partially written (torn) commit. This is safe because it was never acknowledged.
 
-PromiseLostError indicates that the node's promise is unreadable, so the node must not vote using this file.
+If opening a database raises PromiseLostError, the node's promise is unreadable and the node must not vote using that
+file.
 """
 
 from __future__ import annotations
@@ -71,7 +72,10 @@ def database_path(data_dir: Path) -> Path:
 
 
 def existing_database(data_dir: Path) -> Path:
-    """Return the database in ``data_dir``, or ``data_dir`` itself if it is a backup. Raises DataDirectoryError."""
+    """Return the path of the existing database in ``data_dir``. Raises DataDirectoryError.
+
+    If ``data_dir`` is a backup file instead of a directory, it is returned unchanged.
+    """
     path = data_dir if is_file(data_dir) else database_path(data_dir)
     if not is_file(path):
         raise DataDirectoryError(
@@ -120,7 +124,7 @@ def wal_path(database: Path) -> Path:
 
 
 def wal_bytes(database: Path) -> int:
-    """Return the WAL size. A result of 0 (empty or missing) means that the database file contains every commit."""
+    """Return the WAL size in bytes, or 0 if there is no WAL. A size of 0 means all commits are in the database file."""
     wal = wal_path(database)
     return wal.stat().st_size if exists(wal) else 0
 
@@ -148,7 +152,10 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
             schema version, or is on a file system without WAL support.
     """
     if path.is_symlink():  # the WAL would be created next to the target, so a copy of the directory would miss it
-        raise DataDirectoryError(f"{path} is a symbolic link; move the whole directory instead and update data_dir")
+        raise DataDirectoryError(
+            f"{path} is a symbolic link, which is not supported; to relocate the log, move the whole data directory "
+            "and update data_dir"
+        )
     if not exists(path):
         _create_file(path, cluster=cluster, node=node)
     if not path.stat().st_size:
@@ -194,9 +201,11 @@ def _set_up_writer(connection: sqlite3.Connection, path: Path) -> None:
 def grow_wal(connection: sqlite3.Connection, path: Path, *, headroom: int = _WAL_HEADROOM) -> int:
     """Preallocate the WAL to its normal size by writing filler data in a transaction and rolling it back.
 
-    Later commits overwrite the preallocated blocks, which speeds up syncs and lets the node persist a promise even if
-    another program fills the disk. Returns the new size, or 0 without doing anything if free space is less than
-    ``headroom`` times the normal size.
+    Later commits overwrite the preallocated disk blocks, which speeds up syncs and lets the node persist a promise even
+    if another program fills the disk.
+
+    Return the new WAL size. If the free disk space is less than ``headroom`` times the normal WAL size, do nothing and
+    return 0.
     """
     wal = wal_path(path)
     size = wal_bytes(path)
@@ -244,10 +253,10 @@ def open_reader(path: Path) -> sqlite3.Connection:
 
 @contextmanager
 def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open a possibly corrupt or forged database, such as a copy, without modifying it.
+    """Open an untrusted database, which may be corrupt or forged, without modifying it.
 
-    The directory may be read-only unless there is a WAL, in which case SQLite must be able to write the WAL index
-    there. Raises DataDirectoryError or StorageError.
+    If the database has a WAL, its directory must be writable so that SQLite can write the WAL index. Otherwise, the
+    directory may be read-only. Raises DataDirectoryError or StorageError.
     """
     wal = wal_path(path)
     no_wal = not wal_bytes(path)
@@ -263,8 +272,8 @@ def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
             if no_wal:
                 raise
             raise DataDirectoryError(
-                f"{exc}. The newest batches are in {wal.name}, which SQLite can read only if it can write "
-                f"{path.name}-shm in the same directory; copy the directory to a writable location and verify the copy"
+                f"{exc}. To read the newest batches from {wal.name}, SQLite must be able to write {path.name}-shm in "
+                "the same directory; copy the directory to a writable location and verify the copy"
             ) from exc
         yield connection
 
@@ -277,15 +286,16 @@ def set_up(connection: sqlite3.Connection, *, cache_kib: int) -> None:
 
 
 def allow_missing_pages(connection: sqlite3.Connection) -> None:
-    """Enable SQLite's repair mode so that it opens a file that is shorter than its header declares."""
+    """Enable SQLite's repair mode, which allows opening a database file that is shorter than its header declares."""
     connection.execute("PRAGMA writable_schema = ON")
 
 
 def check_wal(path: Path) -> int:
-    """Return the number of WAL commits that SQLite ignores: 1 if the last commit is torn, otherwise 0.
+    """Check the WAL for commits that SQLite would ignore. Return 1 if the last commit is torn, otherwise 0.
 
-    Raises PromiseLostError if there are more, because a corrupt commit is then hiding commits that were synced. Call
-    this before opening a write connection, since closing that connection discards the ignored commits.
+    If more than one commit would be ignored, raise PromiseLostError, because corruption has then made synced commits
+    unreadable. Call this before opening a write connection, since closing a write connection discards the ignored
+    commits.
     """
     wal = wal_path(path)
     if not wal_bytes(path):
@@ -307,8 +317,8 @@ def check_wal(path: Path) -> int:
     ignored = ignored_commits(wal, frames, page_bytes=PAGE_BYTES)
     if ignored > 1:
         raise PromiseLostError(
-            f"{wal} is corrupt and its last commits cannot be read, so this node's latest promise and "
-            "acknowledgments are unknown"
+            f"{wal} is corrupt and its last commits cannot be read, so this node cannot determine which epoch it "
+            "promised or which records it acknowledged"
         )
     return ignored
 
@@ -346,7 +356,8 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
 def sync_file(path: Path) -> None:
     """Sync a file to disk.
 
-    SQLite must not hold locks on the file, because closing any descriptor for it releases the process's POSIX locks.
+    Do not call this while SQLite holds locks on the file. The function opens and closes the file, and closing any
+    descriptor releases all of the process's POSIX locks on that file.
     """
     handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -356,7 +367,10 @@ def sync_file(path: Path) -> None:
 
 
 def sync_closed(database: Path) -> None:
-    """Check that a closed database is complete, then sync it. Raises DiskFullError or DiskFailedError."""
+    """Check that a closed database has no commits left in its WAL, then sync it.
+
+    Raises DiskFullError or DiskFailedError.
+    """
     with translated(f"write {database}"):
         # On close, SQLite checkpoints and deletes the WAL, but does not report failures.
         if wal_bytes(database):
@@ -365,9 +379,10 @@ def sync_closed(database: Path) -> None:
 
 
 def check_backup(path: Path) -> None:
-    """Check a backup's file header, because SQLite does not distinguish unrelated files from corrupt ones.
+    """Check that a file's header identifies it as a replicad backup.
 
-    Raises DataDirectoryError with a suggested fix, or DiskFailedError.
+    Without this check, SQLite would report an unrelated file as a corrupt database. Raises DataDirectoryError with a
+    suggested fix, or DiskFailedError.
     """
     with translated(f"read {path}"):
         try:

@@ -52,7 +52,8 @@ def _find_id_corruption(connection: sqlite3.Connection, append: Append, ids_from
 def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
     """Return the Merkle tree tiles to check for a batch.
 
-    These are the tiles that must be stored, plus any optional tiles present in the database, because proofs use both.
+    In addition to the required tiles, the result includes any optional tiles that are present in the database, because
+    those are also used in proofs.
     """
     query = 'SELECT 1 FROM tiles WHERE level = ? AND "index" = ?'
     required = tiles_to_store(append)
@@ -66,9 +67,9 @@ def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]
 def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileRow]:
     """Return the tile rows to write when repairing a batch, preserving the hashes added by later batches.
 
-    If a tile held 10 hashes after this batch and now holds 40, writing only the batch's version would lose 30. The
-    later hashes may be corrupt too, so the tile keeps its stored checksum, which matches again once every hash is
-    correct.
+    For example, if a tile contained 10 hashes after this batch and now contains 40, only the first 10 are replaced.
+    Because the other 30 may also be corrupt, the tile's checksum is not recomputed. The stored checksum will match
+    again once every hash is correct.
     """
     rows = []
     for tile in expected_tiles(connection, append):
@@ -81,7 +82,10 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileR
 
 
 def find_tile_corruption(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
-    """Compare a tile with its stored version. ``may_grow`` allows extra hashes from later batches."""
+    """Compare an expected Merkle tree tile with the stored tile.
+
+    If ``may_grow`` is set, the stored tile may contain additional hashes from later batches.
+    """
     row = stored_row(connection, tile.level, tile.index)
     if row == tile_row(tile):
         return None

@@ -27,9 +27,10 @@ _HEAD_COLUMNS = ("first_offset", "count", "epoch", "time_ms", "root", "signer", 
 
 
 class Changes(NamedTuple):
-    """Changes to tables other than ``batches``, passed as extra columns in the view's first row.
+    """Changes to tables other than ``batches``, passed as extra columns when inserting the first batch.
 
-    None means no change. Each places/data pair comes from :func:`replicad.storage.sqlite.rows.pack_rows`.
+    A field is None if there is no change. Fields that hold multiple rows come in pairs (positions and data), as
+    returned by :func:`replicad.storage.sqlite.rows.pack_rows`.
     """
 
     reserved_ids: str | None = None  # JSON object mapping IDs to offsets
@@ -124,14 +125,15 @@ def changes_of_append(
 
 
 def changes_of_repair(reserved_ids: dict[str, int], tiles: Sequence[TileRow]) -> Changes:
-    """Return changes that write only the given IDs and tiles."""
+    """Return the ``Changes`` for a repair, which write only the given IDs and Merkle tree tiles."""
     return Changes(json.dumps(reserved_ids), *_pack_tiles(tiles))
 
 
 def insert_batches(connection: sqlite3.Connection, appends: Sequence[Append], changes: Changes) -> None:
-    """Insert the batch heads and apply ``changes``.
+    """Insert the batches' metadata and apply ``changes``.
 
-    Up to MAX_BATCHES batches are written by one atomic statement. For more, the caller must open a transaction.
+    Up to MAX_BATCHES batches are written atomically in a single statement. If there are more, the caller must open a
+    transaction to keep the write atomic.
     """
     for start in range(0, len(appends), MAX_BATCHES):
         first, *others = appends[start : start + MAX_BATCHES]
@@ -147,7 +149,10 @@ def _head_values(batch: Batch) -> tuple[object, ...]:
 
 
 def _pack_tiles(versions: Sequence[TileRow]) -> tuple[str | None, bytes | None]:
-    """Pack the latest version of each tile into JSON positions and concatenated hashes."""
+    """Pack the latest version of each tile into two SQL parameters.
+
+    The first is a JSON list that describes each tile, and the second is the concatenation of the tiles' hashes.
+    """
     tiles = {(tile.level, tile.index): tile for tile in versions}
     if not tiles:
         return None, None

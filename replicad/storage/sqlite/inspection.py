@@ -92,7 +92,7 @@ class Inspection:
         schema.check_schema(self._connection)
         if self._meta_keys - {schema.CHECKPOINT_KEY} != schema.META_KEYS:
             raise InvalidLogError(
-                None, f"table meta contains the keys {sorted(self._meta_keys)}, expected {sorted(schema.META_KEYS)}"
+                None, f"table `meta` contains the keys {sorted(self._meta_keys)}, expected {sorted(schema.META_KEYS)}"
             )
         self._connection.execute("BEGIN")  # read from a consistent snapshot
         try:
@@ -185,7 +185,11 @@ class Inspection:
                 raise InvalidLogError(None, "the ID index journal does not match the log")
 
     def check_surplus_blocks(self, size: int) -> None:
-        """Check that no block extends past the verified records. Earlier overlaps were detected while reading."""
+        """Check that no block extends past the last verified record.
+
+        Only the end of the log needs checking, because overlapping blocks elsewhere are detected while the records are
+        read.
+        """
         last_offset = -1  # first offset of the last legitimate block
         if size:
             # Read sequentially, as verification did. A direct lookup could find a forged block inside the last one.
@@ -211,7 +215,7 @@ class Inspection:
             (expired,) = self._connection.execute(_COUNT_EXPIRED_TILES, (level, index)).fetchone()
             tiles -= expired
         if tiles != expected:
-            raise InvalidLogError(size, f"found {tiles} tiles, expected {expected}")
+            raise InvalidLogError(size, f"found {tiles} Merkle tree tiles, expected {expected}")
 
     def check_surplus_ids(self, *, last_offset: int = MAX_INT64) -> None:
         """Check that every reserved ID indexed at or below ``last_offset`` belongs to a verified record."""

@@ -43,7 +43,10 @@ def editing_log(path: Path, *, cluster: str, node: str) -> Iterator[OfflineLog]:
 
 @contextmanager
 def editing_copy(path: Path) -> Iterator[OfflineLog]:
-    """Open a copied backup for editing. On exit, it is a single synced file that is safe to rename."""
+    """Open a copy of a backup for editing.
+
+    When the ``with`` block exits, all changes are synced to the main database file, so the file can safely be renamed.
+    """
     with opening(path), closing(database.connect(path, mode="rw")) as connection:
         connection.execute("PRAGMA synchronous = FULL")
         yield OfflineLog(connection)

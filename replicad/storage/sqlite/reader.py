@@ -1,7 +1,7 @@
 """Read the log from any thread or process while the node is writing to it.
 
-Each call borrows a connection from a pool, so reads never block the writer or each other, and sees a consistent
-snapshot of durable data.
+Each read sees a consistent snapshot of durable data. Reads use separate connections from a pool, so they never block
+the writer or each other.
 """
 
 from __future__ import annotations
@@ -47,9 +47,9 @@ L = TypeVar("L", bound=Lookup)
 
 @contextmanager
 def _stop_at_corruption(results: Sized) -> Iterator[None]:
-    """Suppress errors for corrupt or deleted records once ``results`` is nonempty.
+    """Suppress an error about corrupt or deleted records if ``results`` already contains data.
 
-    The caller receives the intact records, and the error surfaces when it tries to read further.
+    This lets the caller receive the records read so far. The error is raised when the caller tries to read further.
     """
     try:
         yield
@@ -73,9 +73,10 @@ def _head_at(connection: sqlite3.Connection, offset: int, until: int) -> Batch |
 
 
 def _tree_before(connection: sqlite3.Connection, head: Batch, cache: LeafHashCache) -> Tree | None:
-    """Return the tree of the records preceding a batch. Raises RootMismatchError if they were tampered with.
+    """Return the Merkle tree of the records that precede a batch.
 
-    Returns None for ordinary disk corruption, which must not make later, intact batches unreadable.
+    If those records were tampered with, raise RootMismatchError. If they are affected by ordinary disk corruption,
+    return None instead, so that the intact batches after them remain readable.
     """
     size = head.first_offset
     try:
@@ -149,7 +150,7 @@ class LogReader:
             return stored_base(connection)
 
     def node_name(self, cluster: str) -> str:
-        """Return the name of the log's node. Raises DataDirectoryError if the log belongs to another cluster."""
+        """Return the name of the node that owns the log. Raises DataDirectoryError if the cluster name differs."""
         with self._connection() as connection:
             return schema.read_meta(connection, self._path, cluster=cluster).get("node", "")
 
@@ -282,12 +283,12 @@ class LogReader:
         return records_from_blocks(self, offsets)
 
     def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
-        """Load the unflushed ID index entries. Only the writable subclass caches them."""
+        """Load the unflushed ID index entries. The writable subclass overrides this to return its cached entries."""
         return WaitingEntries(connection, begin=stored_start_offset(connection), size=intact_state(connection).size)
 
     @contextmanager
     def _looking_up(self, start: Callable[[WaitingEntries], L]) -> Iterator[tuple[sqlite3.Connection, L]]:
-        """Search the in-memory entries, then the database, leaving the read transaction open for the caller."""
+        """Search the ID index, first in memory and then on disk. The read transaction stays open for the caller."""
         with self.snapshot() as connection:
             with self._lookup_lock:
                 lookup = start(self._waiting_entries(connection))

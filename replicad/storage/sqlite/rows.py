@@ -58,7 +58,7 @@ def check_deleted_from(connection: sqlite3.Connection, table: str, number: int) 
 
 
 def pack_rows(rows: Mapping[int, bytes]) -> PackedRows:
-    """Pack a mapping from row number to data. The data must not be empty."""
+    """Pack ``rows``, which maps row numbers to non-empty data, into the parameters for :func:`store_sql`."""
     if not rows:
         return PackedRows(None, None)
     places = []

@@ -1,6 +1,7 @@
 """Read the surviving data from a corrupt database in order to rebuild it.
 
-Lost batches can be fetched from other nodes, but the node's promise cannot, so salvage fails if it is unreadable.
+Lost batches can be fetched from other nodes, but the node's promise is stored only locally. The database therefore
+cannot be salvaged if the promise is unreadable.
 """
 
 from __future__ import annotations
@@ -35,11 +36,11 @@ class Salvaged:
     size: int  # size of the old log, all of which may have been acknowledged
 
     def is_superseded(self, *, size: int, last_epoch: int) -> bool:
-        """Return whether a new log of committed records can safely replace the old log, even if the old log is longer.
+        """Return whether a rebuilt log of committed records can safely replace this log, even if this log is longer.
 
-        The node has not acknowledged any record from an epoch later than its promised epoch. If the new log contains a
-        committed record from such an epoch, it also contains every record from earlier epochs that can ever be
-        committed (Raft paper, section 5.4).
+        The rebuilt log must reach this node's commit size and end in an epoch later than the node's promised epoch. It
+        then contains every record from earlier epochs that can ever be committed (Raft paper, section 5.4). This is
+        sufficient because the node has not acknowledged any record from an epoch later than its promised epoch.
         """
         return last_epoch > self.promised_epoch and size >= self.commit_size
 
@@ -88,7 +89,10 @@ def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
 
 
 def apply_wal(path: Path) -> None:
-    """Checkpoint the WAL into the database. This works despite corruption because SQLite does not parse the pages."""
+    """Checkpoint the WAL into the database.
+
+    This works even if the database is corrupt, because SQLite copies the pages without parsing them.
+    """
     wal = database.wal_path(path)
     if not database.wal_bytes(path):
         return

@@ -72,7 +72,7 @@ AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'blocks')"""
 
 
 def check_types(row: tuple[Any, ...], types: tuple[type, ...], table: str) -> tuple[Any, ...]:
-    """Validate a row's value types, which SQLite enforces only on write. Raises CorruptionError."""
+    """Raise CorruptionError if a row's values have the wrong types. SQLite checks types on write, but not on read."""
     if tuple(map(type, row)) != types:
         names = ", ".join(type(value).__name__ for value in row)
         raise CorruptionError(f"table {table} contains a row with unexpected types ({names}): the file is corrupt")
@@ -93,15 +93,15 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
         except sqlite3.OperationalError as exc:  # SQLITE_ERROR: no such table; otherwise corruption or disk failure
             if getattr(exc, "sqlite_errorcode", None) != sqlite3.SQLITE_ERROR:
                 raise
-            raise DataDirectoryError(f"{path} is not a replicad log: {exc}; correct data_dir") from exc
+            raise DataDirectoryError(f"{path} is not a replicad log: {exc}; correct data_dir in the config") from exc
     if not all(isinstance(text, str) for row in meta.items() for text in row):
-        raise CorruptionError(f"{path}: table meta contains values that are not text: the file is corrupt")
+        raise CorruptionError(f"{path}: table `meta` contains values that are not text: the file is corrupt")
     version = meta.get("schema_version")
     if version != str(SCHEMA_VERSION):
         reject_old_format(connection, path)
         raise DataDirectoryError(
-            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}; "
-            "run the release that wrote it; older data must be upgraded one release at a time"
+            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}; run the release "
+            "that wrote the file, and if that release is older, upgrade one release at a time"
         )
     if cluster is not None and meta.get("cluster") != cluster:
         raise DataDirectoryError(
@@ -140,7 +140,9 @@ def check_schema(connection: sqlite3.Connection) -> None:
     actual = {_without_spaces(str(sql)) for (sql,) in rows}
     if actual != expected:
         differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
-        raise CorruptionError(f"the schema does not match version {SCHEMA_VERSION}: {', '.join(differing)}")
+        raise CorruptionError(
+            f"the schema does not match version {SCHEMA_VERSION}: these definitions differ: {', '.join(differing)}"
+        )
 
 
 def _without_spaces(sql: str) -> str:

@@ -90,9 +90,10 @@ def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
 def check_ids(
     connection: sqlite3.Connection, check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep
 ) -> ScrubStep:
-    """Check the batches returned by :func:`check_batches` against the ID index and return an updated ``step``.
+    """Check that the records in a scrub step are present in the ID index, and return the updated ``step``.
 
-    ``tree`` must be the tree that was passed to that call.
+    ``appends`` and ``step`` are the results of :func:`check_batches`, and ``tree`` must be the Merkle tree that was
+    passed to that function.
     """
     fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
     if fault is None:
@@ -124,10 +125,10 @@ def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
 
 
 def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int) -> Batch | None:
-    """Return the last intact batch before ``offset`` for which the tree can be rebuilt, or None.
+    """Return the last intact batch before ``offset`` from which a repair can start, or None.
 
-    Repair requires that tree, which is computed from up to 255 records. If those are also corrupt, the gap is widened
-    to include them.
+    A repair needs the Merkle tree as of that batch, which is computed from up to 255 preceding records. If any of those
+    records is also corrupt, an earlier batch is chosen so that they are repaired too.
     """
     for batch in intact_before(connection, offset + 1):
         if batch.first_offset < begin:  # deleted but not yet swept

@@ -76,9 +76,9 @@ def stored_state(connection: sqlite3.Connection) -> StoredState:
         if getattr(exc, "sqlite_errorcode", None) is not None:
             raise
         # An error without a code comes from the sqlite3 module and indicates invalid UTF-8.
-        raise CorruptionError("table state contains text that is not UTF-8: the file is corrupt") from exc
+        raise CorruptionError("table `state` contains text that is not UTF-8: the file is corrupt") from exc
     if len(rows) != 1:
-        raise CorruptionError(f"table state has {len(rows)} rows, expected one: the file is corrupt")
+        raise CorruptionError(f"table `state` has {len(rows)} rows, expected one: the file is corrupt")
     [row] = rows
     columns = check_types(row[1:-1], _COLUMN_TYPES, "state")
     checksum = row[-1]
@@ -106,7 +106,7 @@ def write_stamps(connection: sqlite3.Connection, stamps: Stamps) -> None:
 
 
 def stored_stamps(connection: sqlite3.Connection) -> Stamps:
-    """Read the rollback counters. Corrupt ones are treated as missing, since they are rewritten within seconds."""
+    """Read the rollback counters. If they are corrupt, treat them as missing; they will be rewritten within seconds."""
     row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (STAMPS_KEY,)).fetchone()
     if row is None:
         return NO_STAMPS

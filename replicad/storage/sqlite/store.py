@@ -118,10 +118,15 @@ class SqliteStore(LogReader):
         self._state = intact_state(connection)
         commit_size = self._state.commit_size
         if not 0 <= commit_size <= self._size:
-            raise CorruptionError(f"{self._path} has {self._size} records, but the commit size is {commit_size}")
+            raise CorruptionError(
+                f"{self._path} is inconsistent: it has {self._size} records, but the commit size is {commit_size}"
+            )
         self._begin = stored_start_offset(connection)
         if self._begin and self._begin >= commit_size:  # the first retained batch is always committed
-            raise CorruptionError(f"{self._path} starts at offset {self._begin}, but the commit size is {commit_size}")
+            raise CorruptionError(
+                f"{self._path} is inconsistent: it starts at offset {self._begin}, but the commit size is only "
+                f"{commit_size}"
+            )
         self._loose: Loose | None = None  # None forces the next append to reload from disk
         self._open_spans: OpenSpans | None = None  # likewise
         self._open_tile_bytes = 0  # an estimate, used only to decide whether to store the next leaf tile
@@ -164,14 +169,18 @@ class SqliteStore(LogReader):
         self._reserve.size_bytes = reserve_bytes
 
     def _count_free_pages(self) -> None:
-        """Report the database file's free space to the disk reserve. Free space grows as retention deletes records."""
+        """Update the disk reserve with the amount of reusable space inside the database file.
+
+        This amount increases when retention deletes records.
+        """
         with translated(f"read {self._path}"):
             self._reserve.reusable_bytes = database.reusable_bytes(self._writer.connection)
 
     def load(self) -> StoreState:
-        """Return the core's startup state, reading only the latest records and one tile per level.
+        """Return the state that the core needs at startup.
 
-        Raises CorruptionError if the computed root does not match the last batch.
+        Only the latest records and one tile per Merkle tree level are read. Raises CorruptionError if the root computed
+        from them does not match the last batch's root.
         """
         with translated(f"read {self._path}"):
             connection = self._writer.connection
@@ -358,10 +367,11 @@ class SqliteStore(LogReader):
     def _index_reusable_ids(
         self, connection: sqlite3.Connection, waiting: WaitingEntries, ids: list[str], *, replacing: range = range(0)
     ) -> None:
-        """Reindex reserved IDs that may have been reused, so that each points to the newest record with that ID.
+        """Reindex reserved IDs that may have been reused, so that each ID points to its newest record.
 
-        The records are looked up in the hash buckets, and rows with offsets in ``replacing`` are deleted before the new
-        ones are stored. If corruption prevents the lookup, nothing changes, and a later scrub detects the missing IDs.
+        The newest records are located through the hash index. Existing rows for offsets in ``replacing`` are deleted
+        before the new rows are stored. If corruption prevents the lookup, the index is left unchanged, and a later
+        scrub detects the missing IDs.
         """
         try:
             lookup = lookup_of(waiting, ids)
@@ -429,14 +439,14 @@ class SqliteStore(LogReader):
         # Accept such a batch only if enough of our corrupt row survives to show that it is the same batch.
         if end > self._state.commit_size and not all(self._matches_stored_row(append.batch) for append in appends):
             raise CorruptionError(
-                f"the corrupt records starting at offset {first} may not have been committed, so other nodes may have "
-                "different records at those offsets",
+                f"cannot repair the corrupt records starting at offset {first}: they may not have been committed, so "
+                "other nodes may have different records at those offsets",
                 offset=first,
             )
         self._replace(gap, appends)
 
     def _matches_stored_row(self, batch: Batch) -> bool:
-        """Return whether the corrupt row still matches this batch's root or signature."""
+        """Return whether ``batch`` has the same root or signature as the corrupt ``batches`` row at its offset."""
         query = "SELECT root, signature FROM batches WHERE first_offset = ?"
         with translated(f"read {self._path}"):
             row = self._writer.connection.execute(query, (batch.first_offset,)).fetchone()
@@ -470,10 +480,12 @@ class SqliteStore(LogReader):
         self._writer.checkpoint_if_due()
 
     def _repair_entries(self, connection: sqlite3.Connection, appends: Sequence[Append]) -> WaitingEntries | None:
-        """Restore any ID index entries that are missing for the repaired batches, or mark their buckets for rebuilding.
+        """Restore any ID index entries that are missing for the repaired batches. Return the updated in-memory entries.
 
-        This ensures that the IDs are never mistaken for unused ones. Entries can be missing only if someone modified a
-        record or the index and also updated its checksum. Returns the updated in-memory entries.
+        A missing entry would make its ID appear unused. Unflushed entries are recomputed immediately. If a missing
+        entry belongs in a bucket on disk, that bucket is marked for rebuilding.
+
+        Entries can be missing only if someone modified a record or the index and updated the checksum to match.
         """
         waiting = self._waiting
         # If other records or buckets are also corrupt, lookups fail, and the scrub rechecks the IDs after repair.

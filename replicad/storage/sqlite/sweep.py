@@ -1,7 +1,8 @@
-"""Reclaim space by removing rows below the start offset, which retention has so far only hidden.
+"""Reclaim space by removing the rows below the start offset. Advancing the start offset only hides these rows.
 
 Sweeping blocks posts, so it proceeds in steps of about 10 ms, each within the caller's transaction. Most tables are
-ordered by offset, so a step simply deletes their oldest rows. The reserved ID tables are not and require a full scan.
+ordered by offset, so a step simply deletes their oldest rows. The reserved ID tables are ordered by ID and therefore
+require a full scan.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _AFTER_ALL = "\x7f"  # IDs are printable ASCII
 
 
 def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
-    """Delete the oldest rows that are no longer needed at start offset ``begin``. Return whether there were any."""
+    """Delete the next chunk of rows that precede the start offset ``begin``. Return whether any were deleted."""
     if _delete_blocks(connection, begin):
         return True
     first_kept_rows = {
@@ -67,9 +68,10 @@ def _delete_blocks(connection: sqlite3.Connection, begin: int) -> bool:
 
 
 def delete_ids(connection: sqlite3.Connection, begin: int, after: str) -> str | None:
-    """Delete the next chunk of IDs that sort after ``after`` and have offsets below ``begin``.
+    """Scan the next chunk of the reserved ID index and delete the IDs whose offsets are below ``begin``.
 
-    Pass "" to start. Returns the ``after`` value for the next step, or None when finished.
+    ``after`` is the ID at which the previous step stopped, or "" for the first step. Returns the ``after`` value for
+    the next step, or None when the scan is complete.
     """
     last = _AFTER_ALL  # last ID covered by this step
     if row := connection.execute(_LATER_ID, (after, STEP_IDS)).fetchone():

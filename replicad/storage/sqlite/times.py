@@ -54,7 +54,10 @@ def _joined(first: Span, second: Span) -> Span:
 
 
 def _row_number(level: int, stop: int) -> int:
-    """Return a span's row number. It is one of the span's last offsets, so rows can be deleted by offset."""
+    """Return the row number of the time index span at ``level`` that ends at offset ``stop``.
+
+    The row number equals an offset near the end of the span, so that rows can be deleted by offset range.
+    """
     return stop - 1 - level
 
 
@@ -64,7 +67,7 @@ def _encode(level: int, span: Span) -> bytes:
 
 
 def _stored(connection: sqlite3.Connection, level: int, stops: range) -> dict[int, Span]:
-    """Load the intact spans that end at ``stops``, keyed by their first offset."""
+    """Load the intact time index spans that end at the offsets in ``stops``, keyed by each span's first offset."""
     spans = {}
     rows = fetch_rows(connection, TABLE, [_row_number(level, stop) for stop in stops]) if stops else {}
     for stop in stops:
@@ -78,7 +81,7 @@ def _stored(connection: sqlite3.Connection, level: int, stops: range) -> dict[in
 
 
 def _stops_in(level: int, start: int, stop: int) -> range:
-    """Return the end offset of each span whose last record is in ``[start, stop)``."""
+    """Return the end offset of each time index span whose last record is in ``[start, stop)``."""
     width = WIDTHS[level]
     return range(start - start % width + width, stop + 1, width)
 
@@ -93,9 +96,9 @@ def _walk(
     look_inside: Callable[[Span], bool] = lambda _: False,
     level: int = len(WIDTHS) - 1,
 ) -> Generator[Span, None, None]:
-    """Yield a sequence of stored spans and batch fragments that exactly covers ``offsets``.
+    """Yield consecutive spans that exactly cover ``offsets``, each taken from the time index or from a batch.
 
-    Raises CorruptionError if a required batch head is corrupt.
+    Raises CorruptionError if the metadata of a required batch is corrupt.
     """
     if not offsets:
         return
@@ -137,8 +140,8 @@ class TimesChange(NamedTuple):
 def stored_open_spans(connection: sqlite3.Connection, *, begin: int, size: int) -> OpenSpans:
     """Load the last, incomplete span at each level of the time index, for a log with offsets ``[begin, size)``.
 
-    Each span includes only complete spans from the level below. A span with corrupt batch metadata is treated as empty,
-    which prevents a valid row from being written for it.
+    At each level, the result aggregates only the completed spans of the level below. If a span cannot be computed
+    because batch metadata is corrupt, it is treated as empty, so that no valid-looking row is written for it later.
     """
     spans = []
     stop = size

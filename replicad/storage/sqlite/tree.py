@@ -53,8 +53,8 @@ class TilesChange(NamedTuple):
 def plan_tiles(open_bytes: int, appends: Sequence[Append]) -> TilesChange:
     """Select the Merkle tree tiles to store for these batches.
 
-    In addition to the result of :func:`tiles_to_store`, a level 0 tile is stored if earlier batches added large records
-    to it, even if the batch that completes it contains only small ones.
+    :func:`tiles_to_store` considers one batch at a time. This function also selects a level 0 tile if earlier batches
+    added large records to it, even if the batch that completes the tile contains only small records.
     """
     tiles = []
     for append in appends:
@@ -115,8 +115,8 @@ def _computed_leaf_hashes(connection: sqlite3.Connection, start: int, stop: int)
 class LeafHashCache:
     """A thread-safe LRU cache of leaf hashes, organized by tile.
 
-    Only committed records are cached, because they never change. Every receipt for a recent record needs the last tile,
-    and the cache ensures that its records are hashed only once.
+    Every receipt for a recent record needs the last tile, so without the cache that tile's records would be hashed
+    repeatedly. Only the hashes of committed records are cached, because uncommitted records can still change.
     """
 
     def __init__(self) -> None:
@@ -138,17 +138,19 @@ class LeafHashCache:
 
 
 def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
-    """Rebuild the tree of the first ``size`` records from the stored tiles and the trailing records.
+    """Rebuild the Merkle tree of the first ``size`` records from the stored tiles and the trailing records.
 
     Raises CorruptionError if a tile is missing or the result does not match the signed root.
 
-    The root is checked only if a batch ends at ``size``. That batch may be missing when the scrub resumes after a range
-    that it could not repair.
+    If no stored batch ends at ``size``, there is no signed root to compare against and that check is skipped. This can
+    happen when the scrub resumes after a range that could not be repaired.
     """
     tree = _restore_tree(connection, size)
     if _contradicts_signed_root(connection, tree):
         _check_last_batches(connection, size)  # prefer an error with an offset, which allows a repair
-        raise RootMismatchError(f"the stored tiles or the last records do not match the signed root at size {size}")
+        raise RootMismatchError(
+            f"the stored Merkle tree tiles or the last records do not match the signed root at size {size}"
+        )
     return tree
 
 
@@ -190,9 +192,9 @@ def _contradicts_signed_root(connection: sqlite3.Connection, tree: Tree) -> bool
 
 
 def _check_last_batches(connection: sqlite3.Connection, size: int) -> None:
-    """Check the batches in the last tile before offset ``size``.
+    """Check the batches whose records fall in the last level 0 tile of a tree of ``size`` records.
 
-    If a batch is corrupt or has been modified, raises CorruptionError with that batch's offset.
+    If a batch is corrupt or has been modified, raise CorruptionError with that batch's offset.
     """
     start = max(edge_start(size - 1, 0), stored_start_offset(connection))
     heads = list(heads_from(connection, start, until=size))
@@ -226,9 +228,10 @@ def tree_hashes(connection: sqlite3.Connection, state: StoredState, cache: LeafH
 
 
 def cut_tiles(connection: sqlite3.Connection, size: int) -> None:
-    """Truncate the stored tree to ``size`` records, keeping full tiles and the partial tiles above level 0.
+    """Truncate the stored Merkle tree to ``size`` records, keeping full tiles and the partial tiles above level 0.
 
-    The caller then rereads the tree, which raises CorruptionError if a tile is too short.
+    This function does not report corrupt tiles. They are detected when the caller rereads the tree, which raises
+    CorruptionError if a tile is too short.
     """
     for level, index, length in partial_tiles(size):
         kept_hashes = length if level > 0 else 0

@@ -1,7 +1,10 @@
-"""Inspect the size, readers and lost commits of SQLite's write-ahead log, which the sqlite3 module does not expose.
+"""Inspect SQLite's write-ahead log (WAL) directly, for details that the sqlite3 module does not expose.
+
+These details are the WAL's size, the processes that are reading it, and any commits that SQLite is ignoring.
 
 A WAL consists of a header followed by frames, each containing one modified page. SQLite changes the salts in the header
-whenever it restarts the WAL. Every frame repeats them, so a frame with different salts is stale.
+whenever it restarts the WAL. Every frame contains a copy of the salts, so a frame is stale if its salts differ from the
+header's.
 
 Byte positions are taken from https://www.sqlite.org/walformat.html
 """
@@ -33,8 +36,9 @@ _BIG_ENDIAN = 1  # the magic number's lowest bit selects the checksum byte order
 class WalIndex:
     """An open database's shared WAL index, memory-mapped so that reads need no system calls.
 
-    Open it after a connection has read from the database, and close it only after the last connection. SQLite holds
-    POSIX locks on this file, and closing any descriptor for it releases them. Raises OSError.
+    Open the index after a connection has read from the database; opening it may raise OSError. Close it only after all
+    connections have been closed, because closing any descriptor for the index file releases SQLite's POSIX locks on
+    that file.
     """
 
     def __init__(self, database: Path) -> None:
@@ -46,12 +50,15 @@ class WalIndex:
             raise
 
     def frames(self) -> int:
-        """Return the number of committed frames in the WAL. The value is exact in the writer thread."""
+        """Return the number of committed WAL frames. The result is guaranteed to be exact only in the writer thread."""
         frames: int = _COUNT.unpack_from(self._map, _FRAMES_AT)[0]
         return frames
 
     def pages(self) -> int:
-        """Return the database's page count after a WAL checkpoint, or 0 if nothing has been written since startup."""
+        """Return the number of pages that the database will have after a WAL checkpoint.
+
+        Return 0 if nothing has been written since startup.
+        """
         pages: int = _COUNT.unpack_from(self._map, _PAGES_AT)[0]
         return pages
 
@@ -83,9 +90,12 @@ def truncate_wal(wal: Path, frames: int, *, page_bytes: int) -> None:
 def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
     """Count the commits that SQLite ignores because they lie beyond the first ``frames`` valid frames of the WAL.
 
-    There are none after a clean shutdown or a kill, and at most one torn commit after a power loss. Commits are synced
-    individually, so two or more mean that synced data was corrupted and SQLite is silently ignoring everything after
-    it. If commits follow an invalid header, the header is counted as one more, because a torn write cannot explain it.
+    The count is 0 after a clean shutdown or if the process was killed. Because each commit is synced before the next is
+    written, a power loss can tear at most one commit. A count of 2 or more therefore means that synced data was
+    corrupted and that SQLite is silently ignoring everything after it.
+
+    If the WAL header is invalid but is followed by commits, the count is increased by 1 so that it indicates
+    corruption, since a torn write cannot produce that state.
     """
     try:
         file = wal.open("rb")

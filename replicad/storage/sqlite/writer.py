@@ -76,9 +76,10 @@ class Writer:
             connection.execute("COMMIT")
 
     def _undo_failed_commit(self) -> None:
-        """Remove a commit that SQLite synced to the WAL but then rejected because the WAL index could not grow.
+        """Remove a failed commit from the WAL.
 
-        Otherwise, a restart would apply a commit that was reported as failed.
+        If the WAL index cannot grow, SQLite reports a commit as failed even though it has already synced the commit to
+        the WAL. Unless it is removed, the commit would be applied at the next restart.
         """
         try:
             with translated(f"remove a failed commit from {self._path}"):
@@ -90,8 +91,8 @@ class Writer:
     def checkpoint_if_due(self) -> None:
         """Run a WAL checkpoint if the WAL is large enough and there is sufficient free space.
 
-        Never raises, because the caller's change is already durable in the WAL. The next write reports any disk
-        failure.
+        A failed checkpoint does not raise, because the caller's change is already durable in the WAL. If the disk has
+        failed, the next write raises instead.
         """
         frames = self._wal.frames()
         if frames < database.CHECKPOINT_FRAMES:  # the WAL has restarted after a completed checkpoint
@@ -123,7 +124,8 @@ class Writer:
     def shrink_wal(self, *, is_disk_full: bool) -> str:
         """Shrink an oversized WAL.
 
-        If another process prevents this, return a warning that explains how to stop it. Otherwise, return "".
+        If another process prevents this by reading the database, return a warning that identifies the process.
+        Otherwise, return "".
         """
         wal = database.wal_path(self._path)
         with translated(f"read the size of {wal}"):

@@ -1,6 +1,6 @@
 """Connections between nodes.
 
-Every node maintains an outgoing replication stream to each peer (``dialer``) and accepts their incoming streams
-(``acceptor``). The dialing side sends master or candidate frames, and the accepting side responds as a worker or voter.
-One-off requests to another node use ``calls``.
+Every node maintains an outgoing replication stream to each peer (``dialer``) and accepts an incoming stream from each
+peer (``acceptor``). On a given stream, the node that opened it acts as the master or candidate, and the other node
+responds as a worker or voter. The ``calls`` module handles one-off requests to another node.
 """

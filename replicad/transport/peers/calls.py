@@ -58,7 +58,7 @@ async def calling(
     """Connect to node ``name``, converting RPC failures and timeouts within the block to ServiceError."""
     node = node_named(config, name)
     if node is None:
-        raise Unavailable(f"{name} is not in the config of {config.node}")
+        raise Unavailable(f"cannot contact {name}: it is not in the config of {config.node}")
     try:
         async with connected(node, tls, timeout_s=timeout_s) as channel:
             yield channel

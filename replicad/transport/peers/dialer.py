@@ -55,7 +55,7 @@ _DENIED = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED)
 
 @dataclass(slots=True)
 class StreamResult:
-    """The outcome of a stream or of the attempt to open it."""
+    """Describes how a replication stream ended, or why it could not be opened."""
 
     #: Whether the peer's last response showed it to be a functioning worker or voter. A peer that rejects us, or
     #: promises but never acknowledges, would do the same on an immediate retry, so it is redialed with backoff.
@@ -101,10 +101,10 @@ class Dialer:
             self._outbox.hang_up(reason)
 
     def reconnect_now(self, *, has_called: bool = False) -> None:
-        """Skip the remaining backoff.
+        """Reconnect without waiting for the rest of the backoff delay.
 
-        ``has_called`` means that the peer has just connected to this node. The network is evidently working, so any
-        attempt in progress is given a short deadline.
+        Set ``has_called`` if the peer has just connected to this node. Since the peer is then known to be up, any
+        connection attempt already in progress is given a short deadline.
         """
         if self._outbox is None:
             self._skip_wait.set()
@@ -139,7 +139,7 @@ class Dialer:
         return backoff_s(failures, low_s=RECONNECT_MIN_S, high_s=longest_s, rng=self._rng)
 
     async def _wait(self, delay_s: float) -> None:
-        """Sleep for ``delay_s``. :meth:`reconnect_now` can interrupt the sleep after RECONNECT_MIN_S."""
+        """Sleep for ``delay_s`` seconds. :meth:`reconnect_now` can shorten the sleep, but not below RECONNECT_MIN_S."""
         await asyncio.sleep(min(delay_s, RECONNECT_MIN_S))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(delay_s - RECONNECT_MIN_S):
@@ -188,7 +188,7 @@ class Dialer:
             self._attempt = None
 
     def _start_call(self, channel: aio.Channel, outbox: Outbox) -> aio.StreamStreamCall[bytes, bytes]:
-        """Start the Replicate RPC that drains the outbox, and register the outbox with the runtime."""
+        """Start a Replicate RPC that sends the frames in ``outbox``, and register the outbox with the runtime."""
         loop = asyncio.get_running_loop()
         replicate: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(rpcs.REPLICATE.path)
         call = replicate(aiter(outbox), metadata=token_metadata(self._live.config))
@@ -200,7 +200,10 @@ class Dialer:
         return call
 
     async def _receive(self, call: aio.StreamStreamCall[bytes, bytes], outbox: Outbox, result: StreamResult) -> None:
-        """Pass the peer's frames to the runtime, updating ``result`` in place so that it survives an exception."""
+        """Pass the peer's frames to the runtime.
+
+        ``result`` is updated in place, so that the caller can still read it if this method raises.
+        """
         while (encoded := await next_message(call)) is not aio.EOF:
             frame = decode_worker_frame(cast(bytes, encoded))
             if isinstance(frame, (Ack, PreVoteReply)):
@@ -211,10 +214,11 @@ class Dialer:
         result.reason = await call.details() or result.reason
 
     def _report_unknown(self, error: aio.AioRpcError, outbox: Outbox) -> None:
-        """Synthesize the rejection frame that a peer without TLS would send to an unknown node.
+        """Tell the state machine that the peer does not recognize this node, by synthesizing a rejection frame.
 
-        With TLS, the peer rejects the certificate before reading any frames. The state machine needs the same signal in
-        both cases to detect that this node has been removed from the cluster.
+        The state machine relies on this frame to detect that this node has been removed from the cluster. Without TLS,
+        the peer sends the frame itself. With TLS, it does not, because it rejects the certificate before any frames are
+        exchanged.
         """
         text = f"{self._live.config.node} is not listed under `nodes` in the config of {self.name}"
         outbox.hang_up(f"{error.code().name}: {text}")
@@ -232,9 +236,10 @@ class Dialer:
 
 
 def _is_unknown_node_rejection(error: aio.AioRpcError) -> bool:
-    """Return whether the peer's gate rejected this node's certificate as unknown, before reading any frames.
+    """Return whether the peer rejected the stream because it does not recognize this node's certificate.
 
-    The message text is part of the protocol, because the status code alone could also indicate an expired certificate.
+    An expired certificate produces the same status code, so this function also matches the error text. That text is
+    therefore part of the protocol.
     """
     return NODE_CERTIFICATE_REQUIRED in (error.details() or "")
 

@@ -19,9 +19,10 @@ from replicad.wire.frames import encode_master_frame
 
 
 class Outbox:
-    """Outgoing frames for one stream.
+    """The queue of outgoing frames for one replication stream.
 
-    The worker's flow control window bounds the number of queued frames, and hence the number of responses to them.
+    The queue cannot grow without bound, because the worker's flow control window limits how many frames the master
+    sends, and therefore also how many responses the worker queues.
     """
 
     def __init__(self, encode: Callable[[Any], bytes]) -> None:
@@ -38,7 +39,7 @@ class Outbox:
             self._wake.set()
 
     def hang_up(self, reason: str) -> None:
-        """Close the stream once the queued frames have been sent. Only the first reason is kept."""
+        """Close the stream after sending the queued frames. If called repeatedly, keep the first call's reason."""
         if self.reason is None:
             self.reason = reason
             self._wake.set()

@@ -1,8 +1,8 @@
 """Check that another node still accepts new connections.
 
-An established stream survives a new firewall rule, so a blocked port would otherwise go unnoticed until the next
-failover. The check is a plain TCP connect, which the remote kernel handles, so it succeeds even if clients are
-overloading the node.
+A new firewall rule does not affect established connections, so without this check a blocked port would go unnoticed
+until the next failover. The check only opens a TCP connection. Because the remote kernel completes the handshake, the
+check succeeds even if clients are overloading the node.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class PortWatch:
         self._has_reached_client_port = False  # at any time since startup
 
     async def run(self) -> None:
-        """Monitor the ports until canceled. Without TLS, nodes and clients share one port."""
+        """Monitor the peer's ports until canceled: both ports if TLS is enabled, otherwise its only port."""
         if self._has_tls:
             await asyncio.gather(
                 self._watch(self._node.mutual_address, for_clients=False),

@@ -582,7 +582,7 @@ async def test_unauthenticated_calls_are_limited_in_number_and_time(one_node: Ma
         watch_elsewhere: aio.UnaryStreamMultiCallable[bytes, bytes] = elsewhere.unary_stream(HEALTH_WATCH)
         from_elsewhere = watch_elsewhere(b"")  # held: older releases of gRPC end a call that nobody has
         await from_elsewhere.read()
-        assert "this method is at its limit of 3 active requests" in await _refused(watch_elsewhere(b""))
+        assert "this RPC method has reached its limit of 3 active requests" in await _refused(watch_elsewhere(b""))
         check: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
         assert await check(b"", timeout=CALL_S)  # counted for itself
 

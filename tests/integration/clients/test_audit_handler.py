@@ -303,7 +303,7 @@ def test_a_strict_call_ends_although_the_clients_thread_is_blocked(
 
 
 def test_a_handler_needs_a_spool_or_strict() -> None:
-    with pytest.raises(ValueError, match="pass spool=DIRECTORY or strict=True"):
+    with pytest.raises(ValueError, match="pass spool=DIRECTORY, or pass strict=True"):
         AuditHandler(NOBODY, token="")
 
 

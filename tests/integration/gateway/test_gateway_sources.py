@@ -155,7 +155,7 @@ async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: HttpCl
         client.post("hides the event", id="ev-1")
         assert len(list(client.list(id="ev-1", author="finder", level="linearizable"))) == 1
         await http.call("POST", BATCH, data=json.dumps([{"id": "ev-2", "n": number} for number in range(40)]))
-        with pytest.raises(NotFound, match="too many records"):
+        with pytest.raises(NotFound, match="too many IDs"):
             writer.receipt("ev-2")
 
     with pytest.raises(BadRequest, match="may be another event"):
@@ -218,7 +218,7 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
         ) as gateway_without_key,
     ):
         async with gateway.client() as http, gateway_without_key.client() as http_without_key:
-            await assert_refuses(http, "but a node has none configured")
+            await assert_refuses(http, "node is not configured to expect an ID key")
 
             edit_config(cluster.nodes[0], id_key_fingerprint=second_key.fingerprint)
             await reload(cluster, "node-1")

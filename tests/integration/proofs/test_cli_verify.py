@@ -183,7 +183,9 @@ def test_each_key_of_a_node_is_valid_up_to_its_limit(
         assert ran.objects[0]["reason"].startswith("revoked: ")
         assert ran.objects[0]["bad_offset"] <= end
     error = cli.fails(2, "verify", str(copy), "--cluster", "dev", *keys, "--key", f"{newer}@5")
-    assert "--key number 4: this node-1 key was already specified with a different @UNTIL offset" in error["message"]
+    assert (
+        "--key number 4: this key for node-1 was already specified with a different @UNTIL offset" in error["message"]
+    )
     for wrong in ("", "-1", "ten", "1e3"):
         error = cli.fails(2, "verify", str(copy), "--cluster", "dev", "--key", f"{master}@{wrong}")
         assert f"--key number 1: {wrong!r} is not an offset" in error["message"]

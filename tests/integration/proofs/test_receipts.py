@@ -67,7 +67,7 @@ async def test_a_worker_returns_receipts_that_the_policy_verifies(cluster: DevCl
         for missing in (client.receipt(new_id()), client.receipt(offset=posted.offset + 1)):
             with pytest.raises(NotFound):
                 await missing
-        with pytest.raises(BadRequest, match="must not exceed the number of voters, 3"):
+        with pytest.raises(BadRequest, match=r"must not exceed the number of voters \(3\)"):
             await client.receipt(posted.id, cosigners=4)
 
 
@@ -184,7 +184,7 @@ async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_
         assert "promised epoch 1" in await cosign(cluster, "node-2", sizes[1], epoch=2)
         _, larger = await asyncio.gather(*(cosign(cluster, "node-2", size) for size in sizes[1:]))
         assert larger == ""
-        assert "may have signed" in await cosign(cluster, "node-2", sizes[1])
+        assert "may already have signed" in await cosign(cluster, "node-2", sizes[1])
 
         await asyncio.to_thread(cluster.kill, "node-2", "node-3")
         uncommitted = await client.post("only on the master", write_concern=1)
@@ -197,7 +197,7 @@ async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_
 
     async def refuses() -> bool:
         with suppress(ServiceError, aio.AioRpcError):
-            return "may have signed" in await cosign(cluster, "node-2", sizes[1])
+            return "may already have signed" in await cosign(cluster, "node-2", sizes[1])
         return False
 
     await eventually(refuses, what="node-2 refuses the smaller size after a crash")

@@ -94,7 +94,10 @@ async def test_open_calls_end_when_the_streams_change(cluster: DevCluster, anna:
                 pass
 
         status, detail = await failure(read_to_the_end())
-    assert (status, detail.message) == ("UNAVAILABLE", "the streams allowed for anna have changed; retry the request")
+    assert (status, detail.message) == (
+        "UNAVAILABLE",
+        "the stream permissions of anna have changed since the request started; retry the request",
+    )
     with pytest.raises(Forbidden, match="limited to the stream hr"):
         await anna.post("after", id=f"billing:{new_id()}")
     await anna.post("after", id=f"hr:{new_id()}")

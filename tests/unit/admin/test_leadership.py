@@ -153,7 +153,7 @@ def test_accept_data_loss_needs_every_configured_voter() -> None:
     code, message, remedy = refusal(lambda: plan_promotion(without_master(), "n2", accept_data_loss=True))
     assert code == ExitCode.TRY_AGAIN
     assert message.endswith("any of them may have the most records; unreachable: n1")
-    assert remedy.startswith("start them; if they are lost permanently, remove them from `nodes`")
+    assert remedy.startswith("start the unreachable voters; if they are lost permanently, remove them from `nodes`")
 
 
 def test_an_unknown_node_name_is_a_usage_error() -> None:

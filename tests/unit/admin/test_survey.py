@@ -77,7 +77,7 @@ async def test_the_verdict_behind_a_proxy_is_true(answers: list[Status], reason:
 
 
 async def test_there_is_no_verdict_if_a_proxy_leads_only_to_a_worker_that_has_a_master() -> None:
-    with pytest.raises(Unavailable, match="cannot determine the status: proxy routes to n2, and the master n1 "):
+    with pytest.raises(Unavailable, match=r"cluster status: master n1 is unreachable \(proxy routes only to n2\)"):
         await survey(behind_proxy(status("n2")), ["proxy"])
 
 

@@ -159,7 +159,7 @@ def test_a_host_in_use_is_refused(made: Path, root: Path, run: Run, name: str) -
     write(root / name, b"mine\n")
     before = files(root)
     said = run("install", made / "node-1.bundle", "--root", root, code=ExitCode.CONFIG)
-    assert f"this host is in use: found {root / name.removesuffix('/log.db')};" in said
+    assert f"this host already has replicad files: {root / name.removesuffix('/log.db')};" in said
     assert files(root) == before
 
 
@@ -197,7 +197,7 @@ def test_a_link_is_not_followed_and_an_empty_disk_is_no_data(made: Path, root: P
     (root / bundle.DATA / "lost+found").mkdir(parents=True)
     (root / bundle.KEY).parent.mkdir()
     (root / bundle.KEY).symlink_to(root / "elsewhere")
-    assert "this host is in use" in run(*install, code=ExitCode.CONFIG)
+    assert "this host already has replicad files" in run(*install, code=ExitCode.CONFIG)
     (root / bundle.KEY).unlink()
     run(*install)
     assert "already installed" in run(*install, code=ExitCode.CONFIG)

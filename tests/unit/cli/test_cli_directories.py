@@ -94,7 +94,7 @@ def test_an_output_failure_reports_that_the_copy_was_made(config: Path, tmp_path
 def test_a_backup_without_the_requested_checkpoint_is_kept_and_fails(config: Path, tmp_path: Path) -> None:
     copy, note = tmp_path / "copy", tmp_path / "checkpoint"
     code, error = run_with_full_stdout(config, "backup", "--out", str(copy), "--checkpoint-out", str(note))
-    assert f"{copy} is complete but has no checkpoint to write to {note}" in error
+    assert f"{copy} is complete, but {note} was not written because the backup has no checkpoint" in error
     assert (code, copy.exists(), note.exists()) == (ExitCode.TRY_AGAIN, True, False)
 
 

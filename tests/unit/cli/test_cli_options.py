@@ -179,7 +179,7 @@ def test_a_usage_error_is_one_json_object_however_json_is_requested(
         (["--address", "host:65536", "status"], "--address: address 'host:65536' is not HOST:PORT with a port from 1"),
         (["post", "-w", "most", "x"], "'most' is not a valid write concern; use a number (1 or more), majority or all"),
         (["post", "--header", "k=1", "--header", "k=2", "x"], "duplicate key 'k'"),
-        (["post", "--lines", "text"], "--lines reads standard input"),
+        (["post", "--lines", "text"], "--lines, which reads standard input"),
         (["verify"], "missing data directory"),
         (["verify", "data"], "missing public keys"),
         (["verify", "data", "--cluster", "c"], "missing public keys"),

@@ -41,7 +41,7 @@ def test_the_commands_go_from_init_to_a_renewed_ca(capsys: pytest.CaptureFixture
 
     objects(capsys, "renew", "ca")
     assert (
-        "certificates from an old CA remain for billing, node-1" in run(capsys, "renew", "ca", "--drop-old", code=3)[1]
+        "it issued the current certificates for billing, node-1" in run(capsys, "renew", "ca", "--drop-old", code=3)[1]
     )
     renewed = {each["name"]: each["usages"] for each in objects(capsys, "renew")}
     assert renewed == {"billing": ["client"], "node-1": ["server", "client"], "web": ["server"]}

@@ -164,7 +164,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "number for a text": (sample(node=12), "node: must be a string, not 12", "put the value in quotes"),
     "no value": (sample(node=None), "node: key has no value", "set a value"),
     "empty text": (sample(data_dir=" "), "data_dir: value is empty", "set a value"),
-    "endless text": (sample(data_dir="x" * 5000), "data_dir: value is 5000 characters long", "at most 4096"),
+    "endless text": (sample(data_dir="x" * 5000), "data_dir: value is too long (5000 characters)", "at most 4096"),
     "bad name": (sample(cluster="My Log"), "cluster: 'My Log' is not a valid name", "1 to 64 characters from a-z"),
     "name with a plus": (with_node(0, name="a+b"), "nodes[0].name: 'a+b' is not a valid name", "a-z"),
     "long name": (sample(cluster="x" * 65), "cluster: 'xxx", "1 to 64"),
@@ -532,11 +532,11 @@ def test_the_token_comes_from_the_environment_and_is_not_in_the_repr() -> None:
         ("MACHINE_ID", "Node 1", "'Node 1' is not a valid name", "a-z"),
         ("MACHINE_ID", "", "is empty", "set a value"),
         ("MACHINE_ID", "node-9", "node-9 is not listed under nodes", "use one of these names"),
-        ("AUTH_TOKEN", "1234567", "the token is 7 characters long", "8 to 4096"),
-        ("AUTH_TOKEN", "", "the token is 0 characters long", "or unset it"),
+        ("AUTH_TOKEN", "1234567", "the token has an invalid length (7 characters)", "8 to 4096"),
+        ("AUTH_TOKEN", "", "the token has an invalid length (0 characters)", "or unset the variable"),
         ("AUTH_TOKEN", "with a space", "the token contains whitespace", "without spaces"),
         ("AUTH_TOKEN", "newline-at-end\n", "the token contains whitespace", "without spaces"),
-        ("AUTH_TOKEN", "x" * 5000, "the token is 5000 characters long", "8 to 4096"),
+        ("AUTH_TOKEN", "x" * 5000, "the token has an invalid length (5000 characters)", "8 to 4096"),
     ],
 )
 def test_an_invalid_variable_is_reported_under_its_own_name(variable: str, value: str, wrong: str, remedy: str) -> None:

@@ -86,7 +86,7 @@ def test_a_wrong_key_and_an_invalid_tokens_file_are_reported_with_config_keys(co
     tokens.write_text(tokens.read_text().replace("writer", "writr"))
     generate("node-1", config.parent / "node.key")
     key, *_, entry = faults_of(config)
-    assert key.startswith("key: the key file of node-1 has public key node-1+")
+    assert key.startswith("key: the key file for node node-1 has public key node-1+")
     assert entry.startswith(
         f"tokens_file: {tokens}:5: principals[0].roles: invalid entry: 'writr'; did you mean writer?"
     )

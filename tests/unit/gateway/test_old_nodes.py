@@ -40,14 +40,14 @@ async def test_a_list_a_stream_and_a_count_fail(old: Setup, options: str) -> Non
     request = make_mocked_request("GET", f"/?{options}")
 
     node.scripts = [[pb.ListResponse(records=UNFILTERED, next_offset=1, size=1).SerializeToString()]]
-    with pytest.raises(Unavailable, match=r"before 0\.5"):
+    with pytest.raises(Unavailable, match=r"older than 0\.5"):
         await cluster.list_records("token", requests.list_options(request).request)
 
     node.scripts = [[pb.TailResponse(records=UNFILTERED, next_offset=1).SerializeToString()]]
     async with aclosing(cluster.tail("token", Search(requests.tail_range(request)))) as stream:
-        with pytest.raises(Unavailable, match=r"before 0\.5"):
+        with pytest.raises(Unavailable, match=r"older than 0\.5"):
             await anext(stream)
 
     node.unary = lambda _: grpc.StatusCode.UNIMPLEMENTED
-    with pytest.raises(Unavailable, match=r"before 0\.5"):
+    with pytest.raises(Unavailable, match=r"older than 0\.5"):
         await count_parts(cluster, "token", requests.count_options(request))

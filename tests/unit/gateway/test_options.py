@@ -36,7 +36,7 @@ def test_an_option_takes_precedence_over_its_variable() -> None:
 @pytest.mark.parametrize(
     ("arguments", "remedy"),
     [
-        ("--listen 0.0.0.0:80", "--plain-http behind a proxy"),
+        ("--listen 0.0.0.0:80", "--plain-http if the gateway is behind a proxy"),
         ("--address node:1", "CA bundle with --ca (in the environment, --ca is REPLICAD_CA)"),
         ("--address ,", "list of HOST:PORT"),
         ("--listen 80", "for example, use"),

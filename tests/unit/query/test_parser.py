@@ -141,7 +141,7 @@ f:[1 §to 5]                     [1 TO 5]
 [error§]                        quotes
 f:[§5 TO 1]                     [1 TO 5]
 f:[§2026-12-02 TO 2026-12-01]   [2026-12-01 TO 2026-12-02]
-f:[1 TO §2026-12-01]            two numbers
+f:[1 TO §2026-12-01]            both numbers
 f:>§500ms                       without a unit
 f:>§nan                         numbers
 f:>§1e999999999                 exponent
@@ -157,7 +157,7 @@ f:[§10.0.0.1 TO 10.0.0.9]       network
 @system:§>0                     @system:true
 ip:§10.1.2.3/8                  10.0.0.0/8   "10.1.2.3/8"
 §2001:db8::1/32                 2001:db8::/32
-ip:§10.0.0.0/33                 invalid network
+ip:§10.0.0.0/33                 invalid IP network
 ip:§10.0.0.0/255.0.0.0          10.0.0.0/8
 ü §"..."                        no word
 a §"b                           not closed

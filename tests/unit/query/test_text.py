@@ -202,7 +202,7 @@ def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str])
     [
         ("--", "include letters or digits"),
         ("**", "add some text"),
-        ("10.1.2.3/22", 'write 10.1.0.0/22 for the network, or "10.1.2.3/22"'),
+        ("10.1.2.3/22", 'write 10.1.0.0/22 to match the subnet, or "10.1.2.3/22"'),
         ('"user":{"name":"mira"', 'use the query user.name:"mira"'),
     ],
 )

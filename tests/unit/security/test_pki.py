@@ -166,7 +166,7 @@ def test_a_differing_certificate_is_replaced_only_with_force(ca: Authority, dire
     before = contents(directory)
     for kind, hosts in ((NODE, ("other",)), (CLIENT, ())):
         with pytest.raises(
-            OperatorError, match=r"node-1\.crt already exists: node .* node-1, h, valid until .*--force"
+            OperatorError, match=r"node-1\.crt already exists: node certificate for node-1, h, valid until .*--force"
         ):
             ca.issue("node-1", kind=kind, hosts=hosts, days=30, now=now(), force=False)
     assert contents(directory) == before
@@ -218,7 +218,7 @@ def test_the_old_ca_is_kept_until_no_local_certificate_depends_on_it(ca: Authori
     assert certificates.path_of([found.certificate], ca.bundle)
     with pytest.raises(OperatorError, match="already contains 2 CAs"):
         ca.add_ca(days=100, now=now(), force=False)
-    with pytest.raises(OperatorError, match="certificates from an old CA remain for node-1"):
+    with pytest.raises(OperatorError, match="it issued the current certificates for node-1"):
         ca.drop_old_cas(force=False)
 
     renewed = ca.renew(entry, days=30, now=now())

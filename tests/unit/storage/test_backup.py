@@ -250,7 +250,7 @@ def test_a_full_disk_is_reported_early_or_leaves_no_partial_backup(
     node: Node, small_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (small_disk / "ballast").write_bytes(bytes(47 << 20))
-    with pytest.raises(DiskFullError, match="has 1 MiB free, but 3"):
+    with pytest.raises(DiskFullError, match="has only 1 MiB free, but 3"):
         backup_of(node, small_disk / "one")
     assert names(small_disk) == ["ballast"]
     monkeypatch.setattr(backup, "check_free_space", lambda *_, **__: None)  # others fill it meanwhile

@@ -181,9 +181,9 @@ def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, versi
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
     before = (data_dir / "log.db").read_bytes()
-    with pytest.raises(DataDirectoryError, match=r"run the release that wrote it.*one release at a time"):
+    with pytest.raises(DataDirectoryError, match=r"run the release that wrote the file.*one release at a time"):
         opened(data_dir)
-    with pytest.raises(DataDirectoryError, match=r"run the release that wrote it.*one release at a time"):
+    with pytest.raises(DataDirectoryError, match=r"run the release that wrote the file.*one release at a time"):
         verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (data_dir / "log.db").read_bytes() == before
 

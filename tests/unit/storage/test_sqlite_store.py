@@ -187,7 +187,7 @@ def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
     open_store(data_dir).close()
     (data_dir / "log.db").rename(tmp_path / "elsewhere")
     (data_dir / "log.db").symlink_to(tmp_path / ("elsewhere" if there else "missing"))
-    with pytest.raises(DataDirectoryError, match="is a symbolic link; move the whole directory instead"):
+    with pytest.raises(DataDirectoryError, match=r"is a symbolic link, .* move the whole data directory"):
         open_store(data_dir)
     assert (data_dir / "log.db").is_symlink()
 

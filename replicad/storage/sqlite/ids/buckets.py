@@ -48,12 +48,12 @@ class Buckets:
         return [(hashed[0] << 8 | hashed[1]) % buckets for hashed in hashes]
 
     def encode(self, row: int, flush: int, entries: bytes) -> bytes:
-        """Encode a bucket row's entries with a checksum and the round number of ``flush``."""
+        """Encode a bucket row: a checksum, the flush round for log size ``flush``, and the index entries."""
         rest = ((flush - 1) // self._round_records).to_bytes(_ROUND_BYTES) + entries
         return zlib.crc32(rest, self._seed ^ row).to_bytes(_CHECKSUM_BYTES) + rest
 
     def entries_of(self, row: int, flush: int, data: bytes) -> bytes | None:
-        """Return a row's entries as of the given flush, or None if the row is corrupt or stale."""
+        """Return the index entries that a bucket row had at log size ``flush``, or None if it is corrupt or stale."""
         if len(data) < _HEAD.size or (len(data) - _HEAD.size) % ENTRY_BYTES:
             return None
         checksum, stored_round = _HEAD.unpack_from(data)
@@ -77,10 +77,11 @@ class Buckets:
         return {row: self.entries_of(row, flush, stored.get(row, b"")) for row, flush in flushes.items()}
 
     def undo_flushes(self, connection: sqlite3.Connection, truncated: range) -> None:
-        """Undo the bucket flushes that occurred when the truncated records were appended.
+        """Revert the bucket rows that were written when the records in ``truncated`` were appended.
 
-        The replacement records will repeat these flushes. If a corrupt table then kept an old row alongside the new
-        one, the old row would pass validation and make those records' IDs appear unused.
+        The same rows will be written again when new records are appended at those offsets. If the old rows were not
+        reverted, a corrupt table could keep both versions of a row. The old version would still pass validation, so
+        lookups could miss the IDs of the new records.
 
         Raises CorruptionError if the table is malformed.
         """

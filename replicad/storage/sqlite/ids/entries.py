@@ -41,7 +41,7 @@ _OFFSET_RANGE = 1 << 31  # entries store offsets modulo this value, which far ex
 
 
 def hashes_of(secret: bytes, texts: Iterable[bytes]) -> list[bytes]:
-    """Hash each ID or key to a bucket selector followed by a tag."""
+    """Hash each record ID or source key. The first bytes of a hash select the bucket, and the rest are the tag."""
     return [blake2s(secret + text).digest()[:HASH_BYTES] for text in texts]
 
 
@@ -60,14 +60,15 @@ def locators_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[
 
 
 def kind_at(entries: bytes, at: int) -> int:
-    """Return the kind of the entry at byte position ``at``."""
+    """Return whether the index entry at byte position ``at`` is for a record ID (OF_ID) or a source key (OF_KEY)."""
     return entries[at + ENTRY_BYTES - 1] & 1
 
 
 def offset_at(entries: bytes, at: int, *, near: int) -> int:
-    """Return the log offset stored in the entry at byte position ``at``.
+    """Return the log offset of the index entry at byte position ``at``.
 
-    Entries store only the low 31 bits, so the result is the matching offset that is closest to ``near``.
+    An entry stores only the low 31 bits of its offset. The high bits are chosen so that the result is as close as
+    possible to ``near``.
     """
     low_bits = int.from_bytes(entries[at + TAG_BYTES : at + ENTRY_BYTES]) >> 1
     lowest = near - _OFFSET_RANGE // 2
@@ -101,10 +102,12 @@ def bytes_below(entries: bytes, flush: int, *, near: int) -> int:
 
 
 def limit_keys(entries: bytes) -> bytes:
-    """Keep only the newest MAX_KEY_OFFSETS entries per source key among those being flushed to a bucket.
+    """Filter the index entries being flushed to a bucket, keeping only the newest MAX_KEY_OFFSETS per source key.
 
-    This keeps a bucket from growing without bound if a sender uses the same key for every event. Retention deletes the
-    oldest records first, so a lookup that finds fewer than MAX_KEY_OFFSETS retained records has found them all.
+    This prevents a bucket from growing without bound if a sender uses the same key for every event.
+
+    If a lookup finds fewer than MAX_KEY_OFFSETS records, its result is still complete. Any entries discarded here refer
+    to older records, which retention deletes first.
     """
     if len(entries) <= MAX_KEY_OFFSETS * ENTRY_BYTES:
         return entries

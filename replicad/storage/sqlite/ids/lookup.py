@@ -38,7 +38,10 @@ class _Match(NamedTuple):
 
 
 class Lookup:
-    """A bulk hash lookup. Create it before the read transaction starts, then call :meth:`fetch`."""
+    """A lookup of multiple hashes in the ID index.
+
+    Create the object before starting the read transaction, then call :meth:`fetch`.
+    """
 
     def __init__(self, waiting: WaitingEntries, hashes: list[bytes]) -> None:
         """Search the unflushed, in-memory entries for ``hashes``. Only the first HASH_BYTES of each hash are used."""
@@ -61,7 +64,7 @@ class Lookup:
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
         """Search the bucket rows on disk.
 
-        Raises IdIndexCorruptionError if a row is corrupt, or CorruptionError if the table itself is.
+        Raises IdIndexCorruptionError for a corrupt row, or CorruptionError if the table's structure is corrupt.
         """
         self._begin = begin
         schedule = self._buckets.schedule
@@ -82,7 +85,7 @@ class Lookup:
         return list(self._matches)
 
     def offsets(self, index: int, kind: int) -> Iterator[int]:
-        """Yield the retained offsets that match the hash at ``index``, newest first and possibly with duplicates."""
+        """Yield the offsets of retained records that match the hash at ``index``, newest first. Offsets may repeat."""
         for entries, stop in sorted(self._matches.get(index, ()), key=lambda match: -match.stop):
             for at in indexes_of(entries, self._tags[index]):
                 offset = offset_at(entries, at, near=stop)
@@ -90,7 +93,7 @@ class Lookup:
                     yield offset
 
     def key_offsets(self, index: int) -> set[int]:
-        """Return the retained offsets for the key at ``index``, limited to the newest MAX_KEY_OFFSETS."""
+        """Return the offsets of the newest MAX_KEY_OFFSETS retained records that match the source key at ``index``."""
         offsets: set[int] = set()
         for offset in self.offsets(index, OF_KEY):
             offsets.add(offset)
@@ -127,7 +130,7 @@ def _confirmed(connection: sqlite3.Connection, candidates: set[tuple[int, str]])
 
 
 class IndexCheck(Lookup):
-    """Checks the index by looking up every ID and source key in a run of verified batches."""
+    """Checks the ID index by looking up every record ID and source key from consecutive verified batches."""
 
     def __init__(self, waiting: WaitingEntries, appends: Sequence[Append]) -> None:
         self._first_offset = appends[0].batch.first_offset

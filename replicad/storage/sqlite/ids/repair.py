@@ -38,9 +38,10 @@ def corrupt_rows(connection: sqlite3.Connection, buckets: Buckets, numbers: rang
 
 
 class BucketRepair:
-    """One repair pass over corrupt rows from a single generation. Repeat with a new instance until none are found.
+    """Rebuilds corrupt bucket rows in the ID index.
 
-    The ``kept`` argument of each method is the log's retained offset range at the time of the call.
+    Each instance repairs rows from only one generation, so repeat with a new instance until no corrupt rows remain. In
+    all methods, ``kept`` is the range of offsets that the log currently retains.
     """
 
     def __init__(self, buckets: Buckets) -> None:
@@ -57,9 +58,9 @@ class BucketRepair:
         return [self._generation * self._schedule.buckets + bucket for bucket in self._entries]
 
     def step(self, connection: sqlite3.Connection, kept: range, *, commit_size: int) -> bool:
-        """Check the next rows or hash the next committed records. Return whether work remains.
+        """Perform one short repair step and return whether any work remains. Raises CorruptionError.
 
-        Raises CorruptionError.
+        A step either checks a group of bucket rows or hashes a group of committed records.
         """
         if self._unchecked and len(self._entries) < _MAX_ROWS:
             for row in corrupt_rows(connection, self._buckets, self._unchecked.pop(), kept):
@@ -75,7 +76,7 @@ class BucketRepair:
         return len(offsets) > _STEP_RECORDS
 
     def _unhashed(self, kept: range) -> range:
-        """Return the part of ``kept`` that still needs to be hashed."""
+        """Return the offsets in ``kept`` whose records still need to be hashed for this repair."""
         if not self._entries:
             return range(0)
         first = self._generation * self._schedule.generation_records
@@ -100,7 +101,7 @@ class BucketRepair:
         store_rows(connection, TABLE, rows)
 
     def _row_at(self, row: int, last_flush: int) -> bytes:
-        """Reproduce the row data that the original flushes would have written."""
+        """Build the data for a repaired bucket row, matching what would have been written during normal appends."""
         round_records = self._schedule.round_records
         entries = bytes(self._entries[row % self._schedule.buckets])
         first_flush = self._schedule.first_flush(row)

@@ -1,12 +1,12 @@
 """The ``ids`` table, an ordered index from reserved IDs to the offsets of internal records.
 
-The hash buckets contain these IDs too, but cannot find the greatest ID in a range, such as a consumer's latest position
-or the latest retention record. Rows for deleted records remain until they are swept, so queries take the start offset,
-``begin``, and ignore rows below it.
+The hash index also contains these IDs, but it does not support the range queries needed to find a consumer's latest
+position or the latest retention record. Rows for deleted records remain until they are swept, so queries take the start
+offset, ``begin``, and ignore rows below it.
 
-Per-row checksums could not detect that the newest row is missing. Because there are few reserved IDs, they are instead
-duplicated on separate pages in ``ids_copy``, and a result is accepted only if both tables agree. The scrub checks both
-against the records.
+Per-row checksums would not reveal a missing row. Instead, because the table is small, it is duplicated on separate
+pages as ``ids_copy``, and a query result is accepted only if the two tables agree. The scrub checks both tables against
+the records.
 """
 
 from __future__ import annotations
@@ -66,7 +66,9 @@ def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, s
     """
     row, copy = (_last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
     if row != copy:
-        raise DerivedDataCorruptionError(f"the reserved ID index is corrupt: its two copies return {row} and {copy}")
+        raise DerivedDataCorruptionError(
+            f"the reserved ID index is corrupt: its two copies disagree ({row} and {copy})"
+        )
     return row
 
 
@@ -82,10 +84,11 @@ def _last_in(
 
 
 def complete_from(connection: sqlite3.Connection) -> int:
-    """Return the offset from which IDs are guaranteed to be unique, so that every record has an index entry.
+    """Return the offset from which record IDs are guaranteed to be unique.
 
     Once the master has deleted expired records, it allows their IDs to be reused. If this node has not yet deleted
-    those records, an ID can appear twice in its log, in which case the index points to the newer record.
+    those records, an ID can appear twice in its log, and the index points only to the newer record. Records below the
+    returned offset may therefore be missing from the index.
     """
     begin = stored_start_offset(connection)
     # This must also work while a corrupt table is being repaired. If the tables disagree, the higher offset is safe.
@@ -122,8 +125,8 @@ def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:
 def check_separate(connection: sqlite3.Connection) -> None:
     """Raise CorruptionError if a corrupt page pointer links ``ids`` and ``ids_copy`` to the same page.
 
-    A repair would write through that pointer and corrupt both tables identically. The symptom is duplicate rows, so
-    this check scans both tables in full.
+    If this went undetected, a repair would write to the shared page and corrupt both tables identically. A shared page
+    shows up as duplicate rows, so the check scans both tables in full.
     """
     totals, totals_of_copy = (connection.execute(_TOTALS.format(table=table)).fetchone() for table in TABLES)
     if totals == totals_of_copy:  # fast path that avoids sorting

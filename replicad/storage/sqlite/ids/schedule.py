@@ -1,7 +1,7 @@
 """Determine when each ID index bucket is flushed, and to which row. See the package docstring for terminology.
 
-A flush is identified by the log size at which it occurs. Afterward, all of the bucket's entries for lower offsets are
-on disk.
+A flush is identified by the log size at which it occurs. Once a bucket has been flushed at size N, all of its entries
+for offsets below N are on disk.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ FLUSH_BUCKETS = 16
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The index dimensions, which are part of the file format. Only tests use smaller values.
+    """The size parameters of the ID index. They are part of the file format, so only tests override the defaults.
 
-    Rows are numbered ``generation * buckets + bucket``.
+    Bucket rows are numbered ``generation * buckets + bucket``.
     """
 
     buckets: int = 1 << 16
@@ -54,15 +54,16 @@ class Schedule:
         return size - (size - flush_in_round) % self.round_records
 
     def row_with(self, bucket: int, offset: int) -> int:
-        """Return the bucket's row that holds, or will hold, the entries for ``offset``."""
+        """Return the number of the row in which ``bucket`` stores (or will store) its index entries for ``offset``."""
         next_flush = self.last_flush(bucket, offset) + self.round_records
         return self.rows_at(next_flush)[bucket % FLUSH_BUCKETS]
 
     def required_rows(self, buckets: set[int] | range, *, begin: int, size: int) -> dict[int, int]:
         """Return the rows that must exist for these buckets in a log that spans offsets ``[begin, size)``.
 
-        The result maps each row number to the log size at its latest flush. A row last flushed at or before ``begin``
-        refers only to deleted records. It is not required, because a node that joined at that offset never wrote it.
+        The result maps each row number to the log size at which the row was last flushed. If that size is at most
+        ``begin``, the row is omitted: it refers only to deleted records, and a node that joined the cluster at
+        ``begin`` never wrote it.
         """
         round_records = self.round_records
         generation_records = self.generation_records
@@ -79,7 +80,10 @@ class Schedule:
         return flushes
 
     def first_kept_row(self, begin: int) -> int:
-        """Return the first row of the oldest generation that is still needed at start offset ``begin``."""
+        """Return the lowest bucket row number to keep when the log's start offset is ``begin``.
+
+        This is the first row of the oldest index generation that is still needed.
+        """
         return begin // self.generation_records * self.buckets
 
 

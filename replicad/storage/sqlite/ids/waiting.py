@@ -1,11 +1,12 @@
 """ID index entries that wait in memory until their bucket is flushed. See the package docstring for terminology.
 
-At startup, the last round's entries must be restored. Its 262,144 records can amount to gigabytes, so each flush also
-writes the locators for its 64 records to the ``id_journal`` table and deletes those from one round earlier. Journal
-rows are keyed by flush (the ``turn`` column) and contain a CRC-32 followed by the locators.
+These entries must be restored at startup. Recomputing them would require reading a full round of 262,144 records, which
+can amount to gigabytes. To avoid that, each flush also saves the locators of its 64 records in the ``id_journal`` table
+and deletes the journal row from one round earlier. Journal rows are keyed by the log size at the flush (the ``turn``
+column) and contain a CRC-32 followed by the locators.
 
-The journal is only a cache: a corrupt or missing row is recomputed from the records. As with any table, however, a
-corrupt page structure requires a rebuild.
+The journal is only a cache, so a corrupt or missing row is recomputed from the records. However, if the table's page
+structure is corrupt, the database must be rebuilt, as it must for any other table.
 """
 
 from __future__ import annotations
@@ -85,17 +86,17 @@ class WaitingEntries:
         return checksum.to_bytes(_CHECKSUM_BYTES) + joined_locators
 
     def _locators_in(self, flush: int, data: bytes) -> bytes:
-        """Return the concatenated locators from a journal row, or b"" if the row is corrupt."""
+        """Return a journal row's concatenated locators (bucket-prefixed index entries), or b"" if it is corrupt."""
         joined_locators = data[_CHECKSUM_BYTES:]
         if len(joined_locators) % LOCATOR_BYTES or data != self._journal_row(flush, joined_locators):
             return b""
         return joined_locators
 
     def add(self, connection: sqlite3.Connection, new: Block, *, begin: int, commit_size: int) -> IndexChange:
-        """Add entries for newly appended records and return the changes to write.
+        """Add ID index entries for newly appended records, and return the changes to write to the database.
 
-        Call :meth:`committed` after the transaction commits. If it fails, readers may keep using this object, but the
-        writer must create a new one.
+        Call :meth:`committed` after the transaction commits. If the transaction fails, the writer must create a new
+        ``WaitingEntries``, although readers may keep using this instance.
         """
         self.has_uncommitted = True
         change = IndexChange(new.end)
@@ -119,10 +120,10 @@ class WaitingEntries:
         return change
 
     def _entries_before(self, connection: sqlite3.Connection, flushes: range, begin: int) -> dict[int, bytes | None]:
-        """Load the existing entries of the bucket rows that are about to be flushed.
+        """Load the stored index entries for the bucket rows that are about to be flushed, keyed by row number.
 
-        Most entries for deleted records are pruned. Corrupt rows map to None, and rows that start out empty are
-        omitted.
+        Entries for deleted records are pruned, except for those in the same flush interval as ``begin``. A corrupt
+        row's value is None. Rows that have no earlier entries to preserve are omitted.
         """
         schedule = self._schedule
         previous_flushes: dict[int, int] = {}
@@ -171,7 +172,7 @@ class WaitingEntries:
 
 
 def stored_locators(connection: sqlite3.Connection, secret: bytes, start: int, stop: int) -> list[bytes]:
-    """Compute the locators for the records in ``[start, stop)``. Raises CorruptionError."""
+    """Compute the bucket-prefixed ID index entries for the records in ``[start, stop)``. Raises CorruptionError."""
     locators = []
     for block in blocks_from(connection, start, stop):
         first_offset = max(start, block.first_offset)

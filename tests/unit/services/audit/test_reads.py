@@ -246,7 +246,7 @@ def test_the_largest_accepted_filter_fits_and_a_larger_one_is_rejected(host: Hos
     for number in range(200):
         host.read(MAX_INT64 - 1 - 2 * number, by=wide, author=author, id=f"{number:0254}", since_ms=1, until_ms=2)
     assert [entry["filter"]["author"] for entry in host.next_entries()] == [author]
-    with pytest.raises(BadRequest, match="too large for the read audit"):
+    with pytest.raises(BadRequest, match="too large to be recorded in the read audit"):
         host.read(author="x" * FILTER_BYTES)
     [entry] = host.next_entries()
     assert (entry["failed"], list(entry["filter"])) == (1, ["cut"])
