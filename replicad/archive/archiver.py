@@ -422,7 +422,7 @@ class _ArchiveRound:
         place = f"{self._target}/{entry.name.path}"
         if entry.name.directory == self._position.directory:
             # Within one origin the log is append-only, so either the file is forged or the log was rewritten.
-            text = f"{place}: its records differ from the log starting at offset {entry.end}"
+            text = f"{place} diverges from the log at offset {entry.end}: the file is forged or the log was rewritten"
             raise VerificationError("root", f"{text}; find out who wrote the file, then move it out of the archive")
         # The file predates a restore. The restore may be just a drill, which must not write to the real archive, so an
         # admin has to confirm by resetting the consumer before the first file is written.

@@ -330,7 +330,7 @@ async def record_with_id(record_id: str, read_page: ReadPage) -> Record:
     if page.records:
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
-    kept = f" from offset {page.begin} on ({await retention_hint(page.begin, read_page)})" if page.begin else ""
+    kept = f" at or after offset {page.begin} ({await retention_hint(page.begin, read_page)})" if page.begin else ""
     raise NotFound(f"no committed record with this ID{kept}; if the post is still in flight, it may commit later")
 
 

@@ -69,7 +69,7 @@ class Fetcher:
         return self.source.search.steps
 
     def begin(self, promise: Promise, now: float) -> list[Effect]:
-        """Start fetching from the worker that sent this promise. Sets ``failure`` if that is impossible."""
+        """Start fetching missing records from the sender of ``promise``, or set ``failure`` if it has deleted them."""
         log = self._log
         if log.tip < promise.begin:  # the worker has deleted records that this node is missing
             self.failure = election_rules.behind_start_offset_text(promise.node, promise.begin)

@@ -90,7 +90,7 @@ class Checkpoint:
         return Signature(self.origin, make_verifier(self.origin, public_key).key_id, sign(self.text.encode()))
 
     def cosign(self, key: Verifier, sign: Sign, *, time_s: int) -> Signature:
-        """Create a cosignature. ``key`` must come from :func:`cosigner_key`."""
+        """Create a cosignature. ``key`` must come from ``cosigner_key``."""
         value = time_s.to_bytes(TIME_BYTES, "big") + sign(self._bytes_to_cosign(time_s))
         return Signature(key.name, key.key_id, value)
 

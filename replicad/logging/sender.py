@@ -27,8 +27,8 @@ Report = Callable[[str], None]
 class Sender:
     """Posts this process's spool entries and any entries left by exited processes.
 
-    1. An entry is removed from the spool only if it has been posted, is corrupt or is too large. The last two cases are
-       reported to the ``lost`` callback.
+    1. An entry is removed from the spool only if it has been posted, is corrupt, is too large, or conflicts even under
+       a new ID. All but the first case are reported to the ``lost`` callback.
     2. After any other error, the entry is resent. The first such error since the last successful post is reported to
        the ``stalled`` callback. Cluster outages are not reported, because the client already logs them.
     3. If a different message already uses an entry's ID, the entry is posted under a new ID and ``stalled`` is called.

@@ -112,7 +112,7 @@ class Event:
 
     @property
     def payload(self) -> Payload:
-        """The payload that full-text conditions search. It is empty if the record is still encrypted."""
+        """The payload used for full-text matching. It is empty if the record is still encrypted."""
         if self._payload is None:
             self._payload = Payload(self._readable_payload())
         return self._payload

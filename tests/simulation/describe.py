@@ -51,7 +51,7 @@ def describe(thing: object) -> str:
             whole = f" {thing.error.name}: {thing.error}" if thing.error else ""
             return f"{describe(tuple(thing.runs))} {errors}{whole} nodes={thing.nodes}"
         case LogEvent():
-            return f"Note({thing.event}: {thing.text})"
+            return f"LogEvent({thing.event}: {thing.text})"
         case StateChanged():
             return f"State({thing.state.value}: {thing.detail})"
         case StoreFailed():

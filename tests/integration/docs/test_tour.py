@@ -64,7 +64,7 @@ def check_the_story(said: str) -> None:
     check_the_answers(found)
     assert re.search(r"\npayload: verified\n.*failed \(payload check\)", proved, re.DOTALL), proved
     assert "NOT CHECKED" not in proved
-    assert "no SHA-256" not in archived
+    assert "SHA-256 does not match" not in archived
     assert "is ready on" in lost
     assert "verified up to offset" in archived
     assert "/#q=ip:203.0.113.66+OR+user:svc-sync&clock=event\n" in linked
@@ -133,7 +133,7 @@ def test_on_a_terminal_the_cluster_stays_up_for_the_readme_until_ctrl_c(cluster:
         check_the_story(output.read_text())
         check_the_proved_event(cluster.layout.directory / "tour" / "event")
         assert len(cluster.running()) == len(cluster.nodes)
-        [(url, token_file)] = re.findall(r"HTTP gateway: (\S+)/\n.* token: +cat (\S+)", output.read_text())
+        [(url, token_file)] = re.findall(r"Open the web UI: (\S+)/\n.* token: +cat (\S+)", output.read_text())
         assert Path(token_file).read_text().strip() == cluster.layout.token
         assert f"export REPLICAD_HTTP={url}\n" in cluster.layout.env_file.read_text()
         for _ in range(2):

@@ -153,7 +153,7 @@ def test_imported_events_have_arrived_in_the_last_hour_but_have_not_happened_in_
     assert log.client.count("*", since="1h", clock="event").total == 0
     ran = log.command_line.run("list", "--since=2023-07-10T12:00:00Z", "--until=2023-07-10T12:10:00Z")
     assert ran.out == ""
-    assert re.search(r"clock.{1,2}event", ran.err)
+    assert "use the 'event' clock" in ran.err
 
 
 def test_each_payload_in_the_table_of_fields_matches_its_query() -> None:

@@ -261,7 +261,7 @@ def test_the_verifier_shows_hostile_text_as_text_and_can_send_nothing(verifier: 
     )
     choose(verifier, evidence(tmp_path, claim))
     expect(verifier, "proved")
-    assert facts(verifier)["Id"] == markup
+    assert facts(verifier)["ID"] == markup
     assert set("\u202e\u3164\ufe0f").isdisjoint(verifier.value("document.body.innerText"))
     assert verifier.value("document.images.length") == 0
     verifier.emulate(width=360, height=700, scheme="dark")

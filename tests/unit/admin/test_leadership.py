@@ -187,7 +187,7 @@ def test_a_switchover_to_the_current_master_does_nothing() -> None:
 
 def test_a_switchover_without_a_master_is_a_promotion() -> None:
     assert refusal(lambda: plan_switchover(without_master(), "n2"))[1:] == (
-        "no master is accepting posts",
+        "cannot switch over: no master is accepting posts",
         "replicad-cli promote n2",
     )
     assert refusal(lambda: plan_switchover(without_master(), ""))[2] == "replicad-cli promote NODE"

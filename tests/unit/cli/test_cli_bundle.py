@@ -169,7 +169,7 @@ def test_the_first_master_is_in_use_after_its_config_was_purged(made: Path, root
     for name in (bundle.CONFIG, "etc/replicad/tokens.yaml"):
         (root / name).unlink()
     before = files(root)
-    assert f"found {root / bundle.DATA};" in run(*install, code=ExitCode.CONFIG)
+    assert f"already has replicad files: {root / bundle.DATA};" in run(*install, code=ExitCode.CONFIG)
     assert files(root) == before
 
 

@@ -36,4 +36,4 @@ def test_lines_are_resumed_only_in_their_stream() -> None:
 
 def test_a_remedy_does_not_look_in_the_stream_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("REPLICAD_STREAM", "billing")
-    assert "outcome hr:7 --stream hr," in post_failure(OutcomeUnknown("lost"), message_id="hr:7").remedy
+    assert "outcome hr:7 --stream hr`," in post_failure(OutcomeUnknown("lost"), message_id="hr:7").remedy

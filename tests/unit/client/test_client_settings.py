@@ -49,7 +49,7 @@ def test_a_token_is_sent_to_a_remote_host_only_with_tls() -> None:
 @pytest.mark.parametrize("token", ["secret\n", "se cret", "secr\xe9t", "\tsecret", "secret\x7f"])
 def test_an_invalid_token_is_refused_and_not_shown(token: str) -> None:
     for kind in (AsyncClient, Client):
-        with pytest.raises(ValueError, match=r"^the token contains .*specify") as caught:
+        with pytest.raises(ValueError, match=r"^the token contains .*the token alone") as caught:
             kind("127.0.0.1:1", token=token)
         assert "secr" not in str(caught.value)
     with pytest.raises(ValueError, match="AUTH_TOKEN"):

@@ -76,7 +76,7 @@ def test_a_credential_overrides_the_key_file_and_may_be_the_only_key(tmp_path: P
     without = GOOD.replace("key: /etc/replicad/node.key\n", "")
     (fault,) = faults_in(write(tmp_path, without), env)
     assert fault.startswith("replicad.yaml:1: key: required key is missing; add it: ")
-    assert "The systemd credential node.key" in fault
+    assert "if the systemd credential node.key" in fault
 
     (tmp_path / "credentials" / "node.key").touch()
     for text in (without, GOOD):
@@ -199,13 +199,13 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
         "listen: 127.0.0.1:50052",
         "listen: [2001:db8::1]:50052",
         "replicad.yaml:5:22: not valid YAML:",
-        "quotes,",
+        "quote IPv6 addresses",
     ),
     "bare IPv6, short": (
         "listen: 127.0.0.1:50052",
         "listen: [::1]:50052",
         "replicad.yaml:5:10: not valid YAML:",
-        "quotes,",
+        "quote IPv6 addresses",
     ),
     "second document": ("role: master", "role: master\n---\na: 1", "replicad.yaml:5:1: not valid YAML:", "check the"),
     "control character": (

@@ -178,7 +178,7 @@ def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(e
 def test_a_file_is_refused_if_it_needs_another_each() -> None:
     with pytest.raises(ValueError, match="no array at the JSON pointer specified by `each`"):
         entries_of(partial(BATCH, file="name", array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
-    with pytest.raises(ValueError, match=r"the first entry exceeds .* each="):
+    with pytest.raises(ValueError, match=r"the first entry exceeds .* `each` parameter"):
         entries_of(partial(BATCH, file="name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
 
 

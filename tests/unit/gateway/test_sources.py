@@ -210,7 +210,7 @@ def test_a_caller_of_kubernetes_cannot_hide_an_event() -> None:
 
 @pytest.mark.parametrize("body", [b"", b"{}", b"[]", b'{"items": [{}', b'{"items": []} {}', b'{"items": [1 2]}'])
 def test_what_is_no_event_list_is_refused(body: bytes) -> None:
-    with pytest.raises(ValueError, match=r"unexpected (end|data)|no array|a comma"):
+    with pytest.raises(ValueError, match=r"unexpected (end|data)|a JSON array|a comma"):
         entries_of(parse_events, body)
 
 
@@ -333,7 +333,9 @@ def test_an_otlp_record_that_cannot_be_decoded_is_kept_and_costs_no_other() -> N
 )
 def test_a_request_that_is_not_otlp_is_never_a_success(body: bytes) -> None:
     for parser in (OTLP_JSON, OTLP_PROTOBUF):
-        with pytest.raises(ValueError, match=r"unexpected (end|data)|no array|unknown fields|not a valid|invalid JSON"):
+        with pytest.raises(
+            ValueError, match=r"unexpected (end|data)|a JSON array|unknown fields|not a valid|invalid JSON"
+        ):
             entries_of(parser, body)
 
 

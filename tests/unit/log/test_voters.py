@@ -88,7 +88,7 @@ def test_the_longest_lists_fit_and_longer_ones_are_refused() -> None:
     lists = EpochLists(longest[0], tuple(longest[1 : MAX_PRIOR + 1]))
     assert len(lists.encode()) < MAX_LISTS_BYTES
     assert parse_lists(lists.encode()) == lists
-    with pytest.raises(ValueError, match=f"at most {MAX_PRIOR} lists"):
+    with pytest.raises(ValueError, match=f"at most {MAX_PRIOR} voter lists"):
         parse_lists(EpochLists(longest[0], tuple(longest[1:])).encode())
     with pytest.raises(ValueError, match=rf"lists in `prior` and `waived` \({MAX_PRIOR + 1}\): at most {MAX_PRIOR}"):
         parse_lists(EpochLists(longest[0], tuple(longest[1:MAX_PRIOR]), tuple(longest[MAX_PRIOR:])).encode())

@@ -35,7 +35,9 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
 
 
 def test_a_host_stuck_in_boot_names_the_service_that_it_waits_for(host: Host) -> None:
-    with pytest.raises(Failed, match=r"rl1-n1 to have booted: not within 0\.3 s.*\n.*replicad\.service start running"):
+    with pytest.raises(
+        Failed, match=r"rl1-n1 to have booted: timed out after 0\.3 s.*\n.*replicad\.service start running"
+    ):
         host.wait()
 
 

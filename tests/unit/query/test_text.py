@@ -182,7 +182,7 @@ def test_the_tables_of_the_documentation_are_true() -> None:
 
 
 def test_a_network_as_the_text_of_a_filter_is_refused() -> None:
-    with pytest.raises(BadRequest, match=r'query ::/0 for .* query "::/0"'):
+    with pytest.raises(BadRequest, match=r'query ::/0 to match .* query "::/0"'):
         condition_of(Filter.of(text="::/0"))
 
 

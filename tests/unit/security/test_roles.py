@@ -53,8 +53,11 @@ def test_an_expiry_at_the_end_of_the_calendar_can_be_shown(never: str) -> None:
 
 
 FAULTS = {
-    "no role": (entry(roles=[]), "principals[0].roles: invalid value: an empty list; use a list"),
-    "a role in plain text": (entry(roles="writer"), "principals[0].roles: invalid value: 'writer'; use a list"),
+    "no role": (entry(roles=[]), "principals[0].roles: invalid value: an empty list; specify a non-empty list"),
+    "a role in plain text": (
+        entry(roles="writer"),
+        "principals[0].roles: invalid value: 'writer'; specify a non-empty list",
+    ),
     "a role misspelt": (entry(roles=["writr"]), "did you mean writer?"),
     "a token": (
         entry(hash=f"{TOKEN_PREFIX}secret"),

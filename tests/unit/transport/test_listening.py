@@ -51,5 +51,5 @@ async def test_an_error_names_both_reasons_why_an_address_cannot_be_used(address
     with pytest.raises(BusyError) as caught:
         await _listen(fail_to_bind, address, "listen")
     why = "the port is already in use, or the address does not belong to this host"
-    assert str(caught.value) == f"cannot listen on {address}: {why}; change listen"
+    assert str(caught.value) == f"cannot listen on {address}: {why}; set listen to a different address"
     assert caught.value.exit_code is ExitCode.TRY_AGAIN

@@ -134,7 +134,7 @@ def test_only_questions_on_the_time_of_events_are_refused_while_the_nodes_differ
         ):
             with pytest.raises(Unavailable, match="n3 disagree"):
                 log.search(match)
-        with pytest.raises(Unavailable, match="n3 differ"):
+        with pytest.raises(Unavailable, match="n3 disagree"):
             log.count(Filter(), by=["@undated"])
         assert log.search(FAILED) == FAILED_OFFSETS
 
