@@ -37,7 +37,7 @@ root_only = pytest.mark.skipif(
 
 
 def sample_history() -> History:
-    """Return a history with each kind of answer: two safe messages, one weak, one unknown, one refused."""
+    """Return a history with every outcome: two safe messages, one weak, one unknown and one rejected."""
     history = History()
     history.acknowledged("a", 1, by_majority=True, now=1.0)
     history.acknowledged("b", 2, by_majority=True, now=2.0)
@@ -66,7 +66,7 @@ def test_history_accepts_a_log_with_or_without_uncertain_posts(more: list[str]) 
         ([*GOOD, "stranger"], "nobody posted"),
     ],
 )
-def test_history_rejects_a_log_that_contradicts_the_answers(log: list[str], text: str) -> None:
+def test_history_rejects_a_log_that_contradicts_the_responses(log: list[str], text: str) -> None:
     with pytest.raises(Violation, match=text):
         sample_history().judge({"n1": log, "n2": log})
 
@@ -93,7 +93,7 @@ def test_history_detects_two_masters_in_an_epoch_and_a_falling_commit_size() -> 
     history.status("n1", epoch=5, commit_size=0, is_open=False, disk=1)
 
 
-def test_a_post_counts_as_lost_if_one_log_lacks_it() -> None:
+def test_post_missing_from_one_log_counts_as_lost() -> None:
     assert sample_history().lost({"n1": GOOD, "n2": GOOD}) == []
     assert sample_history().lost({"n1": GOOD, "n2": GOOD[:-1]}) == ["b"]
 

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.skipif(
 
 @pytest.fixture
 def _host() -> Iterator[None]:
-    """A host whose nameserver never answers."""
+    """Simulate a host whose nameserver never responds."""
     _remove()
     try:
         run("ip", "netns", "add", HOST)

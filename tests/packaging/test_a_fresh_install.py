@@ -92,7 +92,7 @@ def test_the_manual_examples_and_setup_page_are_installed(fresh: Host) -> None:
     assert fresh.ssh(f"zcat {named[0]}").stdout == (ROOT / "packaging/debian/replicad.README.Debian").read_text()
 
 
-def test_a_start_with_the_example_config_fails_at_once_and_one_line_says_why(fresh: Host) -> None:
+def test_example_config_fails_fast_with_one_line_error(fresh: Host) -> None:
     assert fresh.ssh("systemctl start replicad", check=False).returncode != 0
     unit = properties(fresh, "replicad")
     assert (unit["ActiveState"], unit["ExecMainStatus"], unit["NRestarts"]) == ("failed", "3", "0")

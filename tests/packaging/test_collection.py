@@ -20,7 +20,7 @@ from tests.support.programs import ROOT
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]
 
-LAB_NUMBER = 15  # of the network, among those of all labs on this machine
+LAB_NUMBER = 15  # network number, unique among the labs on this machine
 TUTORIAL = "docs/tutorial.md"
 INSTALLED = "home/collections/ansible_collections/replicad/cluster"
 EXAMPLE = f"{INSTALLED}/inventories/example/hosts.yml"
@@ -73,7 +73,7 @@ def tutorial_as_a_script() -> str:
     return re.sub(r"^replicad-cli list .*$", repeated, "".join(blocks), flags=re.MULTILINE)
 
 
-def test_the_tutorial_leads_from_a_clone_and_bare_hosts_to_a_proved_entry(lab: Lab, tmp_path: Path) -> None:
+def test_tutorial_from_bare_hosts_to_verified_entry(lab: Lab, tmp_path: Path) -> None:
     clone = clone_in(tmp_path)
     (clone / "build/roots").mkdir(parents=True)
     for root in (ROOT / "build/roots").glob("build-bookworm-*"):  # saves a minute

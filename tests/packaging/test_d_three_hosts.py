@@ -113,7 +113,7 @@ def test_a_client_on_a_fourth_host_posts_to_all_three_and_reads_from_each(three:
         assert (record["text"], record["author"]) == ("on three hosts", "shop")
 
 
-def test_a_caller_without_a_token_or_certificate_is_refused(three: ThreeHosts) -> None:
+def test_caller_without_a_token_or_certificate_is_rejected(three: ThreeHosts) -> None:
     for name in NAMES:
         assert code(three, "''", name) == ExitCode.DENIED
     status = "replicad-cli status --timeout 2s --address"
@@ -260,7 +260,7 @@ def test_a_reload_adds_and_removes_tokens(three: ThreeHosts) -> None:
     three.client.post("the guest has left", w="all")
 
 
-def test_an_unreadable_tokens_file_is_refused_until_its_group_is_set(three: ThreeHosts) -> None:
+def test_unreadable_tokens_file_is_rejected_until_its_group_is_set(three: ThreeHosts) -> None:
     name = WORKERS[1]
     host = three.by_name[name]
     create = documented("replicad-cli tokens create shop --role writer --role reader --file tokens.yaml")

@@ -42,7 +42,7 @@ RECORDS = st.lists(st.tuples(PAYLOADS, HEADERS, st.sampled_from(["a", "müller",
     chunk=st.integers(1, 4),
 )
 @settings(max_examples=settings().max_examples // 3)  # each one writes and restores files
-def test_batches_come_back_byte_for_byte(
+def test_batches_round_trip_byte_for_byte(
     batches: Sequence[tuple[list[tuple[bytes, dict[str, str], str]], bool, bool]], filler: int, group: int, chunk: int
 ) -> None:
     log, firsts = LogBuilder(), [0]
@@ -91,7 +91,7 @@ def test_each_record_has_a_receipt_for_the_old_and_the_new_keys(counts: list[int
             assert (verified.offset, record.text) == (offset, f"payload of m-{offset:06}")
 
 
-def test_a_receipt_for_the_id_of_a_sender_is_refused_with_the_ids_of_its_records(tmp_path: Path) -> None:
+def test_receipt_for_the_id_of_a_sender_is_rejected_with_the_ids_of_its_records(tmp_path: Path) -> None:
     log = LogBuilder()
     log.add_messages(messages(f"ev-1~{'a' * 24}", f"ev-10~{'b' * 24}", "ev-1~other"))
     write_file(tmp_path, log, 0)

@@ -43,7 +43,7 @@ def check(tree: Tree, batch: Batch, *, cluster: str = CLUSTER, last_epoch: int =
 
 
 def assert_refused(tree: Tree, batch: Batch) -> str:
-    """The batch is refused with a PeerError, and nothing has changed; its reason."""
+    """Assert that the batch is rejected with a PeerError and nothing changes. Return the reason."""
     size, root = tree.size, tree.root()
     try:
         check(tree, batch)
@@ -59,7 +59,7 @@ def test_unmodified_batches_pass() -> None:
         assert (after.size, after.root()) == (batch.end, batch.root)
 
 
-def test_bit_flips_and_neighbouring_values_of_every_body_byte_are_refused() -> None:
+def test_bit_flips_and_neighbouring_values_of_every_body_byte_are_rejected() -> None:
     """All bytes, and for each the changes that matter to an encoding: each bit, and the neighbours."""
     for tree, batch in (PLAIN, SINGLE_WITH_HEADERS, SINGLE_WITH_EMPTY_HEADERS):
         for at, byte in enumerate(batch.body):
@@ -70,7 +70,7 @@ def test_bit_flips_and_neighbouring_values_of_every_body_byte_are_refused() -> N
 
 
 @given(ALL, st.data())
-def test_any_byte_changed_anywhere_in_the_body_is_refused(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
+def test_any_byte_changed_anywhere_in_the_body_is_rejected(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
     tree, batch = pair
     at = data.draw(st.integers(0, len(batch.body) - 1))
     other = data.draw(st.integers(0, 255).filter(lambda byte: byte != batch.body[at]))
@@ -79,14 +79,14 @@ def test_any_byte_changed_anywhere_in_the_body_is_refused(pair: tuple[Tree, Batc
 
 
 @given(ALL, st.data())
-def test_a_truncated_body_is_refused(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
+def test_truncated_body_is_rejected(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
     tree, batch = pair
     body = batch.body[: data.draw(st.integers(0, len(batch.body) - 1))]
     assert_refused(tree, replace(batch, body=body))
 
 
 @given(ALL, st.data())
-def test_any_byte_changed_in_root_or_signature_is_refused(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
+def test_any_byte_changed_in_root_or_signature_is_rejected(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
     tree, batch = pair
     name = data.draw(st.sampled_from(["root", "signature"]))
     value: bytes = getattr(batch, name)
@@ -111,14 +111,14 @@ def test_any_byte_changed_in_root_or_signature_is_refused(pair: tuple[Tree, Batc
         },
     ),
 )
-def test_any_other_value_of_any_field_is_refused(pair: tuple[Tree, Batch], changes: dict[str, Any]) -> None:
+def test_any_other_value_of_any_field_is_rejected(pair: tuple[Tree, Batch], changes: dict[str, Any]) -> None:
     tree, batch = pair
     other = replace(batch, **changes)
     assume(other != batch)
     assert_refused(tree, other)
 
 
-def test_every_field_of_a_batch_is_attacked_here() -> None:
+def test_tamper_tests_cover_every_batch_field() -> None:
     """A field that is added to Batch needs its attack: this fails until it has one."""
     attacked_fields = {"epoch", "first_offset", "count", "time_ms", "root", "signer", "signature", "body"}
     assert {field.name for field in fields(Batch)} == attacked_fields
@@ -147,7 +147,7 @@ def test_no_changed_byte_of_a_frame_alters_signed_data(pair: tuple[Tree, Batch],
 
 
 @given(st.data())
-def test_records_in_any_other_order_are_refused(data: st.DataObject) -> None:
+def test_records_in_any_other_order_are_rejected(data: st.DataObject) -> None:
     tree, batch = WITH_HEADERS
     records = decode_records(batch.body)
     order = data.draw(st.permutations(range(len(records))))
@@ -163,7 +163,7 @@ def test_records_in_any_other_order_are_refused(data: st.DataObject) -> None:
 
 
 @given(st.data())
-def test_swapped_payloads_salts_or_headers_are_refused(data: st.DataObject) -> None:
+def test_swapped_payloads_salts_or_headers_are_rejected(data: st.DataObject) -> None:
     tree, batch = attacked(messages("a", "b", "c", headers=[{"k": "1"}, {"k": "2"}, {"k": "3"}]))
     records = decode_records(batch.body)
     order = data.draw(st.permutations(range(3)))
@@ -179,7 +179,7 @@ def test_swapped_payloads_salts_or_headers_are_refused(data: st.DataObject) -> N
 
 
 @given(st.sampled_from(["leaves", "payloads", "headers"]), st.integers(0, 2))
-def test_an_omitted_record_part_is_refused(kind: str, at: int) -> None:
+def test_omitted_record_part_is_rejected(kind: str, at: int) -> None:
     tree, batch = WITH_HEADERS
     records = decode_records(batch.body)
     left = list(getattr(records, kind))
@@ -190,7 +190,7 @@ def test_an_omitted_record_part_is_refused(kind: str, at: int) -> None:
 
 
 @given(st.integers(0, 2))
-def test_an_omitted_record_is_refused(at: int) -> None:
+def test_omitted_record_is_rejected(at: int) -> None:
     tree, batch = WITH_HEADERS
     records = decode_records(batch.body)
     one, rest = records.cut(0, at), records.cut(at + 1, 3)
@@ -206,6 +206,6 @@ def test_an_omitted_record_is_refused(at: int) -> None:
 
 @given(st.binary(max_size=200))
 @example(b"")
-def test_garbage_in_place_of_the_body_is_refused(body: bytes) -> None:
+def test_garbage_in_place_of_the_body_is_rejected(body: bytes) -> None:
     tree, batch = PLAIN
     assert assert_refused(tree, replace(batch, body=body)) in {"malformed", "leaf"}

@@ -41,7 +41,7 @@ def test_the_options_of_any_filter_come_back(key: str, value: str, since_ms: int
 
 
 @given(texts)
-def test_any_query_comes_back_or_is_refused(text: str) -> None:
+def test_any_query_round_trips_or_is_rejected(text: str) -> None:
     for template in ("{}", '"{}"', "x:{}", "f:({})", "{}:x", "x:>{}", "@time:[{} TO *]"):
         with suppress(BadRequest):
             checked_parse(template.format(text))

@@ -237,7 +237,7 @@ def damaged(draw: st.DrawFn) -> tuple[Callable[[bytes], object], tuple[type[Exce
 
 
 @given(damaged())
-def test_damaged_bytes_raise_only_documented_errors(
+def test_corrupt_bytes_raise_only_documented_errors(
     case: tuple[Callable[[bytes], object], tuple[type[Exception], ...], bytes],
 ) -> None:
     decoder, documented, data = case

@@ -37,7 +37,7 @@ def test_any_message_round_trips(message_id: str, payload: bytes, headers: dict[
 
 
 @given(st.binary(max_size=60), st.data())
-def test_ciphertext_with_any_byte_changed_is_shown_as_it_is(payload: bytes, data: st.DataObject) -> None:
+def test_tampered_ciphertext_is_shown_undecrypted(payload: bytes, data: st.DataObject) -> None:
     sealed = ENCRYPTION.seal("a", payload)
     token = bytearray(sealed.payload)
     token[data.draw(st.integers(0, len(token) - 1))] ^= data.draw(st.integers(1, 255))

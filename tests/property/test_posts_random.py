@@ -26,7 +26,7 @@ class Posted:
 
 
 class RandomUse:
-    """Drives a stage at random and checks every answer against the log as it turned out."""
+    """Drives a stage randomly and checks every response against the resulting log."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -74,7 +74,7 @@ class RandomUse:
         self.stage.post(*ids, payloads=payloads, w=w, deadline=self.now + 3 * rng.random())
 
     def finish(self) -> None:
-        """Everything that can happen has happened, and every frame has its answer."""
+        """Run all pending work to completion, so that every frame receives its response."""
         stage = self.stage
         while stage.lookups or stage.posts.queued or stage.stored < stage.log.size:
             while stage.lookups:
@@ -109,7 +109,7 @@ class RandomUse:
                     assert own or run.duplicate
             unknown = {ids[index] for index, error in result.errors if error.applied is Applied.UNKNOWN}
             for index, error in result.errors:
-                if error.name == "ID_CONFLICT" and ids[index] not in unknown:  # with a message of its own frame
+                if error.name == "ID_CONFLICT" and ids[index] not in unknown:  # conflict within the same frame
                     assert error.offset is not None
                     assert self.payload_at(error.offset, ids[index]) != payloads[index]
                 elif error.name == "WRITE_CONCERN_TIMEOUT":
@@ -131,7 +131,7 @@ class RandomUse:
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_every_frame_is_answered_once_and_correctly_under_random_use(seed: int) -> None:
+def test_every_frame_gets_one_correct_response_under_random_use(seed: int) -> None:
     use = RandomUse(seed)
     for _ in range(400):
         use.step()

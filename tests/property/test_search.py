@@ -179,8 +179,8 @@ def test_the_index_and_a_scan_agree(seed: int) -> None:
             check_a_stored_value(log, records, random)
 
 
-# The model cannot tell the words of these texts. So the next tests compare with the conditions themselves. They make
-# the conditions of the records, because random ones would seldom match.
+# The model cannot tokenize these texts, so the following tests compare against the conditions directly. Conditions are
+# derived from the records, because random ones would rarely match.
 PIECES = ["anna", "Root", "7", "é", "\\u00e9", "\\n", "\\", " ", " ", "/", '"', "“", "§any", "AND", "*", "\0"]
 PIECES += ["e\u0301", "\u0301", "\x1b[1m", "%", "#", "=", "-", ".", "删除", "10.1.2.3", "li@example.org"]
 # Each of these gives a payload words that are not among its bytes. The Kelvin sign is normalized to the letter K.

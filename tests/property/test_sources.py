@@ -50,7 +50,7 @@ def test_a_search_finds_what_decoding_finds(document: Any, pointers: list[tuple[
 
 
 @given(st.lists(st.binary() | values.map(lambda value: json.dumps(value).encode())))
-def test_nothing_of_a_batch_is_refused_or_lost(lines: list[bytes]) -> None:
+def test_batch_content_is_never_rejected_or_lost(lines: list[bytes]) -> None:
     check_nothing_lost(b"\n".join([b"first", *lines]))
 
 
@@ -82,7 +82,7 @@ def test_an_event_has_one_id_in_every_framing_encoding_and_compression(
 
 
 @given(st.lists(st.dictionaries(st.sampled_from(["MESSAGE", "PRIORITY", "__CURSOR"]), st.binary(), min_size=1)), sizes)
-def test_no_entry_of_a_journal_is_refused_or_changed(entries: list[dict[str, bytes]], size: int) -> None:
+def test_no_entry_of_a_journal_is_rejected_or_changed(entries: list[dict[str, bytes]], size: int) -> None:
     def field(name: str, value: bytes) -> bytes:
         return name.encode() + (b"\n" + len(value).to_bytes(8, "little") if b"\n" in value else b"=") + value + b"\n"
 

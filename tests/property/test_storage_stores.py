@@ -38,7 +38,7 @@ CHOSEN_IDS = ["a", "zz", 'q"', "replicad:epoch:0", "id-000000001", "a~" + "0" * 
 
 @pytest.fixture(autouse=True)
 def _small_index(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Use a small index of ids."""
+    """Use a small ID index."""
     monkeypatch.setattr(schedule, "SCHEDULE", SMALL_SCHEDULE)
 
 
@@ -53,7 +53,7 @@ class TwoStores(RuleBasedStateMachine):
         self.log = LogMaker()
         self.trees = {0: Tree()}  # by the sizes at which a batch begins or the log ends
         self.appends: list[Append] = []  # another node's copy
-        self.used_ids = set(CHOSEN_IDS)  # also those of truncated and dropped records
+        self.used_ids = set(CHOSEN_IDS)  # includes IDs of truncated and deleted records
         self.both(lambda store: store.set_promise(1, NODE))
 
     def open_sqlite(self) -> SqliteStore:
@@ -97,7 +97,7 @@ class TwoStores(RuleBasedStateMachine):
 
     @rule(ids=st.lists(st.sampled_from(CHOSEN_IDS), min_size=1, unique=True))
     def post_as_a_master(self, ids: list[str]) -> None:
-        """Append the ids that the SQLite store calls new. The store in memory would refuse a duplicate."""
+        """Append the IDs that the SQLite store reports as new. The in-memory store would reject a duplicate."""
         greatest = self.sqlite.load().greatest_id
         known = self.sqlite.find_ids([each for each in ids if each <= greatest or each.startswith("replicad:")])
         if new := [each for each in ids if each not in known]:
@@ -105,7 +105,7 @@ class TwoStores(RuleBasedStateMachine):
             assert self.both(lambda store: store.append([append], commit_size=0)) is None
 
     def retain(self, first: Append) -> tuple[Base, Append]:
-        """Return the base of a log that begins with this batch, and the next batch, which has its retain record."""
+        """Return the log base for starting at ``first``, and the next batch, containing the retention record."""
         begin = first.batch.first_offset
         retain = RetentionRecord(begin, first.batch.epoch, 0, b"")
         return Base(retain, self.trees[begin].edge()), self.noted(self.log.append_messages(retain.message()))
@@ -171,7 +171,7 @@ class TwoStores(RuleBasedStateMachine):
         assert (step.fault, step.duplicates, step.tree.root()) == (None, (), self.log.tree.root())
 
     def repair_records(self) -> None:
-        """Read each batch, the newest first, and fill the gap around each damaged one."""
+        """Read each batch, newest first, and repair the gap around any corrupt batch."""
         for append in reversed(self.appends):
             offset = append.batch.first_offset
             if offset < self.memory.begin:

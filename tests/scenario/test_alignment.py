@@ -55,13 +55,13 @@ def test_truncating_to_the_commit_size_itself_is_allowed() -> None:
     assert script.receive("n3#1", Truncate(2)) == ["disk: truncate to 2"]
 
 
-def test_truncating_beyond_the_logs_end_is_refused() -> None:
+def test_truncating_beyond_the_logs_end_is_rejected() -> None:
     script, _ = diverged()
     assert script.receive("n3#1", Truncate(6))[0] == "n3#1 < refused size, promised 2"
     assert script.dropped == []
 
 
-def test_a_batch_during_a_truncation_is_refused() -> None:
+def test_batch_during_a_truncation_is_rejected() -> None:
     script, new = diverged()
     script.receive("n3#1", Truncate(2))
     assert send_batch(script, new.appends[-1].batch, peer="n3#1")[0] == "n3#1 < refused align, promised 2"
@@ -69,7 +69,7 @@ def test_a_batch_during_a_truncation_is_refused() -> None:
     assert script.store.load().size == 2
 
 
-def test_two_truncations_at_once_are_refused() -> None:
+def test_concurrent_truncations_are_rejected() -> None:
     script, _ = diverged()
     script.receive("n3#1", Truncate(3))
     assert script.receive("n3#1", Truncate(2))[0] == "n3#1 < refused align, promised 2"
@@ -77,7 +77,7 @@ def test_two_truncations_at_once_are_refused() -> None:
     assert script.dropped == [(3, 5)]
 
 
-def test_truncating_while_records_are_being_stored_is_refused() -> None:
+def test_truncating_while_records_are_being_stored_is_rejected() -> None:
     log = master_log()
     script = following(log)
     send_batch(script, log.add(1).batch)

@@ -32,7 +32,7 @@ def test_a_higher_promise_deposes_a_master_that_has_begun() -> None:
     assert script.machine.state is State.DEPOSED
 
 
-def test_a_deposed_master_refuses_posts_and_confirms_nothing() -> None:
+def test_deposed_master_rejects_posts_and_confirms_nothing() -> None:
     script, _ = deposed()
     assert script.post("c") == ["answer #3: all UNAVAILABLE applied=no"]
     assert script.confirm(10) == ["not confirmed #10: UNAVAILABLE applied=no"]
@@ -59,7 +59,7 @@ def test_a_deposed_master_with_a_full_disk_stays_deposed_when_space_is_freed() -
 
 
 @pytest.mark.parametrize("reason", ["cluster", "unknown", "log", "signature", "gap"])
-def test_a_refusal_for_another_reason_does_not_depose_the_master(reason: str) -> None:
+def test_rejection_for_another_reason_does_not_depose_the_master(reason: str) -> None:
     """A node of another cluster at a worker's address may have promised any epoch."""
     script = opened()
     assert script.receive("n2", Refused(reason, "text", 99)) == [f"hang up n2: {reason}"]

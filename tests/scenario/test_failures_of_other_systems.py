@@ -12,14 +12,14 @@ from tests.support.script import AUTOMATIC, FAILOVER_S, WorkerScript, adjusted, 
 
 
 def with_n3_behind(**changes: object) -> TimedCluster:
-    """Return a cluster in which n3 is down, and lacks the committed record "kept"."""
+    """Return a cluster in which n3 is down and is missing the committed record "kept"."""
     cluster = running(3, **changes)
     cluster.kill("n3")
     assert cluster.post("kept")
     return cluster
 
 
-def test_nodes_with_different_epochs_answer_each_other() -> None:
+def test_nodes_with_different_epochs_respond_to_each_other() -> None:
     """etcd-io/etcd#8243: a node with an old term and the others ignored each other's pre-votes."""
     cluster = with_n3_behind()
     cluster.start("n1")
@@ -63,7 +63,7 @@ def test_a_bare_majority_elects_a_master_while_all_its_nodes_request_pre_votes()
 
 
 def test_voters_grant_their_pre_votes_to_the_master_that_has_stepped_down() -> None:
-    """hashicorp/raft#606: voters refused the node that they still took for the leader."""
+    """hashicorp/raft#606: voters rejected the node that they still considered the leader."""
     cluster = running(priorities={"n2": 0, "n3": 0})
     cluster.partition("n1", "n2", "n3")
     assert cluster.after(1.3) == {}
@@ -102,7 +102,7 @@ def test_a_master_whose_disk_hangs_is_replaced() -> None:
     assert cluster.after(FAILOVER_S + 1) == {"n2": 2}
 
 
-def test_two_emptied_nodes_do_not_begin_a_new_log() -> None:
+def test_two_emptied_nodes_do_not_start_a_new_log() -> None:
     """etcd-io/etcd#12227: two of three nodes lost their disks and began an empty cluster, and the third followed."""
     cluster = running()
     assert cluster.post("kept", w=3)
@@ -117,7 +117,7 @@ def test_two_emptied_nodes_do_not_begin_a_new_log() -> None:
     assert cluster.post("a", w=3)
 
 
-def test_an_emptied_node_does_not_elect_a_node_that_lacks_committed_records() -> None:
+def test_wiped_node_does_not_elect_node_missing_committed_records() -> None:
     """nats-io/nats-server#7038: acknowledged data was lost in this way."""
     cluster = with_n3_behind()
     cluster.kill("n1")
@@ -192,7 +192,7 @@ def test_nodes_with_priority_0_report_the_command_that_makes_one_the_master() ->
 
 
 def test_voters_that_have_just_heard_a_stopping_master_accept_its_successor() -> None:
-    """apache/kafka#23168: after a clean stop, voters refused because they had just heard the leader."""
+    """apache/kafka#23168: after a clean stop, voters denied votes because they had just heard from the leader."""
     cluster = running()
     cluster["n1"].feed(Switchover(1, "n3", cluster.now + 2))
     assert cluster.after(0.5) == {"n3": 2}
@@ -200,7 +200,7 @@ def test_voters_that_have_just_heard_a_stopping_master_accept_its_successor() ->
     assert list(cluster.after(FAILOVER_S - 0.25).values()) == [3]
 
 
-def test_a_stopping_node_refuses_a_switchover_at_once() -> None:
+def test_stopping_node_rejects_a_switchover_immediately() -> None:
     """etcd-io/etcd#15702: members were stopped in turn, and the second needed 7 s to hand over."""
     cluster = running()
     cluster["n1"].feed(Switchover(1, "n2", cluster.now + 2))

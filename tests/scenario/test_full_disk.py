@@ -63,7 +63,7 @@ def test_nothing_is_acknowledged_while_the_disk_is_full_but_deadlines_expire() -
     assert "answer #1: [0] OUTCOME_UNKNOWN applied=unknown" in lines
 
 
-def test_a_retry_of_a_sealed_message_is_not_answered_as_not_applied() -> None:
+def test_retry_of_sealed_message_is_not_reported_as_not_applied() -> None:
     script = opened(unstored_batches=1, retry_store_s=1.0)
     script.full = True
     script.post("a", timeout_s=60.0)
@@ -79,7 +79,7 @@ def test_a_retry_of_a_sealed_message_is_not_answered_as_not_applied() -> None:
     ]
 
 
-def test_a_new_post_is_refused_if_the_disk_fills_during_its_duplicate_check() -> None:
+def test_new_post_is_rejected_if_the_disk_fills_during_its_duplicate_check() -> None:
     before = opened(voters=1)
     before.post("m")
     before.settle()

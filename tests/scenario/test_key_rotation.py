@@ -71,7 +71,7 @@ def test_a_master_reconfigured_without_a_key_keeps_its_key() -> None:
     assert signed_by_the_second(cluster) == [False, False, True]
 
 
-def test_a_worker_refuses_an_unknown_key_delays_no_majority_and_recovers_on_reload() -> None:
+def test_worker_rejects_an_unknown_key_delays_no_majority_and_recovers_on_reload() -> None:
     cluster = in_sync()
     cluster.reconfigure("n2", BOTH)
     cluster.reconfigure("n1", BOTH, SECOND)
@@ -134,7 +134,7 @@ def test_an_opening_master_fetches_batches_of_a_former_key_only_up_to_its_limit(
 
 
 @pytest.mark.parametrize("until", [0, 1, 3])
-def test_a_forged_batch_of_a_stolen_key_beyond_until_is_refused_and_changes_nothing(until: int) -> None:
+def test_forged_batch_of_a_stolen_key_beyond_until_is_rejected_and_changes_nothing(until: int) -> None:
     log = master_log(2)
     script = following(log)
     before = (script.machine.log.tip, script.machine.log.tree.root())

@@ -6,7 +6,7 @@ from replicad.core.messages import Ack, Truncated
 from tests.support.script import MasterScript, opened, promise_up_to
 
 
-def test_a_confirmation_needs_a_majority_to_answer_a_later_probe() -> None:
+def test_confirmation_requires_majority_response_to_later_probe() -> None:
     script = opened()
     assert script.confirm(1) == ["n2 < heartbeat commit=1 probe=1", "n3 < heartbeat commit=1 probe=1"]
     assert script.acks("n2", 1, probe=0) == []
@@ -14,7 +14,7 @@ def test_a_confirmation_needs_a_majority_to_answer_a_later_probe() -> None:
     assert script.acks("n3", 1, probe=1) == []
 
 
-def test_one_answer_confirms_all_earlier_requests() -> None:
+def test_one_response_confirms_all_earlier_requests() -> None:
     script = opened(voters=5)
     last = script.machine.workers["n2"].probe_acked  # of the opening
     for ticket in (1, 2, 3):

@@ -222,7 +222,7 @@ def test_successive_masters_leave_one_log() -> None:
 # --- what must not be -------------------------------------------------------------------------------------------
 
 
-def test_a_batch_changed_in_transit_is_refused_and_resent_on_a_new_stream() -> None:
+def test_batch_changed_in_transit_is_rejected_and_resent_on_a_new_stream() -> None:
     cluster = in_sync()
     cluster.post("a", w=3)
     frames = cluster.streams["n1", "n2"].to_callee

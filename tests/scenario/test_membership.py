@@ -48,7 +48,7 @@ def test_a_new_cluster_opens_after_a_crash_at_any_step(crashing: list[str]) -> N
     assert was_open
 
 
-def test_a_new_cluster_takes_no_new_epoch_for_each_refusal_of_its_first_record() -> None:
+def test_new_cluster_takes_no_new_epoch_for_each_rejection_of_its_first_record() -> None:
     cluster = TimedCluster()
     cluster["n2"].full = cluster["n3"].full = True
     assert cluster.after(3) == {}
@@ -57,7 +57,7 @@ def test_a_new_cluster_takes_no_new_epoch_for_each_refusal_of_its_first_record()
     assert cluster.after(2) == {"n1": 2}
 
 
-def test_two_initialized_nodes_begin_one_log() -> None:
+def test_two_initialized_nodes_start_one_log() -> None:
     cluster = TimedCluster()
     cluster.start("n2", disk=new_disk(LOG_ID + 1))
     assert len(cluster.after(5)) == 1
@@ -113,7 +113,7 @@ def test_a_master_whose_workers_lost_their_disks_commits_only_with_accept_data_l
 
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
-def test_a_single_node_keeps_its_list_of_voters_until_the_new_voters_are_whole(voters: int) -> None:
+def test_single_node_keeps_voter_list_until_new_voters_are_recovered(voters: int) -> None:
     cluster = running(1)
     cluster.voters = voters
     new = list(cluster.stores)[1:voters]
@@ -151,7 +151,7 @@ def test_a_node_that_only_a_minority_does_not_know_keeps_running() -> None:
 
 
 @pytest.mark.parametrize("automatic", [False, True])
-def test_a_voter_whose_own_epoch_never_began_costs_one_epoch(automatic: bool) -> None:
+def test_voter_whose_own_epoch_never_started_costs_one_epoch(automatic: bool) -> None:
     cluster = running(automatic_failover=automatic)
     cluster.stores["n3"].set_promise(7, "n3")
     cluster.start("n3")

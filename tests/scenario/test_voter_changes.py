@@ -64,7 +64,7 @@ def test_a_dead_worker_is_removed_while_a_majority_of_the_old_list_is_up() -> No
 
 
 @pytest.mark.parametrize("order", list(permutations(("n2", "n4", "n5"))))
-def test_two_of_three_voters_are_replaced_at_once_in_any_order_of_answers(order: tuple[str, ...]) -> None:
+def test_two_of_three_voters_are_replaced_together_in_any_response_order(order: tuple[str, ...]) -> None:
     cluster = three_of_five()
     cluster.configure(*ALL, without_vote=["n2", "n3"])
     cluster.restart("n1")
@@ -80,7 +80,7 @@ def test_two_of_three_voters_are_replaced_at_once_in_any_order_of_answers(order:
 
 
 def test_missing_records_are_fetched_from_old_voters_before_new_voters_count() -> None:
-    """The master lacks records that n2 and n3 acknowledged in the epoch of another master. The old list finds them."""
+    """The master uses the old voter list to find records that n2 and n3 acknowledged under another master."""
     cluster = three_of_five()
     cluster = cluster.restart_with_master("n2").connect("n3")
     cluster.settle()

@@ -8,7 +8,7 @@ from replicad.core.progress import Phase
 from tests.support.script import opened, promise_up_to
 
 
-def test_answers_for_an_earlier_session_are_dropped() -> None:
+def test_responses_for_an_earlier_session_are_dropped() -> None:
     script = opened(cache_bytes=0)
     script.down("n3")
     for name in "abc":
@@ -57,7 +57,7 @@ def test_frames_of_a_finished_phase_change_nothing() -> None:
     assert script.machine.workers["n2"].acked_size == 1
 
 
-def test_a_worker_that_refuses_a_batch_is_disconnected_and_starts_over() -> None:
+def test_worker_that_rejects_a_batch_is_disconnected_and_starts_over() -> None:
     script = opened()
     script.post("a")
     assert script.receive("n2", Refused("signature", "does not verify", 1)) == ["hang up n2: signature"]

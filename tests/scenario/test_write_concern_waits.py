@@ -49,7 +49,7 @@ def test_w3_waits_for_a_worker_whose_disk_is_slow() -> None:
     assert answers(cluster.settle()) == ["#1: [0]@1 new, on 3"]
 
 
-def test_w1_is_answered_without_the_workers_which_catch_up_later() -> None:
+def test_w1_is_acknowledged_without_the_workers_which_catch_up_later() -> None:
     cluster = in_sync().cut("n2", "n3")
     cluster.post("a", w=1)
     assert answers(cluster.settle()) == ["#1: [0]@1 new, on 1"]
@@ -112,7 +112,7 @@ def test_posts_continue_while_a_lagging_worker_catches_up() -> None:
 
 
 @pytest.mark.parametrize("voters", [1, 2, 3, 4, 5])
-def test_w_majority_and_w_all_are_answered_at_any_cluster_size(voters: int) -> None:
+def test_w_majority_and_w_all_are_acknowledged_at_any_cluster_size(voters: int) -> None:
     cluster = in_sync(voters=voters)
     cluster.post("majority", w=voters // 2 + 1)
     cluster.post("all", w=voters)

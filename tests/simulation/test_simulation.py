@@ -71,7 +71,7 @@ HARMLESS_DRILLS = ("restored-in-a-healthy-cluster", "emptied-while-a-witness-is-
 
 @slow
 @pytest.mark.parametrize("drill", [name for name in ROLLBACK_DRILLS if name not in HARMLESS_DRILLS])
-def test_a_rollback_loses_records_without_stamps(drill: str) -> None:
+def test_rollback_loses_records_without_rollback_counters(drill: str) -> None:
     with stamps_are_ignored.applied():
         assert_records_are_lost(Scenario(2, 5, drill))
 

@@ -20,7 +20,7 @@ TOP_TEN = """
 """
 
 
-def test_duckdb_answers_the_questions_of_the_docs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_duckdb_runs_documented_queries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1) as cluster, client_of(cluster) as client:
         client.add_consumer("archive", "start")
         first = post_audit_events(client)

@@ -81,7 +81,7 @@ class OneNode:
 
 Make = Callable[..., OneNode]
 RULES = {rpc.path: rpc.roles or None for rpc in rpcs.ALL}
-PATIENT = {"auth_failures": 10_000}  # answered without a delay
+PATIENT = {"auth_failures": 10_000}  # failed logins are not delayed
 
 
 @pytest.fixture
@@ -177,7 +177,7 @@ async def is_let_in_by_the_rule(address: str, path: str, who: str) -> None:
         assert isinstance(error_of_call(error), Unauthorized)
 
 
-async def test_the_answer_does_not_reveal_why_a_token_is_invalid(table: DevCluster) -> None:
+async def test_response_does_not_reveal_why_token_is_invalid(table: DevCluster) -> None:
     for path in sorted(path for path, rule in RULES.items() if rule):
         answers = set()
         for token in ("wrong", TOKENS["expired"], TOKENS["revoked"], TOKENS["reader"][:-1]):
@@ -189,8 +189,8 @@ async def test_the_answer_does_not_reveal_why_a_token_is_invalid(table: DevClust
         assert "set AUTH_TOKEN" in without_token.details()
 
 
-async def test_an_unauthenticated_request_is_refused_unread(table: DevCluster) -> None:
-    """The call is refused at its headers, before its body can fill memory."""
+async def test_unauthenticated_request_is_rejected_unread(table: DevCluster) -> None:
+    """The request is rejected based on its headers, before its body can fill memory."""
     for path, rule in RULES.items():
         if rule is None:
             continue
@@ -262,7 +262,7 @@ async def test_a_reload_ends_streams_of_revoked_tokens_and_accepts_new_tokens(on
         tails[1].cancel()
 
 
-async def test_a_request_that_arrives_after_its_token_was_revoked_is_refused(one_node: Make) -> None:
+async def test_request_that_arrives_after_its_token_was_revoked_is_rejected(one_node: Make) -> None:
     both = principal("both", Role.WRITER, Role.READER, token="a-token-of-both")
     node = one_node(both, limits={"principal_calls": 1})
     address, tokens = node.address, node.tokens
@@ -439,7 +439,7 @@ async def test_calls_of_one_principal_are_counted_over_all_its_connections(one_n
         await log.channel.close()
 
 
-async def test_idle_streams_incomplete_requests_and_stalled_readers_are_ended(one_node: Make) -> None:
+async def test_idle_streams_incomplete_requests_and_stalled_readers_time_out(one_node: Make) -> None:
     tuning = {"request_s": 0.5, "stalled_client_s": 1.0}
     node = one_node(timeouts={"idle_stream": "500ms"}, tuning=tuning)
     address = node.address
@@ -556,7 +556,7 @@ async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> No
         await asyncio.to_thread(daemon.terminate)
 
 
-async def test_a_tls_node_without_tokens_refuses_all_clients_and_logs_that(tmp_path: Path) -> None:
+async def test_tls_node_without_tokens_rejects_all_clients_and_logs_that(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, start=(), tls=True) as cluster,
         Daemon(cluster.master.config_file) as daemon,

@@ -202,7 +202,7 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
         assert not load.failed, load.failed[:3]
 
 
-async def test_a_reload_reads_the_files_at_once_and_accepts_new_paths(tmp_path: Path) -> None:
+async def test_reload_reads_the_files_immediately_and_accepts_new_paths(tmp_path: Path) -> None:
     with running_cluster(
         tmp_path / "cluster", nodes=1, tls=True, start=(), settings={"tls": {"poll": "1h"}}
     ) as cluster:

@@ -31,7 +31,7 @@ CONFIG = replace(parse(sample(), env={}), principals=PRINCIPALS, tokens_file="/t
 
 
 async def ask(address: str, ca: TestCa, shown: IssuedCertificate | None, path: str, token: str = "") -> str:
-    """Whom the server takes the caller for, or the status that it is refused with."""
+    """Return the caller's identity as seen by the server, or the rejection status."""
     pair = (shown.key, shown.certificate) if shown else (None, None)
     credentials = grpc.ssl_channel_credentials(ca.pem, *pair)
     async with aio.secure_channel(address, credentials, options=[("grpc.use_local_subchannel_pool", 1)]) as channel:

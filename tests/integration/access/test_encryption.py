@@ -249,7 +249,7 @@ async def test_bulk_posts_survive_a_retry_and_a_key_change(cluster: DevCluster, 
 # --- limits and refusals ----------------------------------------------------------------------------------------------
 
 
-async def test_a_payload_that_is_too_large_once_encrypted_is_refused_with_both_sizes(
+async def test_payload_that_is_too_large_once_encrypted_is_rejected_with_both_sizes(
     cluster: DevCluster, logs: Logs
 ) -> None:
     async with client_of(cluster, NEW) as client, client_of(cluster, None) as clear:
@@ -262,7 +262,7 @@ async def test_a_payload_that_is_too_large_once_encrypted_is_refused_with_both_s
         assert record.payload == bytes(700_000)
 
 
-async def test_a_reserved_header_is_refused_by_library_and_node(cluster: DevCluster, logs: Logs) -> None:
+async def test_reserved_header_is_rejected_by_library_and_node(cluster: DevCluster, logs: Logs) -> None:
     async with client_of(cluster, NEW) as client:
         with pytest.raises(BadRequest, match="rename it"):
             await client.post("x", headers={"replicad:encrypted": "fernet:" + "a" * 43})

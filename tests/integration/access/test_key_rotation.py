@@ -104,7 +104,7 @@ async def posting(log: RawLog, *, w: str) -> AsyncIterator[list[int]]:
 
 
 async def goes_on(offsets: list[int]) -> None:
-    """Some posts more are answered."""
+    """Wait until several more posts are acknowledged."""
     count = len(offsets) + 10
 
     async def more() -> bool:
@@ -212,7 +212,7 @@ async def test_with_tls_rotation_uses_the_configured_ca_and_a_token_or_certifica
             assert (ran.code, fields["unreachable"], fields["signs_with"]) == (0, [], fields["key_id"]), ran
 
 
-async def test_a_worker_refuses_an_unknown_key_backs_off_and_recovers_on_reload(
+async def test_worker_rejects_an_unknown_key_backs_off_and_recovers_on_reload(
     cluster: DevCluster,
 ) -> None:
     """The key file is replaced by hand, and node-3 is not updated. The majority continues without it."""
@@ -342,7 +342,7 @@ async def test_kill_9_between_the_steps_loses_nothing(cluster: DevCluster) -> No
     await verifies_up_to(cluster, master, retired["former_keys"][0]["until"])
 
 
-async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: DevCluster) -> None:
+async def test_key_file_that_the_config_does_not_trust_is_rejected(cluster: DevCluster) -> None:
     master = cluster.master
     key, good = master.directory / "key", master.directory / "good"
     signer = signer_of(master)
@@ -374,8 +374,8 @@ def _without(old: str, new: str) -> dict[str, Any]:
     return {"public_key": new, "former_keys": [{"public_key": old, "until": 1}]}
 
 
-async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing(tmp_path: Path) -> None:
-    """A fake master has the old key. The worker refuses batches that it signs beyond `until`."""
+async def test_forged_batch_of_a_stolen_old_key_is_rejected_and_changes_nothing(tmp_path: Path) -> None:
+    """The worker rejects batches beyond `until` that a fake master signs with the old key."""
     with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_IMMEDIATELY}) as cluster:
         worker = cluster.node("node-2")
         stolen = signer_of(cluster.master)

@@ -131,7 +131,7 @@ def withhold() -> Tamper:
         pytest.param(withhold, "gap", id="withholds"),
     ],
 )
-async def test_tampered_batches_are_refused_delay_no_post_and_leave_no_trace(
+async def test_tampered_batches_are_rejected_delay_no_post_and_leave_no_trace(
     scene: Scene, make: Callable[[], Tamper], reason: str
 ) -> None:
     logs, middle = scene.logs, scene.middle

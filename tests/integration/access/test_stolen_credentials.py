@@ -412,7 +412,7 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
         cluster.send_signal(MASTER, signal.SIGCONT)
         assert (state.size, state.root) == (before.size, before.root)
         assert (await rpc_status(cluster.master.mutual_address, shown)).startswith("PERMISSION_DENIED: ")  # no client
-        await wait_in_sync(logs, size=before.size + 1)  # in its own name: it opens a higher epoch by itself
+        await wait_in_sync(logs, size=before.size + 1)  # it automatically starts a higher epoch in its own name
         assert (await logs[MASTER].post(b"it goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
 
 

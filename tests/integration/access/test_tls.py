@@ -109,7 +109,7 @@ async def test_replication_requires_a_node_certificate(cluster: DevCluster, ca: 
 
 
 async def test_a_node_is_the_master_only_under_its_own_name(cluster: DevCluster, ca: Authority) -> None:
-    """A compromised worker has a valid certificate and a key, but not those of the master."""
+    """A compromised worker holds its own valid certificate and key, but not the master's."""
     credentials = identity_of(ca, "node-3").credentials()
     prepare = encode_master_frame(Prepare("dev", "node-1", 99))
     async with aio.secure_channel(cluster.nodes[1].mutual_address, credentials, options=OPTIONS) as channel:
@@ -160,7 +160,7 @@ async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, o
         assert "its certificate is not valid for the requested name" in await said(misnamed, ca=bundle)
 
 
-async def test_without_a_token_the_first_port_answers_nothing(cluster: DevCluster) -> None:
+async def test_first_port_serves_nothing_without_token(cluster: DevCluster) -> None:
     shown = TlsIdentity(Path(str(cluster.layout.ca_file)))
     assert (await rpc_status(cluster.nodes[0].address, shown)).startswith("UNAUTHENTICATED: missing token")
     assert await rpc_status(cluster.nodes[0].address, shown, "/grpc.health.v1.Health/Check") == "OK"
@@ -183,7 +183,7 @@ async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, a
     await asyncio.gather(pump(reader, there_writer), pump(there_reader, writer))
 
 
-def test_a_worker_of_another_ca_is_refused_until_it_has_a_valid_certificate(tmp_path: Path) -> None:
+def test_worker_of_another_ca_is_rejected_until_it_has_a_valid_certificate(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, start=(), settings={"tls": {"poll": "100ms"}}) as cluster:
         strange = new_ca(tmp_path / "other")
         own = cluster.layout.pki

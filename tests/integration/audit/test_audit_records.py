@@ -36,7 +36,7 @@ WORDS = ["master", "nodes", "keys", "tokens", "logins"]
 ALICE = new_token()
 LONG_MS = int(PATIENCE_S * 1000)
 TUNING: dict[str, Any] = READY_IMMEDIATELY | {
-    "own_commit_s": 0.0,  # the master appends, but its answer comes too early: nodes must send again
+    "own_commit_s": 0.0,  # the master appends but responds too early, so nodes must resend
     "audit_retry_s": 0.02,
     "audit_retry_max_s": 0.5,
     "audit_logins_s": 0.5,

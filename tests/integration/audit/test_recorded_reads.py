@@ -232,7 +232,7 @@ async def test_reusing_a_foreign_id_does_not_stall_a_bulk_post(audited: DevClust
     assert isinstance(last, Posted)
 
 
-async def test_each_refusal_is_counted_once(audited: DevCluster, admin: AsyncClient) -> None:
+async def test_each_rejection_is_counted_once(audited: DevCluster, admin: AsyncClient) -> None:
     async with connect(audited, audited.node("node-3").address, "limited") as raw:
         log = PublicLog(raw)
         await failure(log.call("AddConsumer"))
@@ -252,7 +252,7 @@ async def test_each_refusal_is_counted_once(audited: DevCluster, admin: AsyncCli
     assert sorted(refused_ids) == [f"hr:{number}" for number in range(5)]
 
 
-async def test_an_idle_cluster_comes_to_rest(audited: DevCluster, admin: AsyncClient, tmp_path: Path) -> None:
+async def test_idle_cluster_quiesces(audited: DevCluster, admin: AsyncClient, tmp_path: Path) -> None:
     await admin.add_consumer("archive", "start")
     await admin.post("the last event")
     env = audited.client_env()
@@ -351,7 +351,7 @@ async def test_after_a_clean_stop_the_counts_equal_the_reads(audited: DevCluster
             await wait_in_sync(logs, size=last.offset + 1)
         await reader.read_on(*names)
 
-    # All nodes stop at once, and then one answers without a majority.
+    # Stop all nodes together, then let one serve requests without a majority.
     for name in names:
         audited.send_signal(name, signal.SIGTERM)
     audited.stop(timeout_s=PATIENCE_S)

@@ -201,7 +201,7 @@ def test_a_hanging_cluster_blocks_no_program_and_the_next_run_sends_the_spool(
     messages = [decode_entry(path.read_bytes()) for path in paths]
     assert [message and message.payload for message in messages] == ["exits", "parent", "child"]
     last = encode_entry(LogMessage("after the damage", f"{paths[0].stem}-last", {}))
-    # An entry that was sent before, a damaged one, a good one and a torn one.
+    # Four entries: already sent, corrupt, valid and torn.
     paths[-1].write_bytes(spooled(spool) + b"x" + last + last + last[:-5])
 
     handler = new_handler()
@@ -326,7 +326,7 @@ class WithBody(logging.Formatter):
 
 
 @pytest.mark.parametrize("strict", [False, True])
-def test_a_formatter_gets_fewer_extras_if_the_node_refuses_its_text(
+def test_formatter_gets_fewer_extras_if_the_node_rejects_its_text(
     host: Host, new_handler: NewHandler, spool: Path, strict: bool
 ) -> None:
     handler = new_handler(strict=strict)

@@ -350,7 +350,7 @@ def test_an_invalid_request_gets_a_readable_error(cli: CommandLine, arguments: l
     assert told in error["message"]
 
 
-def test_an_oversized_message_is_refused(cli: CommandLine) -> None:
+def test_oversized_message_is_rejected(cli: CommandLine) -> None:
     error = cli.fails(2, "post", "-", stdin=b"x" * (MIB + 1))
     assert (error["code"], error["name"], error["applied"]) == (413, "TOO_LARGE", "no")
 

@@ -103,7 +103,7 @@ def test_input_that_repeats_lines_after_a_restart_is_posted_once(cli: CommandLin
     assert payloads(cli, since=start) == [b"10:00 a", b"10:01 b", b"10:02 c"]
 
 
-def test_a_refused_line_is_named_and_the_run_can_be_resumed(cli: CommandLine) -> None:
+def test_rejected_line_is_named_and_the_run_can_be_resumed(cli: CommandLine) -> None:
     good = [b"line %d" % number for number in range(1000)]
     bad = [*good[:700], b"x" * (MIB + 1), *good[701:]]
     start = size(cli)

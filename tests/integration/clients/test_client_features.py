@@ -97,7 +97,7 @@ async def test_each_filter_returns_the_matching_records(client: AsyncClient) -> 
         assert await listed(client, last=3, **filters) == wanted[-3:], filters
 
 
-async def test_a_tail_begins_with_the_last_matches_and_adds_only_matches(client: AsyncClient) -> None:
+async def test_tail_starts_with_the_last_matches_and_adds_only_matches(client: AsyncClient) -> None:
     label = {"run": new_id()}
     posted = [await client.post("old", headers=label) for _ in range(3)]
     await listed(client, last=1)  # reads now go to the master, which has them all
@@ -203,7 +203,7 @@ async def test_a_query_applies_to_every_kind_of_read(client: AsyncClient) -> Non
     assert (await client.remove_consumer("alarms")).position > 0
 
 
-async def test_the_command_line_explains_its_answers(cluster: DevCluster, client: AsyncClient) -> None:
+async def test_cli_explains_its_results(cluster: DevCluster, client: AsyncClient) -> None:
     event = {"verb": "delete", "user": {"name": "mira"}, "time": "2023-07-10T12:05:00Z"}
     start = ("--from", str((await client.post(event)).offset))
     cli = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=cluster.master.address)

@@ -117,7 +117,7 @@ async def next_line(process: asyncio.subprocess.Process) -> str:
 
 
 async def kill_the_master_under(directory: Path, cluster: DevCluster, *, example: str, writers: str) -> set[str]:
-    """Check that the command ``example`` sees each post of ``writers`` once and in order. Returns the ids."""
+    """Check that the ``example`` command sees each post from ``writers`` once and in order. Return the IDs."""
     env = os.environ | cluster.client_env()
     async with bash(example, directory, env) as reader:
         assert re.fullmatch(r"listed \d+ hello", await next_line(reader))

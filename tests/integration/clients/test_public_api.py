@@ -123,7 +123,7 @@ async def test_one_of_several_conditional_posts_wins_and_its_retry_succeeds(log:
     assert (await wait_in_sync(logs)).size == size + 1
 
 
-async def test_a_master_without_a_majority_gives_no_final_answer(cluster: DevCluster, logs: Logs) -> None:
+async def test_master_without_a_majority_gives_no_final_response(cluster: DevCluster, logs: Logs) -> None:
     for name in ("node-2", "node-3"):
         cluster.send_signal(name, signal.SIGSTOP)
     log, message_id = PublicLog(logs["node-1"]), new_id()

@@ -69,7 +69,7 @@ async def test_a_read_with_an_unreached_min_offset_times_out(cluster: DevCluster
         assert time.monotonic() - began >= READ_WAIT_S
 
 
-async def test_a_partitioned_worker_fails_a_read_of_records_that_it_lacks(cluster: DevCluster, logs: Logs) -> None:
+async def test_partitioned_worker_fails_read_of_missing_records(cluster: DevCluster, logs: Logs) -> None:
     await asyncio.to_thread(cluster.kill, "node-1")
     await let_reads_give_up_soon(cluster)
     size = (await logs["node-2"].status()).size
@@ -98,14 +98,14 @@ async def test_uncommitted_records_are_visible_only_at_level_local_and_marked(cl
     assert (await logs["node-3"].list(posted.offset)).records == [local.records[1]._replace(committed=True)]
 
 
-async def test_a_linearizable_read_on_the_master_includes_every_post_answered_before(logs: Logs) -> None:
+async def test_linearizable_read_on_the_master_includes_every_post_acknowledged_before(logs: Logs) -> None:
     for _ in range(50):
         posted = await logs["node-1"].post(b"answered", w="majority")
         page = await logs["node-1"].list(posted.offset, level="linearizable")
         assert page.records[0].offset == posted.offset
 
 
-async def test_a_linearizable_read_includes_a_post_that_only_the_master_had_when_answered(logs: Logs) -> None:
+async def test_linearizable_read_includes_post_acknowledged_by_master_alone(logs: Logs) -> None:
     for _ in range(50):
         posted = await logs["node-1"].post(b"answered by one", w=1)
         page = await logs["node-1"].list(posted.offset, level="linearizable")
@@ -120,7 +120,7 @@ async def test_a_linearizable_read_on_a_worker_names_the_master(cluster: DevClus
     assert caught.value.master_address == cluster.master.address
 
 
-async def test_a_master_without_a_majority_answers_no_linearizable_read(cluster: DevCluster, logs: Logs) -> None:
+async def test_master_without_majority_does_not_serve_linearizable_reads(cluster: DevCluster, logs: Logs) -> None:
     await wait_in_sync(logs)
     await let_reads_give_up_soon(cluster)
     for worker in ("node-2", "node-3"):
@@ -259,7 +259,7 @@ async def _clock_after(logs: Logs, offset: int) -> bool:
 
 
 @pytest.mark.parametrize("level", ["newest", "COMMITTED", "x" * 1000])
-async def test_an_unknown_read_level_is_refused(logs: Logs, level: str) -> None:
+async def test_unknown_read_level_is_rejected(logs: Logs, level: str) -> None:
     with pytest.raises(BadRequest):
         await logs["node-2"].list(level=level)
 
@@ -319,7 +319,7 @@ async def _answers(log: RawLog) -> bool:
         return False
 
 
-async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_damage(
+async def test_truncation_during_a_read_fails_the_read_and_is_not_reported_as_corruption(
     cluster: DevCluster, logs: Logs
 ) -> None:
     """A slow reader reads at level local while a new master makes this node truncate its unreplicated records."""

@@ -124,7 +124,7 @@ def test_check_config_accepts_a_valid_config_and_changes_nothing(worker: DevNode
     assert not worker.data_dir.exists()
 
 
-def test_all_config_errors_are_reported_at_once_with_lines_and_remedies(tmp_path: Path) -> None:
+def test_all_config_errors_are_reported_together_with_lines_and_remedies(tmp_path: Path) -> None:
     path = tmp_path / "bad.yaml"
     path.write_text(
         "cluster: Not A Name\n"
@@ -236,7 +236,7 @@ def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: P
 # --- what two can't share ---------------------------------------------------------------------------------------------
 
 
-def test_a_second_daemon_on_a_data_directory_is_refused_and_the_first_keeps_running(worker: DevNode) -> None:
+def test_second_daemon_on_a_data_directory_is_rejected_and_the_first_keeps_running(worker: DevNode) -> None:
     other_port = free_ports(1)[0]
     with Daemon(worker.config_file) as first:
         first.wait_ready()
@@ -266,7 +266,7 @@ def test_a_busy_port_is_reported_and_the_data_directory_is_released(idle: DevClu
         daemon.wait_ready()
 
 
-def test_the_data_directory_of_another_cluster_or_node_is_refused(idle: DevCluster, worker: DevNode) -> None:
+def test_data_directory_of_another_cluster_or_node_is_rejected(idle: DevCluster, worker: DevNode) -> None:
     other = idle.node("node-3")
     with Daemon(other.config_file) as first:
         first.wait_ready()
@@ -281,7 +281,7 @@ def test_the_data_directory_of_another_cluster_or_node_is_refused(idle: DevClust
         assert "Traceback" not in err
 
 
-def test_a_data_directory_writable_by_others_is_refused(worker: DevNode) -> None:
+def test_data_directory_writable_by_others_is_rejected(worker: DevNode) -> None:
     worker.data_dir.mkdir()
     worker.data_dir.chmod(0o777)
     status, _, err = run("--config", str(worker.config_file))
@@ -374,7 +374,7 @@ def test_a_node_that_is_not_ready_exits_with_0_on_a_signal(idle: DevCluster) -> 
 
 
 class PostingUntilTheEnd:
-    """Clients that post without retries until the node refuses. The ledger has their answers."""
+    """Clients that post without retries until the node rejects them, recording responses in the ledger."""
 
     def __init__(self, address: str, ledger: Ledger) -> None:
         self._address, self._ledger = address, ledger
@@ -393,7 +393,7 @@ class PostingUntilTheEnd:
         except ServiceError as error:
             self._ledger.failed(message_id, error)
             return False
-        except (aio.AioRpcError, asyncio.CancelledError):  # the call came too late to be answered at all
+        except (aio.AioRpcError, asyncio.CancelledError):  # the request arrived too late for any response
             self._ledger.failed(message_id, None)
             return False
         self._ledger.acknowledged(message_id, posted.offset)
@@ -403,7 +403,7 @@ class PostingUntilTheEnd:
         return True
 
 
-async def test_sigterm_under_load_answers_pending_posts_and_loses_nothing(
+async def test_sigterm_under_load_completes_pending_posts_without_loss(
     cluster: DevCluster, logs: dict[str, RawLog]
 ) -> None:
     there = (await logs["node-1"].list()).records
@@ -456,8 +456,8 @@ async def test_sigterm_ends_posts_that_wait_for_a_dead_node_as_unknown(
         assert again.duplicate
 
 
-async def test_a_stopping_node_refuses_new_posts(clusters: SharedClusters) -> None:
-    """It still runs, to answer the pending posts."""
+async def test_stopping_node_rejects_new_posts(clusters: SharedClusters) -> None:
+    """The node keeps running only to complete pending posts."""
     cluster = clusters.take(settings={"failover": "manual"})
     await asyncio.to_thread(cluster.kill, "node-3")
     async with RawLog(cluster.master.address, token=TOKEN) as log, log.post_stream() as stream:

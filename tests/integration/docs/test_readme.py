@@ -123,7 +123,7 @@ class Terminal:
         return "a tail sees this" in said
 
     def _on_real_ports(self, text: str) -> str:
-        """The nodes of the pages use the ports from 50052 on; those of the test use free ones."""
+        """Replace the documented ports (50052 and up) with the test cluster's ports."""
         for port, node in enumerate(self.cluster.nodes, start=50052):
             text = text.replace(f":{port}", f":{node.address.rpartition(':')[2]}")
         return text

@@ -89,7 +89,7 @@ async def test_an_id_is_generated_and_returned_also_in_errors(http: HttpClient) 
     assert (posted.status, posted.json["offset"]) == (201, size)
 
 
-async def test_records_match_those_of_the_cli(http: HttpClient, cluster: DevCluster) -> None:
+async def test_records_match_cli_output(http: HttpClient, cluster: DevCluster) -> None:
     await http.post(b"\xff\n", {"Replicad-Headers": "z=1,a=2"})
     env, key = cluster.client_env(), base64.urlsafe_b64encode(bytes(32)).decode()
     async with AsyncClient(
@@ -133,7 +133,7 @@ async def test_pages_and_streams_have_filters(http: HttpClient) -> None:
         assert (await events.record())["text"] == "two\n\nlines"
 
 
-async def test_each_form_of_an_answer_has_its_explanation(http: HttpClient) -> None:
+async def test_every_response_format_includes_explanation(http: HttpClient) -> None:
     run = new_id()
     posted = []
     for day, user in enumerate(["anna", "=bo", "anna"], start=1):
@@ -187,7 +187,7 @@ async def test_an_invalid_query_gets_its_position(http: HttpClient, path: str) -
 async def test_the_longest_query_fits_in_any_script(http: HttpClient) -> None:
     query = "f:" + "\U00020000" * 4094  # each takes 12 bytes of the URL
     assert query in (await http.get("/v1/count", params={"q": query})).json["explanation"]["query"]
-    async with http.stream(f"q={query}") as events:  # a client refuses headers of that size
+    async with http.stream(f"q={query}") as events:  # clients reject headers of this size
         assert query in json.loads((await events.next())["data"])["query"]
     assert (await http.get("/v1/count", params={"q": query + "x"})).json["position"] == 4097
     assert "keep the URL below" in (await http.get("/v1/count", params={"q": query + "x" * 5000})).json["detail"]
@@ -324,7 +324,7 @@ async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tm
 
     first = install("first")
     with running_gateway(tmp_path, cluster.client_env(), *(f"--{k}={v}" for k, v in files.items())) as gateway:
-        assert b" 503 " in await status_line("/readyz", first)  # the CA is not that of the nodes
+        assert b" 503 " in await status_line("/readyz", first)  # the nodes use a different CA
         files["tls-key"].write_text("half written")
         hang_up("reload_refused")
         assert b" 200 " in await status_line("/livez", first)

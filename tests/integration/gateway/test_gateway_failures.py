@@ -57,7 +57,7 @@ async def test_applied_covers_all_attempts(clusters: SharedClusters, tmp_path: P
             tokens_file.remove(tokens, "writer")
             await reload(cluster, "node-2")
             await asyncio.to_thread(cluster.kill, "node-1")
-            answer = await waiting  # node-2 has refused the next attempt
+            answer = await waiting  # node-2 rejected the next attempt
             assert (answer.verdict, answer.json["id"]) == ("500 OUTCOME_UNKNOWN unknown", key)
 
             await asyncio.to_thread(cluster.kill)
@@ -66,7 +66,7 @@ async def test_applied_covers_all_attempts(clusters: SharedClusters, tmp_path: P
 
 
 @pytest.mark.slow
-async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster: DevCluster, tmp_path: Path) -> None:
+async def test_posts_and_streams_fail_over_from_partitioned_or_silent_node(cluster: DevCluster, tmp_path: Path) -> None:
     master, worker, cut_off = cluster.nodes
     elsewhere = f"127.0.0.1:{free_ports(1)[0]}"
     edit_config(cut_off, listen=elsewhere)  # where the master does not find it

@@ -127,9 +127,7 @@ async def test_a_count_delays_only_other_counts_and_ends_when_its_client_leaves(
         assert (await waiting).status == 200
 
 
-async def test_a_token_gets_a_share_of_the_requests_which_is_free_when_its_client_leaves(
-    cluster: DevCluster, tmp_path: Path
-) -> None:
+async def test_request_share_is_per_token_and_freed_on_disconnect(cluster: DevCluster, tmp_path: Path) -> None:
     waits = f"GET /v1/records?min_offset={1 << 40} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKEN}\r\n\r\n"
     with running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(requests=4)) as gateway:
         async with gateway.client() as http:

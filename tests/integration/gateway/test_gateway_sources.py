@@ -42,7 +42,7 @@ SLOW_RATE = 1000
 
 
 class Stage:
-    """A cluster of its own: these tests write more than a shared one may have."""
+    """A dedicated cluster, because these tests write too much for a shared one."""
 
     def __init__(self, cluster: DevCluster, tokens: Path) -> None:
         self.cluster, self.tokens = cluster, tokens
@@ -93,7 +93,7 @@ def metrics(gateway: Gateway) -> Mapping[str, float]:
 
 
 def refusals(gateway: Gateway) -> Counter[str]:
-    """Return the refusals by "source reason"."""
+    """Return rejection counts, keyed by "source reason"."""
     found = {name: int(value) for name, value in metrics(gateway).items() if name.startswith("gateway_refusals_total")}
     return Counter({" ".join(name.split('"')[3:0:-2]): count for name, count in found.items()})
 
@@ -192,7 +192,7 @@ async def test_events_that_an_older_gateway_stored_are_not_stored_again(stage: S
     assert stage.records("earlier") == []
 
 
-async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path: Path) -> None:
+async def test_gateway_needs_cluster_id_key_to_derive_ids(tmp_path: Path) -> None:
     first_key = generate_id_key(tmp_path / "id.key")
     second_key = generate_id_key(tmp_path / "second.key")
     event = b'{"id": "pin", "pin": 123456}'
@@ -251,7 +251,7 @@ async def test_events_in_each_form_are_stored_once(stage: Stage, http: HttpClien
     assert [record.text for record in stage.records("forms")] == sent
 
 
-async def test_the_answer_and_the_records_show_unrecognized_entries(
+async def test_response_and_the_records_show_unrecognized_entries(
     stage: Stage, gateway: Gateway, http: HttpClient
 ) -> None:
     token = await stage.token("nginx")
@@ -267,9 +267,7 @@ async def test_the_answer_and_the_records_show_unrecognized_entries(
     assert answer.json["partialSuccess"]["errorMessage"].startswith("1 of 2 entries were stored but not recognized")
 
 
-async def test_a_file_above_the_limit_of_a_batch_is_imported_once_after_an_interruption(
-    stage: Stage, http: HttpClient
-) -> None:
+async def test_interrupted_import_of_large_file_is_deduplicated(stage: Stage, http: HttpClient) -> None:
     token = await stage.token("import")
     event = b'{"action": "login failed"}'
     file = gzip.compress(b'{"Records": [%b]}' % b",".join([event + b" " * 100_000] * 200), 1)
@@ -345,7 +343,7 @@ async def test_a_webhook_names_its_id_and_its_headers(stage: Stage, http: HttpCl
         assert (await http.call("POST", URL(f"/v1/messages?{query}"), token=token)).verdict == "400 BAD_REQUEST no"
 
 
-async def test_each_refusal_has_its_status_and_is_logged_and_counted(
+async def test_each_rejection_has_its_status_and_is_logged_and_counted(
     stage: Stage, gateway: Gateway, http: HttpClient
 ) -> None:
     reader, limited = await stage.token("reader", Role.READER), await stage.token("limited", rate=1)
@@ -419,7 +417,7 @@ async def test_an_entry_that_a_lost_connection_cuts_off_is_not_stored(stage: Sta
     assert (refusals(gateway) - before, len(stage.records("cut"))) == ({"journal interrupted": 1}, 1)
 
 
-async def test_the_memory_of_the_gateway_is_bounded(stage: Stage, tmp_path: Path) -> None:
+async def test_gateway_memory_is_bounded(stage: Stage, tmp_path: Path) -> None:
     """An endless entry, and a sender that is faster than the cluster."""
     token, mebibyte = await stage.token("flood", rate=1), bytes(1 << 20)
     with running_gateway(tmp_path, stage.cluster.client_env(), tuning=GatewayTuning(stop_s=0.1)) as gateway:
@@ -434,7 +432,7 @@ async def test_the_memory_of_the_gateway_is_bounded(stage: Stage, tmp_path: Path
             assert metrics(gateway)["process_resident_memory_bytes"] - before < 40 << 20
 
 
-async def test_a_refused_body_leaves_no_memory_in_use(gateway: Gateway, http: HttpClient) -> None:
+async def test_rejected_body_leaves_no_memory_in_use(gateway: Gateway, http: HttpClient) -> None:
     cut_off = zstandard.compress(b"a" * (15 << 20))[:-4]
     before = metrics(gateway)["process_resident_memory_bytes"]
     for _ in range(15):
@@ -541,7 +539,7 @@ async def test_posts_and_reads_take_a_stream(stage: Stage, http: HttpClient) -> 
         assert "have changed" in (await events.next())["data"]
 
 
-async def test_a_refusal_is_recorded_with_its_client_and_a_login_causes_none(stage: Stage, gateway: Gateway) -> None:
+async def test_rejection_is_recorded_with_its_client_and_a_login_causes_none(stage: Stage, gateway: Gateway) -> None:
     async def record_events(*events: str) -> None:
         for node in stage.cluster.nodes:
             edit_config(node, audit={"events": list(events)})

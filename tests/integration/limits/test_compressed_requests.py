@@ -34,7 +34,7 @@ def peak_memory_bytes(process: Path) -> int:
 
 @pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate], ids=["gzip", "deflate"])
 @pytest.mark.parametrize("mutual", [False, True], ids=["listen", "mutual_listen"])
-async def test_a_compressed_request_is_refused_before_it_is_inflated(
+async def test_compressed_request_is_rejected_before_it_is_inflated(
     cluster: DevCluster, mutual: bool, compression: grpc.Compression
 ) -> None:
     node, ca = cluster.master, Authority.open(cluster.layout.pki)

@@ -164,7 +164,7 @@ def many_headers(messages: int) -> bytes:
     return frame_of(["a"] * messages, [common + encode_headers({f"z{n:x}": ""}) for n in range(messages)])
 
 
-async def test_a_frame_that_would_take_seconds_to_decode_is_refused_undecoded(stage: Stage) -> None:
+async def test_frame_that_would_take_seconds_to_decode_is_rejected_undecoded(stage: Stage) -> None:
     async with stage.honest_callers() as some_rounds, stage.log("slow") as log, log.post_stream() as stream:
         await stream.send_bytes(many_headers(40_000))
         result = await stream.result()
@@ -179,7 +179,7 @@ async def test_a_frame_that_would_take_seconds_to_decode_is_refused_undecoded(st
 
 
 async def hold_connections(stage: Stage, stack: AsyncExitStack, principal: str) -> int:
-    """Open connections with a Tail each, until one is refused. Return the number of the others."""
+    """Open connections with one Tail each until one is rejected. Return the number accepted."""
     held = 0
     while True:
         log = await stack.enter_async_context(stage.log(principal))
@@ -195,7 +195,7 @@ async def hold_connections(stage: Stage, stack: AsyncExitStack, principal: str) 
         held += 1
 
 
-async def test_one_token_gets_a_share_of_the_connections_and_an_admin_gets_in_if_all_are_used(stage: Stage) -> None:
+async def test_connections_are_limited_per_token_and_reserved_for_admins(stage: Stage) -> None:
     limit = stage.sizes.connections
     async with AsyncExitStack() as stack:
         async with stage.honest_callers() as some_rounds:
@@ -254,7 +254,7 @@ async def test_idle_connections_without_a_token_are_closed_if_they_crowd_the_por
             each.cancel()
 
 
-async def test_the_library_posts_through_a_worker_if_the_master_takes_no_connection(
+async def test_client_posts_via_worker_when_master_accepts_no_connections(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     master, *workers = (node.address for node in stage.cluster.nodes)
@@ -270,7 +270,7 @@ async def test_the_library_posts_through_a_worker_if_the_master_takes_no_connect
     assert (duplicate.offset, duplicate.duplicate, type(conflict)) == (first.offset, True, IdConflict)
 
 
-async def test_one_token_gets_a_share_of_the_waiting_posts_which_is_free_when_it_leaves(stage: Stage) -> None:
+async def test_pending_post_share_is_per_token_and_freed_on_disconnect(stage: Stage) -> None:
     await asyncio.to_thread(stage.cluster.stop, "node-3")
     try:
         async with stage.honest_callers() as some_rounds:
@@ -319,7 +319,7 @@ def memory_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize()
 
 
-async def test_streams_of_the_gateway_that_are_not_read_hold_no_encoded_records(stage: Stage, tmp_path: Path) -> None:
+async def test_unread_gateway_streams_hold_no_encoded_records(stage: Stage, tmp_path: Path) -> None:
     async with stage.client("shop", timeout_s=PATIENCE_S) as shop:
         first, *_ = [await shop.post(bytes((1 << 20) - 1000), write_concern="all") for _ in range(6)]  # 7 MB as JSON
     head = f"GET /v1/stream?from={first.offset} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {stage.tokens['reader']}"
@@ -345,7 +345,7 @@ async def test_streams_of_the_gateway_that_are_not_read_hold_no_encoded_records(
             assert each_bytes < 10 << 20
 
 
-async def test_slow_counts_of_hostile_payloads_stop_no_post_and_no_search_of_others(stage: Stage) -> None:
+async def test_slow_counts_of_hostile_payloads_do_not_block_other_clients(stage: Stage) -> None:
     addresses = json.dumps({"a": [f"::{number:x}" for number in range(1 << 16)]}).encode()
     objects = b'{"a": [%b1]}' % filled(b'{"":1,"":1,"":1},', 1_000_000)
     escaped = rb"\n%252541 " + filled(b"a\xff", 100_000)
@@ -477,9 +477,7 @@ async def test_a_flood_of_costly_calls_delays_no_other_caller_for_long(name: str
 
 @pytest.mark.slow
 @pytest.mark.parametrize("principal", ["reader", "monitor"], ids=["permitted", "forbidden"])
-async def test_thousands_of_calls_that_begin_and_end_at_once_do_not_replace_the_master(
-    principal: str, tmp_path: Path
-) -> None:
+async def test_flood_of_short_lived_rpcs_does_not_cause_failover(principal: str, tmp_path: Path) -> None:
     request = public.TailRequest(filter=public.Filter(author="nobody")).SerializeToString()
     with running_stage(tmp_path, DEFAULT, timeouts={}) as stage:
         host, _, port = stage.cluster.master.address.rpartition(":")

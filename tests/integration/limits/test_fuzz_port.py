@@ -96,7 +96,7 @@ async def test_a_worker_stores_only_signed_data_from_mutated_frames(tmp_path: Pa
 
 
 async def _send_mutated(master: FakeMaster, frames: list[bytes], rng: random.Random) -> None:
-    """Until the worker ends the stream, or has answered the heartbeat that comes last."""
+    """Send mutated frames until the worker closes the stream or responds to the final heartbeat."""
     last = asyncio.Event()
     try:
         async with asyncio.timeout(CALL_S), asyncio.TaskGroup() as both:

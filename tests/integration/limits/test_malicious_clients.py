@@ -100,7 +100,7 @@ async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluste
             assert record.author == "mallory"
 
 
-async def test_a_writer_can_confirm_a_guess_of_a_record_whose_id_it_knows(cluster: DevCluster, alice: RawLog) -> None:
+async def test_writer_can_confirm_guessed_content_of_known_id(cluster: DevCluster, alice: RawLog) -> None:
     await alice.post(SECRET, id=(known := new_id()))
     async with log_of(cluster, "guesser") as guesser:
         with pytest.raises(IdConflict):

@@ -43,7 +43,7 @@ Logs = dict[str, RawLog]
 Metadata = tuple[tuple[str, str], ...]
 
 SEED = 20_260_101
-FLOOD = 100_000  # frames: answers to all of them would take some 100 MiB
+FLOOD = 100_000  # frames; buffering all their responses would take about 100 MiB
 CONNECTIONS = 12
 PAYLOAD_BYTES, FRAME_BYTES = 64 << 10, 128 << 10
 LIMITS = {"payload": "64KiB", "connections": CONNECTIONS}
@@ -88,7 +88,7 @@ async def nothing_changes(logs: Logs) -> AsyncIterator[None]:
 
 
 async def send(address: str, method: str, requests: Iterable[bytes], *, metadata: Metadata = ()) -> list[bytes]:
-    """Call a method with exactly these bytes, and return its answer. Raises AioRpcError."""
+    """Call a method with raw bytes and return its response. Raises AioRpcError on failure."""
     path = path_to(method)
     async with aio.insecure_channel(address) as channel, asyncio.timeout(CALL_S):
         if method in UNARY:
@@ -124,7 +124,7 @@ WRONG_METADATA: tuple[Metadata, ...] = (
 )
 
 
-async def test_without_the_right_token_every_method_of_log_and_replication_is_refused(cluster: DevCluster) -> None:
+async def test_without_the_right_token_every_method_of_log_and_replication_is_rejected(cluster: DevCluster) -> None:
     for metadata, method in itertools.product(WRONG_METADATA, METHODS):
         with pytest.raises(aio.AioRpcError) as caught:
             await send(cluster.nodes[1].address, method, [] if method in BOTH else [b""], metadata=metadata)
@@ -135,7 +135,7 @@ async def test_without_the_right_token_every_method_of_log_and_replication_is_re
         assert TOKEN not in (caught.value.details() or "")
 
 
-async def test_a_non_ascii_token_is_refused_like_any_wrong_token(cluster: DevCluster) -> None:
+async def test_non_ascii_token_is_rejected_like_any_wrong_token(cluster: DevCluster) -> None:
     sent = rawhttp2.call("/replicad.wire.v1.Log/Status", token="caf\u00e9", body=bytes(5), end=True)
     for node, answer in zip(cluster.nodes, await exchanged(cluster, [sent]), strict=False):
         assert node.name.encode() not in answer
@@ -170,7 +170,7 @@ async def test_an_unknown_method_is_unimplemented(cluster: DevCluster, method: s
 async def test_garbage_is_a_bad_request_for_every_method(cluster: DevCluster) -> None:
     for method, garbage in itertools.product(METHODS, GARBAGE):
         if method == "Replication/Replicate":
-            continue  # it answers by a frame: see below
+            continue  # this method responds with a frame; see below
         with pytest.raises(aio.AioRpcError) as caught:
             await send(cluster.master.address, method, [garbage], metadata=with_token())
         fault = error_of_call(caught.value)
@@ -196,7 +196,7 @@ async def test_the_health_of_an_unknown_service_is_not_found(cluster: DevCluster
     assert caught.value.code() is grpc.StatusCode.NOT_FOUND
 
 
-async def test_garbage_to_replicate_is_refused_as_malformed_by_a_master_and_by_a_worker(cluster: DevCluster) -> None:
+async def test_garbage_to_replicate_is_rejected_as_malformed_by_a_master_and_by_a_worker(cluster: DevCluster) -> None:
     for node in ("node-1", "node-2"):
         answers = await send(cluster.node(node).address, "Replication/Replicate", [b"\xff" * 8], metadata=with_token())
         assert len(answers) == 1
@@ -221,7 +221,7 @@ async def test_non_grpc_traffic_does_no_harm(cluster: DevCluster) -> None:
 
 
 async def exchanged(cluster: DevCluster, sent: Sequence[bytes]) -> list[bytes]:
-    """Send each input to the master and a worker, concurrently and on separate connections. Return the answers."""
+    """Send each input to the master and a worker concurrently, on separate connections. Return the responses."""
     calls = [(node.address, each) for node, each in itertools.product(cluster.nodes[:2], sent)]
     with ThreadPoolExecutor(len(calls)) as pool:
         loop = asyncio.get_running_loop()
@@ -254,7 +254,7 @@ async def test_a_truncated_or_mislabelled_grpc_frame_is_not_a_message(cluster: D
     await all_answer(cluster)
 
 
-async def test_a_path_that_is_not_utf_8_ends_its_call_and_not_the_port(cluster: DevCluster) -> None:
+async def test_non_utf8_path_fails_only_its_rpc(cluster: DevCluster) -> None:
     sent = rawhttp2.call(b"/replicad.wire.v1.Log/Statu\xd8", token="", body=b"\0\0\0\0\0", end=True)
     await exchanged(cluster, [sent])
     await all_answer(cluster)
@@ -336,7 +336,7 @@ BAD_FRAMES: dict[str, tuple[type[ServiceError], bytes]] = {
 }
 
 
-async def test_a_bad_frame_is_refused_as_a_whole_and_its_stream_continues(logs: Logs) -> None:
+async def test_bad_frame_is_rejected_entirely_and_stream_continues(logs: Logs) -> None:
     async with logs["node-1"].post_stream() as stream:
         for name, (kind, data) in BAD_FRAMES.items():
             await stream.send_bytes(data)
@@ -399,7 +399,7 @@ async def test_an_oversized_replication_frame_does_not_disturb_the_real_master(c
 # --- too much at once -------------------------------------------------------------------------------------------------
 
 
-async def test_connections_over_the_limit_are_refused_with_a_retry_time(cluster: DevCluster) -> None:
+async def test_connections_over_the_limit_are_rejected_with_a_retry_time(cluster: DevCluster) -> None:
     address = cluster.node("node-2").address
     async with AsyncExitStack() as stack:
 
@@ -428,11 +428,9 @@ async def test_connections_over_the_limit_are_refused_with_a_retry_time(cluster:
             assert answer.reason == "epoch"
 
 
-async def test_a_client_that_reads_no_answers_is_slowed_down_and_costs_no_memory(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_client_ignoring_responses_is_throttled_with_bounded_memory(cluster: DevCluster, logs: Logs) -> None:
     before = await logs["node-1"].status()
-    # By default, gRPC in the client buffers megabytes of answers before the node notices that nobody reads them.
+    # By default, the gRPC client buffers megabytes of responses before the node notices that they are unread.
     small_window = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 1 << 14)]
     greedy = RawLog(cluster.master.address, token=TOKEN, options=small_window)
     async with greedy, greedy.post_stream() as stream:

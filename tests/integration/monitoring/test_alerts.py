@@ -230,7 +230,7 @@ def test_a_client_has_a_wrong_token(prometheus: Prometheus, one: DevCluster) -> 
 
 
 @pytest.mark.slow
-def test_a_gateway_refuses_senders_and_stops(prometheus: Prometheus, three: DevCluster, tmp_path: Path) -> None:
+def test_gateway_rejects_senders_and_stops(prometheus: Prometheus, three: DevCluster, tmp_path: Path) -> None:
     def post(token: str) -> None:
         with closing(HTTPConnection(address, timeout=PATIENCE_S)) as connection:
             connection.request("POST", "/v1/kubernetes", b"text", {"Authorization": f"Bearer {token}"})
@@ -248,7 +248,7 @@ def test_a_gateway_refuses_senders_and_stops(prometheus: Prometheus, three: DevC
     prometheus.scrape(JOB, targets(three))
 
 
-def test_the_only_copy_of_a_record_is_damaged(prometheus: Prometheus, one: DevCluster) -> None:
+def test_only_copy_of_a_record_is_corrupt(prometheus: Prometheus, one: DevCluster) -> None:
     def flip_on_disk(offset: int) -> None:
         one.stop(timeout_s=PATIENCE_S)
         corrupt_block(one.master.data_dir / "log.db", offset)

@@ -121,7 +121,7 @@ def test_a_new_node_reports_that_the_others_do_not_list_it_yet(tmp_path: Path) -
     with running_cluster(tmp_path, nodes=2, tls=True, start=(), settings={"tuning": READY_IMMEDIATELY}) as made:
         old, new = made.nodes
         edit_config(old, nodes=yaml.safe_load(old.config_file.read_text())["nodes"][:1])
-        edit_config(new, timeouts={"failover": "30s", "unhealthy": "1m"})  # node-1 delays its refusals after the tenth
+        edit_config(new, timeouts={"failover": "30s", "unhealthy": "1m"})  # node-1 delays rejections after the tenth
         made.start(old.name)
         made.start(new.name)
         eventually_true(lambda: "is not listed under `nodes`" in new.log_file.read_text(), what="a refusal")

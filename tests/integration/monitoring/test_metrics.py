@@ -74,7 +74,7 @@ def wait_for(node: DevNode, wanted: Mapping[str, float]) -> Mapping[str, float]:
 
 
 def probes(node: DevNode) -> tuple[tuple[int, str], tuple[int, str]]:
-    """Return the answers of /livez and /readyz, after checking that the gRPC health service agrees."""
+    """Return the /livez and /readyz responses, after checking that the gRPC health service agrees."""
     live, ready = (get(node.metrics_address, path) for path in ("/livez", "/readyz"))
     with grpc.insecure_channel(node.address, options=OPTIONS) as channel:
         check: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
@@ -178,7 +178,7 @@ def tls_of(shown: TlsIdentity) -> ssl.SSLContext:
     return context
 
 
-def test_off_loopback_metrics_need_tls_and_the_role_monitor(tmp_path: Path) -> None:
+def test_non_loopback_metrics_require_tls_and_monitor_role(tmp_path: Path) -> None:
     tokens = tmp_path / "tokens.yaml"
     monitor, reader = add_token(tokens, "prometheus", Role.MONITOR), add_token(tokens, "shop", Role.READER)
     tokens_file.add(tokens, Principal("agent", frozenset({Role.MONITOR}), certificate="agent"))

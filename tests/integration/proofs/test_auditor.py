@@ -21,7 +21,7 @@ from tests.support.waiting import PATIENCE_S
 
 
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
-def test_a_drop_is_reported_and_an_early_one_is_an_alarm(tmp_path: Path) -> None:
+def test_deletion_is_reported_and_early_deletion_raises_alarm(tmp_path: Path) -> None:
     with running_with_clocks(tmp_path / "cluster", {}, nodes=1) as clocks, clocks.client() as client:
         cli = CommandLine(clocks.cluster.client_env(), cwd=tmp_path)
         check = ("checkpoint", "--policy", "policy", "--state")

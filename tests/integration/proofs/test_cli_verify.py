@@ -120,13 +120,13 @@ def test_verification_fails_with_a_wrong_key(cli: CommandLine, copy: Path, tmp_p
     assert ran.objects[0]["bad_offset"] == 0
 
 
-def test_a_directory_of_another_cluster_is_refused(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
+def test_directory_of_another_cluster_is_rejected(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
     error = cli.fails(3, "verify", str(copy), "--cluster", "prod", *keys_of(stopped))
     assert error["name"] == "CONFIG"
     assert "'dev'" in error["message"]
 
 
-def test_a_path_that_is_not_a_data_directory_is_refused(cli: CommandLine, stopped: DevCluster, tmp_path: Path) -> None:
+def test_path_that_is_not_a_data_directory_is_rejected(cli: CommandLine, stopped: DevCluster, tmp_path: Path) -> None:
     for directory in (tmp_path, tmp_path / "missing"):
         assert (
             "contains no log"
@@ -197,7 +197,7 @@ def test_an_invalid_config_is_reported_with_line_numbers(cli: CommandLine, copy:
     assert "bad.yaml:2: role" in error["message"]
 
 
-def test_a_directory_in_use_by_a_daemon_is_refused(cli: CommandLine, stopped: DevCluster) -> None:
+def test_directory_in_use_by_a_daemon_is_rejected(cli: CommandLine, stopped: DevCluster) -> None:
     stopped.start()
     try:
         error = cli.fails(3, "verify", "--config", str(stopped.nodes[0].config_file))

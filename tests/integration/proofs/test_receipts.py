@@ -173,7 +173,7 @@ async def cosign(cluster: DevCluster, name: str, size: int, **changes: object) -
     return ""
 
 
-async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_than_before(
+async def test_cosigned_size_is_committed_durable_and_monotonic(
     own_cluster: DevCluster,
 ) -> None:
     cluster = own_cluster
@@ -233,7 +233,7 @@ async def test_a_node_with_a_flipped_bit_in_its_tree_signs_and_proves_nothing_wr
         await client.receipt(offset=1, cosigners=3)  # the scrub has repaired both
 
 
-async def test_records_from_before_the_first_history_are_replicated_read_and_proved(tmp_path: Path) -> None:
+async def test_records_from_before_the_first_history_are_replicated_read_and_verified(tmp_path: Path) -> None:
     with running_cluster(tmp_path, nodes=2, settings=PATIENT, start=[]) as cluster:
         write_old_records(cluster)
         await asyncio.to_thread(cluster.start, timeout_s=PATIENCE_S)

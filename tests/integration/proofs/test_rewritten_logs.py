@@ -75,7 +75,7 @@ def past(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Past]:
         yield Past(cluster, directory, older)
 
 
-def test_a_backup_is_proved_by_its_checkpoint_also_with_only_a_policy(past: Past) -> None:
+def test_backup_verifies_against_its_checkpoint_with_only_a_policy(past: Past) -> None:
     assert past.run("verify", "backup", code=0).items() >= {"proved": True, "proved_size": SIZE}.items()
     cli = CommandLine({}, cwd=past.directory)
     first, _, last = cli.succeeds(
@@ -88,7 +88,7 @@ def test_a_backup_is_proved_by_its_checkpoint_also_with_only_a_policy(past: Past
 
 @pytest.mark.parametrize("stored", ["kept", "removed", "older"])
 @pytest.mark.parametrize("forgery", ["cut", "rewritten"])
-def test_a_forged_backup_is_never_proved_nor_restored(past: Past, forgery: str, stored: str, tmp_path: Path) -> None:
+def test_forged_backup_fails_verification_and_restore(past: Past, forgery: str, stored: str, tmp_path: Path) -> None:
     file = past.forged(tmp_path, forgery, stored)
     assert past.run("verify", file, "--checkpoint", "checkpoint", code=10)["check"] == "size"
     if stored == "kept":
@@ -107,7 +107,7 @@ def test_a_forged_backup_is_never_proved_nor_restored(past: Past, forgery: str, 
     assert not past.cluster.node("node-1").data_dir.exists()
 
 
-def test_a_rewrite_of_the_same_size_contradicts_the_checkpoint_even_with_unproved(past: Past, tmp_path: Path) -> None:
+def test_same_size_rewrite_contradicts_checkpoint_despite_unproved_option(past: Past, tmp_path: Path) -> None:
     rewrite(file := Path(shutil.copy(past.directory / "backup", tmp_path)), forger=past.cluster.node("node-3"))
     assert past.run("restore", file, "--yes", "--unproved", code=10)["check"] == "root"
     set_checkpoint(file, "not a note")
@@ -117,7 +117,7 @@ def test_a_rewrite_of_the_same_size_contradicts_the_checkpoint_even_with_unprove
 
 
 @pytest.mark.slow
-def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a_restore(tmp_path: Path) -> None:
+def test_saved_checkpoint_detects_rewrite_using_all_keys_and_restore(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", settings=PATIENT) as cluster:
         cli = CommandLine(cluster.client_env(), cwd=tmp_path)
         check = ("checkpoint", "--policy", "policy", "--timeout", "1m", "--state")

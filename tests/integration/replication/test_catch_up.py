@@ -29,7 +29,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
         yield made
 
 
-async def test_an_emptied_worker_gets_the_whole_log_and_it_verifies(cluster: DevCluster, logs: Logs) -> None:
+async def test_wiped_worker_catches_up_and_verifies(cluster: DevCluster, logs: Logs) -> None:
     """A worker lost its disk. Its new log verifies with only the public keys."""
     await logs["node-1"].post(b"before", w="all")
     size = (await wait_in_sync(logs)).size

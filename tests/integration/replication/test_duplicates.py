@@ -78,7 +78,7 @@ async def test_concurrent_posts_of_one_id_are_stored_once(logs: Logs) -> None:
     assert [record.id for record in (await logs["node-1"].list()).records].count(message.id) == 1
 
 
-async def test_a_reserved_id_is_refused(logs: Logs) -> None:
+async def test_reserved_id_is_rejected(logs: Logs) -> None:
     with pytest.raises(BadRequest):
         await logs["node-1"].post(b"", id="replicad:epoch:1")
     assert (await logs["node-1"].outcome("replicad:epoch:1")).offset == 0

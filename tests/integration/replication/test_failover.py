@@ -47,7 +47,7 @@ class Load:
         self.acknowledged: dict[str, int] = {}
 
     async def goes_on(self, more: int = 50) -> None:
-        """Return when so many more posts are answered."""
+        """Wait until ``more`` additional posts are acknowledged."""
         wanted = len(self.acknowledged) + more
 
         async def enough() -> bool:
@@ -58,7 +58,7 @@ class Load:
 
 @asynccontextmanager
 async def load_on(cluster: DevCluster) -> AsyncIterator[Load]:
-    """A client of the library posts all the while; at the end each id that it was answered stands once, everywhere."""
+    """Post continuously, then check that every node stores each acknowledged ID exactly once."""
     load, over, run = Load(), asyncio.Event(), new_id()
     async with client_of(cluster) as client:
 
@@ -116,7 +116,7 @@ async def epoch_of(cluster: DevCluster) -> int:
 # --- switchover -------------------------------------------------------------------------------------------------
 
 
-async def test_switchovers_under_load_wait_for_no_timeout_and_cost_no_post(clusters: SharedClusters) -> None:
+async def test_switchovers_under_load_cause_no_timeouts_or_failed_posts(clusters: SharedClusters) -> None:
     cluster = clusters.take(settings={"timeouts": {"failover": "10s", "suspect": "10m", "unhealthy": "1h"}})
     before = await epoch_of(cluster)
     async with load_on(cluster) as load:
@@ -191,7 +191,7 @@ async def test_a_killed_switchover_command_can_be_repeated(cluster: DevCluster) 
 async def test_a_target_with_a_slow_link_becomes_the_master(
     cluster: DevCluster,
 ) -> None:
-    """The master reconnects to the target long before the target has the answers of all voters."""
+    """The master reconnects to the target long before all voters have responded to the target."""
     node = cluster.node("node-2")
     async with forwarding_from("127.0.0.1", cluster.master.address, delay_s=0.1) as slow:
         nodes = yaml.safe_load(node.config_file.read_text())["nodes"]
@@ -203,7 +203,7 @@ async def test_a_target_with_a_slow_link_becomes_the_master(
         assert (await switch_to(cluster, "node-2"))["epoch"] == before + 1
 
 
-async def test_switchover_refuses_unsuitable_targets(cluster: DevCluster) -> None:
+async def test_switchover_rejects_unsuitable_targets(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     error = await asyncio.to_thread(cli.fails, 2, "switchover", "--to", "node-9")
     assert "'node-9' is not a node of this cluster; nodes: node-1, node-2, node-3" in error["message"]
@@ -296,7 +296,7 @@ async def test_promote_checks_its_preconditions(cluster: DevCluster) -> None:
         assert (await client.status()).role == "worker"
 
 
-async def test_a_node_that_lost_its_data_does_not_begin_a_new_log(cluster: DevCluster) -> None:
+async def test_node_that_lost_its_data_does_not_start_a_new_log(cluster: DevCluster) -> None:
     async with client_of(cluster) as client:
         posted = await client.post(b"kept", write_concern="all")
     await asyncio.to_thread(cluster.kill, "node-1")

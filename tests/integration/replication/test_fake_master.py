@@ -74,7 +74,7 @@ class Scene:
 
 @pytest.fixture
 async def scene(cluster: DevCluster) -> AsyncIterator[Scene]:
-    """Every test is a master of an epoch of its own."""
+    """Let each test act as the master of a separate epoch."""
     if cluster.pid(WORKER) is None:
         await asyncio.to_thread(cluster.start, WORKER)
     node = cluster.node(WORKER)
@@ -120,7 +120,7 @@ def payload_changed(scene: Scene) -> Batch:
 @pytest.mark.parametrize(
     ("reason", "make"), [("root", fork), ("signature", fork_of_a_stranger), ("payload", payload_changed)]
 )
-async def test_a_batch_that_fails_a_check_is_refused_and_changes_nothing(
+async def test_batch_that_fails_a_check_is_rejected_and_changes_nothing(
     scene: Scene, reason: str, make: Callable[[Scene], Batch]
 ) -> None:
     """Checked on the wire and on disk. See also unit/log/test_check.py and property/test_batch_tamper.py."""
@@ -166,7 +166,7 @@ async def test_a_commit_size_beyond_the_log_is_capped_at_its_end(scene: Scene) -
     assert (await scene.state()).commit_size == scene.last.end
 
 
-async def test_the_answer_to_a_fetch_is_bounded(scene: Scene) -> None:
+async def test_response_to_a_fetch_is_bounded(scene: Scene) -> None:
     large = [scene.history.batch(new_id(), payloads=[bytes(500_000)]) for _ in range(6)]
     await scene.master.append(*large)
 
@@ -181,8 +181,8 @@ async def test_the_answer_to_a_fetch_is_bounded(scene: Scene) -> None:
 # --- the wrong Prepare ----------------------------------------------------------------------------------------------
 
 
-async def test_a_prepare_from_another_node_is_refused_and_the_promise_is_kept(scene: Scene) -> None:
-    """unit/core/test_worker.py tests the other refusals."""
+async def test_prepare_from_another_node_is_rejected_and_the_promise_is_kept(scene: Scene) -> None:
+    """The other rejection reasons are covered by unit/core/test_worker.py."""
     before = await scene.state()
     async with FakeMaster(scene.worker.address, token=TOKEN) as other:
         answer = await other.prepare(scene.history.epoch, master="node-3")
@@ -206,7 +206,7 @@ async def test_a_promise_survives_kill_9(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("token", ["", "wrong-token"])
-async def test_a_stream_without_the_token_is_refused(scene: Scene, token: str) -> None:
+async def test_stream_without_the_token_is_rejected(scene: Scene, token: str) -> None:
     before = await scene.state()
     async with FakeMaster(scene.worker.address, token=token) as stranger:
         with pytest.raises(aio.AioRpcError) as caught:
@@ -242,7 +242,7 @@ async def _has_ended(cluster: DevCluster) -> bool:
     return cluster.pid(WORKER) is None
 
 
-async def test_a_promoted_empty_node_fetches_a_workers_log_before_it_opens(
+async def test_promoted_empty_node_fetches_worker_log_before_becoming_active(
     scene: Scene,
 ) -> None:
     before = await scene.state()

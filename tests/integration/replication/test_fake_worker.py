@@ -164,7 +164,7 @@ async def claim_a_forged_log(hear: Callable[[], Awaitable[Any]], say: Callable[[
                 await say(Supply(batches, forged.tree.size))
 
 
-async def test_an_opening_master_refuses_a_forged_tail(cluster: DevCluster) -> None:
+async def test_opening_master_rejects_a_forged_tail(cluster: DevCluster) -> None:
     async with fake_worker(cluster.node(FAKE).address, claim_a_forged_log):
         await asyncio.to_thread(cluster.start, "node-1", "node-3", wait=False)
 

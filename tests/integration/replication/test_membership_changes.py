@@ -42,7 +42,7 @@ def cluster(tmp_path: Path) -> Iterator[DevCluster]:
 def configure(
     cluster: DevCluster, *nodes: str, on: Collection[str], without_vote: Collection[str] = (), **more: object
 ) -> None:
-    """Write these nodes into the configs of the nodes in ``on``; each keeps an entry of its own."""
+    """Write this node list to the config of each node in ``on``, always keeping that node's own entry."""
     for name in on:
         listed = nodes if name in nodes else (*nodes, name)
         entries: list[dict[str, Any]] = []
@@ -115,7 +115,7 @@ def without_history(payload: bytes) -> EpochLists:
 
 
 async def in_force(log: RawLog, lists: EpochLists) -> None:
-    """Wait until the master has changed to these lists by itself."""
+    """Wait until the master has automatically switched to these voter lists."""
 
     async def look() -> bool:
         return await last_lists(log) == lists
@@ -191,7 +191,7 @@ async def test_workers_are_added_and_removed_under_load_without_loss(cluster: De
 
 
 async def blocked(log: RawLog) -> str:
-    """Return the last master's report on voters that its config lacks."""
+    """Return the last master's report about voters missing from its config."""
 
     async def look() -> str | None:
         status = await log.status()
@@ -248,7 +248,7 @@ async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_re
 
 
 @pytest.mark.slow
-async def test_the_last_node_of_three_opens_with_accept_data_loss(cluster: DevCluster) -> None:
+async def test_last_of_three_nodes_becomes_active_with_accept_data_loss(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     async with raw_logs(cluster) as logs:
         kept = await logs["node-1"].post(b"everywhere", w="all", timeout_s=PATIENCE_S)

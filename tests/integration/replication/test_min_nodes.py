@@ -28,7 +28,7 @@ async def in_reach(master: RawLog, wanted: int) -> bool:
     return sum(node.health in ("self", "HEALTHY") for node in (await master.status()).nodes) == wanted
 
 
-async def test_without_a_reachable_majority_posts_are_refused_and_reads_continue(
+async def test_without_a_reachable_majority_posts_are_rejected_and_reads_continue(
     cluster: DevCluster, logs: Logs
 ) -> None:
     master, refused = logs["node-1"], new_id()

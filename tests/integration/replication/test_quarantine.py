@@ -56,7 +56,7 @@ def ids(cli: CommandLine) -> Counter[str]:
 
 
 @pytest.mark.slow
-def test_a_damaged_entry_is_reported_and_not_resubmitted(left: DevCluster) -> None:
+def test_corrupt_entry_is_reported_and_not_resubmitted(left: DevCluster) -> None:
     cli = CommandLine.of(left)
     node = left.node("node-1")
     config = str(node.config_file)

@@ -73,7 +73,7 @@ def advised_promotion(cluster: DevCluster) -> list[str]:
     return eventually_true(arguments, what="status advises a promotion")
 
 
-def test_a_restored_node_of_a_healthy_cluster_recovers_by_itself(cluster: DevCluster) -> None:
+def test_restored_node_of_a_healthy_cluster_recovers_automatically(cluster: DevCluster) -> None:
     post(cluster, "healthy", write_concern="all")
     restart_from_snapshots(cluster, "node-1")
     assert "healthy" in history(cluster)
@@ -94,7 +94,7 @@ def test_a_rollback_is_an_audit_event(cluster: DevCluster) -> None:
         cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
 
 
-def test_there_is_no_master_until_the_node_with_the_records_returns(cluster: DevCluster) -> None:
+def test_no_master_until_node_with_records_returns(cluster: DevCluster) -> None:
     restored = cluster.node("node-2")
     cluster.stop("node-3")
     post(cluster, "on-two-nodes")
@@ -125,7 +125,7 @@ def test_after_two_nodes_are_restored_status_has_the_command_that_keeps_all_reco
 
 @contextmanager
 def two_nodes(directory: Path, *, restored: list[str], voters: int = 2) -> Iterator[DevCluster]:
-    """A cluster with snapshots, which lack the message "later"."""
+    """Set up a cluster with snapshots that predate the message "later"."""
     with running_cluster(directory, nodes=2, settings=SETTINGS, start=(), rolled_back=restored) as cluster:
         set_voters(cluster, voters)
         cluster.start(timeout_s=PATIENCE_S)
@@ -143,7 +143,7 @@ def set_voters(cluster: DevCluster, voters: int) -> None:
 
 
 @pytest.mark.slow
-def test_of_two_voters_the_worker_recovers_by_itself_and_the_master_needs_a_promotion(tmp_path: Path) -> None:
+def test_with_two_voters_worker_recovers_automatically_but_master_needs_promotion(tmp_path: Path) -> None:
     with two_nodes(tmp_path, restored=["node-1", "node-2"]) as cluster:
         remembered = stamps_of(cluster.master).own
         restart_from_snapshots(cluster, "node-2")

@@ -80,7 +80,7 @@ def test_a_clone_beside_the_running_master_stops_and_stays_stopped(own: DevClust
     assert history(own) == ["first", "before", "after"]
 
 
-def test_two_emptied_nodes_begin_no_second_log_and_recover_from_the_last_copy(own: DevCluster) -> None:
+def test_two_wiped_nodes_recover_from_last_copy_without_starting_new_log(own: DevCluster) -> None:
     own.stop()
     for node in own.nodes[:2]:
         shutil.rmtree(node.data_dir)
@@ -96,7 +96,7 @@ def test_two_emptied_nodes_begin_no_second_log_and_recover_from_the_last_copy(ow
     assert history(own) == ["first", "after"]
 
 
-def test_an_emptied_node_does_not_help_to_elect_or_promote_a_node_that_lacks_a_message(own: DevCluster) -> None:
+def test_wiped_node_does_not_help_elect_or_promote_node_missing_a_message(own: DevCluster) -> None:
     own.stop("node-3")
     post(own, "on-two-nodes")
     own.kill()

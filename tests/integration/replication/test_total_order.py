@@ -60,7 +60,7 @@ async def test_all_nodes_have_one_gapless_order_that_keeps_each_clients_order(cl
     assert all(each == sorted(each) for each in offsets.values())
 
 
-async def test_new_messages_do_not_overtake_those_that_wait_for_the_duplicate_check(cluster: DevCluster) -> None:
+async def test_new_messages_do_not_overtake_pending_duplicate_checks(cluster: DevCluster) -> None:
     async with AsyncClient(cluster.master.address, token=cluster.layout.token, timeout_s=PATIENCE_S) as client:
         # The second frame repeats an id of the first one, so it waits until that record is on disk.
         repeated = NewMessage("repeated", "total-order")

@@ -23,7 +23,7 @@ async def nodes_holding(logs: Logs, offset: int) -> int:
 
 
 @pytest.mark.parametrize(("w", "least"), [("1", 1), ("2", 2), ("3", 3), ("majority", 2), ("all", 3), ("", 2)])
-async def test_a_post_is_answered_when_w_nodes_have_it_on_disk(logs: Logs, w: str, least: int) -> None:
+async def test_post_is_acknowledged_when_w_nodes_have_it_on_disk(logs: Logs, w: str, least: int) -> None:
     for _ in range(20):
         posted = await logs["node-1"].post(b"a message", w=w)
 
@@ -33,7 +33,7 @@ async def test_a_post_is_answered_when_w_nodes_have_it_on_disk(logs: Logs, w: st
 
 
 @pytest.mark.parametrize("w", ["4", "0", "-1", "1.5", "+2", " 2", "most", "٢", "2" * 100])
-async def test_an_impossible_write_concern_is_refused_and_nothing_is_appended(logs: Logs, w: str) -> None:
+async def test_impossible_write_concern_is_rejected_and_nothing_is_appended(logs: Logs, w: str) -> None:
     before = (await logs["node-1"].status()).size
 
     with pytest.raises(BadRequest) as caught:
@@ -103,7 +103,7 @@ async def test_a_timeout_reports_the_offset_and_the_nodes_and_the_record_stays(c
 
 
 @pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
-async def test_with_both_workers_down_w1_is_answered_and_w2_waits_until_one_is_back(
+async def test_with_both_workers_down_w1_is_acknowledged_and_w2_waits_until_one_is_back(
     cluster: DevCluster, logs: Logs
 ) -> None:
     master = logs["node-1"]
@@ -124,7 +124,7 @@ async def test_with_both_workers_down_w1_is_answered_and_w2_waits_until_one_is_b
 
 # gRPC cancels a call that the node has not accepted after 30 s. An overloaded machine needs that long for a thousand.
 @pytest.mark.parametrize("count", [200, pytest.param(1000, marks=pytest.mark.slow)])
-async def test_many_waiting_posts_are_answered_when_the_worker_returns(
+async def test_many_waiting_posts_are_acknowledged_when_the_worker_returns(
     cluster: DevCluster, logs: Logs, count: int
 ) -> None:
     master = logs["node-1"]
@@ -139,7 +139,9 @@ async def test_many_waiting_posts_are_answered_when_the_worker_returns(
     await wait_in_sync(logs)
 
 
-async def test_waiting_frames_over_the_limit_of_a_stream_are_refused_unapplied(cluster: DevCluster, logs: Logs) -> None:
+async def test_waiting_frames_over_the_limit_of_a_stream_are_rejected_unapplied(
+    cluster: DevCluster, logs: Logs
+) -> None:
     before = (await wait_in_sync(logs)).size
     await asyncio.to_thread(cluster.kill, "node-3")
     async with logs["node-1"].post_stream() as stream:
@@ -156,13 +158,13 @@ async def test_waiting_frames_over_the_limit_of_a_stream_are_refused_unapplied(c
     assert (await wait_in_sync(logs)).size == before + STREAM_FRAMES
 
 
-async def test_the_maximum_timeout_does_not_delay_the_answer(logs: Logs) -> None:
+async def test_maximum_timeout_does_not_delay_the_response(logs: Logs) -> None:
     longest_s = ((1 << 32) - 1) / 1000
     posted = await logs["node-1"].post(b"patient", w=3, timeout_s=longest_s)
     assert posted.nodes == 3
 
 
-async def test_a_worker_refuses_bulk_posts_and_names_the_master(cluster: DevCluster, logs: Logs) -> None:
+async def test_worker_rejects_bulk_posts_and_names_the_master(cluster: DevCluster, logs: Logs) -> None:
     for worker in ("node-2", "node-3"):
         async with logs[worker].post_stream() as stream:
             with pytest.raises(ServiceError) as caught:

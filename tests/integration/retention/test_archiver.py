@@ -77,7 +77,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(cluster, client, tmp_path / "archive")
 
 
-def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_is(site: Site, tmp_path: Path) -> None:
+def test_archiver_resumes_at_archive_end_regardless_of_position(site: Site, tmp_path: Path) -> None:
     client = site.client
     site.archive("a", "b", "c")
     site.archive("d")
@@ -109,7 +109,7 @@ def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_
     assert site.problems() == []
 
 
-def test_a_forged_note_or_release_makes_the_archiver_skip_nothing(site: Site) -> None:
+def test_forged_manifest_entry_or_deletion_approval_skips_no_records(site: Site) -> None:
     for more_records in (-1, 2, 99_999):
         site.archive("archived")
         site.client.post("waiting")
@@ -124,7 +124,7 @@ def test_a_forged_note_or_release_makes_the_archiver_skip_nothing(site: Site) ->
         assert site.problems() == []
 
 
-def test_a_lost_or_damaged_file_is_written_again_and_kept_aside(site: Site) -> None:
+def test_lost_or_corrupt_file_is_rewritten_and_bad_copy_preserved(site: Site) -> None:
     def empty(path: Path) -> None:
         path.unlink()
         path.touch()

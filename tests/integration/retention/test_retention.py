@@ -42,7 +42,7 @@ def post(client: Client, word: str, count: int = 300, *, w: str = "majority") ->
 
 
 class Story(NamedTuple):
-    """Records of two days, of which those of the first are dropped. node-3 was stopped during that day."""
+    """Two days of records. Retention has deleted the first day, during which node-3 was stopped."""
 
     clocks: Clocks
     client: Client
@@ -81,7 +81,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         yield Story(clocks, client, cli, begin, idle_at, policy, receipt)
 
 
-def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(story: Story) -> None:
+def test_reads_default_to_start_offset_and_fail_below_it(story: Story) -> None:
     client, cli, begin = story.client, story.cli, story.begin
     assert (
         client.status().begin
@@ -117,7 +117,7 @@ def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(st
     assert cli.fails(5, "list", "--from", "0")["offset"] == begin
 
 
-async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> None:
+async def test_grpc_and_http_report_start_offset(story: Story, tmp_path: Path) -> None:
     cluster, begin = story.clocks.cluster, story.begin
     async with raw_logs(cluster) as logs:
         log = PublicLog(logs["node-2"])
@@ -150,7 +150,7 @@ async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> Non
             assert f"keep 24h; the log starts at offset {begin}" in (await http.get("/v1/status")).json["retention"]
 
 
-def test_receipts_stay_valid_and_a_saved_checkpoint_goes_on(story: Story, tmp_path: Path) -> None:
+def test_receipts_and_saved_checkpoints_survive_retention(story: Story, tmp_path: Path) -> None:
     (receipt := tmp_path / "receipt").write_text(story.receipt)
     story.cli.succeeds("verify-receipt", str(receipt), "--policy", "policy")
     check = ("checkpoint", "--policy", "policy", "--keep", "1d", "--state")
@@ -171,7 +171,7 @@ def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -
     assert client.add_consumer("gone", "end").version.startswith("4-")
 
 
-def test_nodes_that_lack_dropped_records_join_lead_and_are_backed_up(story: Story) -> None:
+def test_nodes_missing_deleted_records_can_join_lead_and_be_backed_up(story: Story) -> None:
     clocks, cluster, begin = story.clocks, story.clocks.cluster, story.begin
     again = story.client.post("another message", id="first-1")
     assert not again.duplicate
@@ -208,7 +208,7 @@ def test_nodes_that_lack_dropped_records_join_lead_and_are_backed_up(story: Stor
 
 
 @pytest.mark.slow
-def test_one_config_deletes_nothing_elsewhere_and_a_node_that_keeps_all_refuses_a_base(tmp_path: Path) -> None:
+def test_retention_config_is_local_and_node_without_it_rejects_log_base(tmp_path: Path) -> None:
     with running_with_clocks(tmp_path, {**PATIENT, "failover": "manual"}) as clocks, clocks.client() as client:
         cluster, cli = clocks.cluster, CommandLine.of(clocks.cluster)
         post(client, "old", w="all")
@@ -248,7 +248,7 @@ def test_one_config_deletes_nothing_elsewhere_and_a_node_that_keeps_all_refuses_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("damage", ["base", "first batches", "one batch that the others have dropped"])
-def test_a_damaged_log_is_rebuilt(tmp_path: Path, damage: str) -> None:
+def test_corrupt_log_is_rebuilt(tmp_path: Path, damage: str) -> None:
     with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
         cluster, node = clocks.cluster, clocks.cluster.node("node-3")
         post(client, "old", w="all")
@@ -285,7 +285,7 @@ def test_a_damaged_log_is_rebuilt(tmp_path: Path, damage: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("is_permanent", [False, True], ids=["for a moment", "permanently"])
 @pytest.mark.parametrize("clock", [TEN_YEARS, -TEN_YEARS, 0.5, "2001-01-01 00:00:00"])
-def test_a_wrong_clock_of_the_master_neither_hastens_nor_holds_the_others(
+def test_wrong_master_clock_does_not_affect_retention_on_workers(
     tmp_path: Path, clock: float | str, is_permanent: bool
 ) -> None:
     """apache/kafka#19137, redpanda-data/redpanda#9820."""
@@ -308,9 +308,7 @@ def test_a_wrong_clock_of_the_master_neither_hastens_nor_holds_the_others(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_nothing_is_dropped_while_all_clocks_are_wrong_for_a_moment_also_after_a_restart(
-    tmp_path: Path, nodes: int
-) -> None:
+def test_brief_error_of_all_clocks_deletes_nothing_even_after_restart(tmp_path: Path, nodes: int) -> None:
     with running_with_clocks(tmp_path, KEEP | {"tuning": QUICK}, nodes=nodes) as clocks, clocks.client() as client:
         post(client, "young")
         clocks.advance(0.1)
@@ -333,7 +331,7 @@ def test_nothing_is_dropped_while_all_clocks_are_wrong_for_a_moment_also_after_a
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ids", ["ascending", "random"])
-def test_the_file_keeps_its_size_for_a_week(tmp_path: Path, ids: str) -> None:
+def test_file_size_is_stable_for_a_week(tmp_path: Path, ids: str) -> None:
     with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
         nodes, sizes, pages = clocks.cluster.nodes, [0, 0], []
         for _ in range(14):

@@ -23,7 +23,7 @@ from tests.support.waiting import eventually_true
 pytestmark = pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
 
 
-def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
+def test_records_are_not_deleted_until_archived(tmp_path: Path) -> None:
     """apache/pulsar#13219."""
     settings = {"retention": {"keep": "1d", "wait_for": ["archive"]}}
     with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
@@ -70,7 +70,7 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         eventually_true(lambda: "restored" in client.status().retention_waits, what="the old position does not count")
 
 
-def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_given_up(tmp_path: Path) -> None:
+def test_deletion_rechecks_archive_and_blocks_until_break_is_accepted(tmp_path: Path) -> None:
     settings = {"retention": {"keep": "1d", "wait_for": ["archive"]}}
     target = WatchedDirectory(tmp_path / "archive")
     with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
@@ -126,7 +126,7 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         assert not client.consumer("archive").fault
 
 
-def test_a_release_ends_with_a_new_owner_or_an_empty_target_and_a_gap_is_reported(tmp_path: Path) -> None:
+def test_new_owner_or_empty_target_voids_deletion_approval_and_gap_is_reported(tmp_path: Path) -> None:
     settings = {"retention": {"keep": "1d", "wait_for": ["archive", "brake"]}}
     target = WatchedDirectory(tmp_path / "archive")
     with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:

@@ -68,7 +68,7 @@ def cookbook() -> dict[str, str]:
 
 
 class Log(NamedTuple):
-    """A node with all events. From ``audit_file_offset`` on, it has those of Kubernetes again, from the audit file."""
+    """A node with all events. Kubernetes events repeat from ``audit_file_offset``, imported from the audit file."""
 
     client: Client
     command_line: CommandLine
@@ -110,7 +110,7 @@ def log(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Log]:
         yield Log(client, CommandLine.of(cluster), audit_file_offset)
 
 
-def test_each_question_has_an_answer_here() -> None:
+def test_every_question_has_an_expected_result() -> None:
     assert list(cookbook()) == list(ANSWERS)
 
 
@@ -120,7 +120,7 @@ def test_the_query_for_a_unit_is_the_one_that_is_compared_with_journalctl() -> N
 
 
 @pytest.mark.parametrize("question", ANSWERS)
-def test_the_cookbook_gives_the_right_answer(log: Log, question: str) -> None:
+def test_cookbook_returns_expected_result(log: Log, question: str) -> None:
     assert log.answer(question, f"--before={log.audit_file_offset}") == ANSWERS[question]
 
 

@@ -117,7 +117,7 @@ def test_results_are_complete_after_kills_while_the_index_is_built(
     assert "index_failed" not in events(single.master)
 
 
-def test_a_damaged_or_unwritable_index_is_reported_and_stops_nothing(
+def test_corrupt_or_unwritable_index_is_reported_and_stops_nothing(
     single: DevCluster, client: Client, matches: list[int]
 ) -> None:
     wait_for_the_index(client)

@@ -71,6 +71,6 @@ def test_a_rule_with_keywords_and_exceptions_finds_its_events() -> None:
 
 
 @pytest.mark.parametrize("selection", [{"command|re": "rm -r /etc"}, {"command|re": "for user:"}, {"command": "r?"}])
-def test_a_rule_that_no_query_can_express_is_refused(selection: object) -> None:
+def test_rule_that_no_query_can_express_is_rejected(selection: object) -> None:
     with pytest.raises(BadRequest):
         checked_parse(query_of(selection=selection))

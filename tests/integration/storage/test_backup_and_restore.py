@@ -161,7 +161,7 @@ def test_a_killed_backup_leaves_no_file_and_the_next_one_cleans_up(
     assert [each.name for each in out.iterdir()] == ["one"]
 
 
-def test_restore_needs_confirmation_and_refuses_while_the_cluster_runs(
+def test_restore_needs_confirmation_and_rejects_while_the_cluster_runs(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     config, file = str(cluster.nodes[1].config_file), str(tmp_path / "one")
@@ -186,7 +186,7 @@ def test_restore_distinguishes_a_foreign_file_from_a_truncated_backup(
     assert "is not a replicad backup" in told
 
 
-def test_a_backup_of_another_cluster_is_refused(cluster: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
+def test_backup_of_another_cluster_is_rejected(cluster: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
     node = cluster.nodes[1]
     file = str(tmp_path / "one")
     cli.succeeds("backup", "--config", str(node.config_file), "--out", file)

@@ -61,7 +61,7 @@ class Scene:
         return self._offsets
 
     async def wait_indexed(self, *nodes: DevNode) -> None:
-        """Wait for the search index. Otherwise the indexer finds the damage before the reader that a test is about."""
+        """Wait for indexing, so that the indexer does not detect the corruption before the reader under test."""
 
         async def is_indexed() -> bool:
             statuses = [await status_of(self.cluster, node.name) for node in nodes]
@@ -125,9 +125,7 @@ async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(clu
         await eventually(lambda node=node: looked_over(cluster, node), what="the whole log was looked over")  # type: ignore[misc]
 
 
-async def test_a_record_that_is_edited_in_a_running_node_is_repaired_and_the_client_gets_its_answer(
-    cluster: DevCluster, scene: Scene
-) -> None:
+async def test_record_edited_on_running_node_is_repaired_and_served(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     master = cluster.master
     edit_record(master.data_dir / "log.db", offsets[300], payloads=b"forged")
@@ -149,7 +147,7 @@ async def looked_over(cluster: DevCluster, node: DevNode) -> bool:
         return bool(status.scrubbed_ms) and not problem_text(status, "damaged")
 
 
-async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(cluster: DevCluster, scene: Scene) -> None:
+async def test_reader_gets_no_corrupt_record_and_continues_on_another_node(cluster: DevCluster, scene: Scene) -> None:
     offsets, node = await scene.fill(), cluster.node("node-2")
     for name in ("node-1", "node-3"):  # nobody to repair it from
         await asyncio.to_thread(cluster.stop, name)
@@ -196,7 +194,7 @@ async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(clu
     assert {scene.payload(number) for number in offsets} <= everything
 
 
-async def test_the_library_reads_past_a_damaged_node(cluster: DevCluster, scene: Scene) -> None:
+async def test_library_reads_past_a_corrupt_node(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     await scene.flip(cluster.node("node-2"), 777)
     async with raw_logs(cluster) as logs:
@@ -212,7 +210,7 @@ async def test_the_library_reads_past_a_damaged_node(cluster: DevCluster, scene:
     eventually_true(lambda: scene.repaired(cluster.node("node-2")), what="what was read is repaired")
 
 
-async def test_a_lagging_worker_catches_up_past_damage_on_the_master(cluster: DevCluster, scene: Scene) -> None:
+async def test_lagging_worker_catches_up_past_corruption_on_the_master(cluster: DevCluster, scene: Scene) -> None:
     await asyncio.to_thread(cluster.stop, "node-3")
     async with client_of(cluster, "node-1") as client:
         await scene.post(client, 2)
@@ -225,7 +223,7 @@ async def test_a_lagging_worker_catches_up_past_damage_on_the_master(cluster: De
     assert not scene.logged(cluster.master, "fatal")
 
 
-async def test_a_retry_of_a_damaged_record_is_answered_after_the_repair(cluster: DevCluster, scene: Scene) -> None:
+async def test_retry_of_corrupt_record_completes_after_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     await scene.flip(cluster.master, 342)
     async with client_of(cluster, "node-1") as client:
@@ -234,9 +232,7 @@ async def test_a_retry_of_a_damaged_record_is_answered_after_the_repair(cluster:
     assert scene.repaired(cluster.master)
 
 
-async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
-    cluster: DevCluster, scene: Scene
-) -> None:
+async def test_node_with_corrupt_last_tile_queries_peers_before_starting(cluster: DevCluster, scene: Scene) -> None:
     """A node starts from the leaves of the last tile, which it computes from the records."""
     node = cluster.node("node-2")
     async with client_of(cluster) as client:
@@ -259,7 +255,7 @@ async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
 
 
 @pytest.mark.slow
-async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(cluster: DevCluster, scene: Scene) -> None:
+async def test_retry_of_a_corrupt_record_ends_as_unknown_without_a_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     for name in ("node-2", "node-3", "node-1"):
         await asyncio.to_thread(cluster.stop, name)
@@ -268,7 +264,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
     async with client_of(cluster, "node-1") as client:
         await client.post(b"open", write_concern="majority")
         await asyncio.to_thread(cluster.kill, "node-2")
-        # Only now: if the indexer read the damaged record earlier, node-2 would repair it.
+        # Corrupt this copy only now: if the indexer read it earlier, node-2 would repair it.
         corrupt_block(cluster.master.data_dir / "log.db", offsets[342])
         async with RawLog(cluster.master.address, token=TOKEN) as log:  # the library would try again
             with pytest.raises(OutcomeUnknown, match="look up the post's outcome on another node"):
@@ -308,7 +304,7 @@ def is_broken(path: Path) -> bool:
 
 
 @pytest.mark.slow
-async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluster, scene: Scene) -> None:
+async def test_structurally_corrupt_file_is_rebuilt_offline(cluster: DevCluster, scene: Scene) -> None:
     offsets, node = await scene.fill(), cluster.node("node-2")
     await asyncio.to_thread(cluster.stop, "node-2")
     break_structure(node)

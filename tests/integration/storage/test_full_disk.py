@@ -89,7 +89,7 @@ async def logs(cluster: DevCluster) -> AsyncIterator[Logs]:
 
 
 async def post_until_full(log: RawLog, ledger: Ledger) -> ServiceError:
-    """Post in groups until the disk is full. Return the error of the refused post."""
+    """Post in groups until the disk is full. Return the rejected post's error."""
     full: list[ServiceError] = []
 
     async def post_some() -> None:
@@ -113,9 +113,7 @@ async def judge(ledger: Ledger, logs: Logs) -> None:
     ledger.check({name: (await log.list()).records for name, log in logs.items()})
 
 
-async def test_a_master_with_a_full_disk_refuses_posts_serves_reads_and_recovers(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_master_with_a_full_disk_rejects_posts_serves_reads_and_recovers(cluster: DevCluster, logs: Logs) -> None:
     master, ledger, port = logs["node-1"], Ledger(), cluster.master.metrics_address
     for round_ in range(2):
         fill(cluster.master)
@@ -153,7 +151,7 @@ async def test_a_master_with_a_full_disk_hands_over_by_command_or_automatically(
 ) -> None:
     ledger = Ledger()
     fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)
-    # With the default timeout, the client does not repeat a post that is refused with STORAGE_FULL.
+    # With the default timeout, the client does not retry a post rejected with STORAGE_FULL.
     async with AsyncClient([node.address for node in cluster.nodes], token=TOKEN) as client:
         if failover == "manual":
             await post_until_full(logs["node-1"], ledger)
@@ -228,7 +226,7 @@ async def test_a_node_killed_with_a_full_disk_starts_when_there_is_space(cluster
     await judge(ledger, logs)
 
 
-async def test_no_space_for_the_wal_index_is_not_reported_as_damage(cluster: DevCluster, logs: Logs) -> None:
+async def test_no_space_for_the_wal_index_is_not_reported_as_corruption(cluster: DevCluster, logs: Logs) -> None:
     """At startup the node checks the WAL, for which SQLite creates a file."""
     node = cluster.node("node-2")
     for _ in range(20):
@@ -290,7 +288,7 @@ async def test_space_held_by_another_programs_read_transaction_is_freed_when_it_
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
-async def test_a_switchover_to_a_node_with_a_full_disk_is_refused(cluster: DevCluster, logs: Logs) -> None:
+async def test_switchover_to_a_node_with_a_full_disk_is_rejected(cluster: DevCluster, logs: Logs) -> None:
     """The node could promise the epoch, but never open it."""
     await wait_in_sync(logs)
     node = cluster.node("node-2")

@@ -21,7 +21,7 @@ RECORDS = 6000  # then 1,488 buckets have had their turn, and about 130 of these
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    """No scrub, so that the posts find the damage. node-1 stays the master when it restarts."""
+    """Disable scrubbing so that posts detect the corruption, and keep node-1 as master across restarts."""
     return {"failover": "manual", "limits": {"scrub_rate": 0}}
 
 
@@ -34,7 +34,7 @@ async def post(cluster: DevCluster, messages: list[NewMessage]) -> list[Posted]:
     return answers
 
 
-async def test_a_retry_is_a_duplicate_after_a_crash_and_with_a_damaged_index(cluster: DevCluster) -> None:
+async def test_retry_is_a_duplicate_after_a_crash_and_with_a_corrupt_index(cluster: DevCluster) -> None:
     master = cluster.master
     messages = [NewMessage(b"event", new_id()) for _ in range(RECORDS)]
     first = await post(cluster, messages)

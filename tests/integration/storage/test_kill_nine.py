@@ -62,7 +62,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, settings: Mapping[str, obj
 
 
 class Load:
-    """Clients that post and read until they are stopped, and record the answers."""
+    """Clients that post and read until stopped, recording the responses."""
 
     def __init__(self, cluster: DevCluster, ledger: Ledger, rng: random.Random) -> None:
         self._cluster, self._ledger, self._rng = cluster, ledger, rng
@@ -76,7 +76,7 @@ class Load:
         return f"e{len(self._ledger.offsets) + len(self._ledger.unknown):012d}-{uuid.uuid4()}"
 
     async def post_through_the_library(self, client: AsyncClient) -> None:
-        """Post with the library, which retries and combines the answers to one message."""
+        """Post through the client library, which retries and combines the responses for each message."""
         doubtful: list[str] = []
         while not self.over:
             again = len(doubtful) > AGAIN_AFTER
@@ -96,7 +96,7 @@ class Load:
             await asyncio.sleep(PACE_S)
 
     async def post_call_by_call(self) -> None:
-        """Post without retries, and record the master's own answers. A broken call leaves the outcome unknown."""
+        """Post without retries and record the master's raw responses. A broken RPC leaves the outcome unknown."""
         async with RawLog(self._cluster.master.address, token=TOKEN) as log:
             while not self.over:
                 message_id = self.new_id()
@@ -176,7 +176,7 @@ async def a_round(cluster: DevCluster, rng: random.Random) -> str:
 
 
 @pytest.mark.timeout(300 + 20 * ROUNDS)
-async def test_logs_match_all_answers_after_random_kill_9_under_load(cluster: DevCluster) -> None:
+async def test_logs_match_all_responses_after_random_kill_9_under_load(cluster: DevCluster) -> None:
     rng, ledger = random.Random(SEED), Ledger()
     load = Load(cluster, ledger, random.Random(SEED + 1))
     rounds: Counter[str] = Counter()

@@ -50,7 +50,7 @@ def admin(cluster: DevCluster) -> Iterator[Client]:
 
 @pytest.fixture
 def refusals(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The calls of this process that get 403, also if the library hides that."""
+    """Collect this process's RPCs that fail with 403, even if the library hides the error."""
     messages = []
     service_error = connection.service_error
 
@@ -64,7 +64,7 @@ def refusals(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return messages
 
 
-def test_a_limited_token_reads_in_every_way_without_a_refusal(
+def test_limited_token_reads_in_every_way_without_a_rejection(
     cluster: DevCluster, admin: Client, stream: str, refusals: list[str]
 ) -> None:
     admin.add_consumer(stream, "end", owner="anna")
@@ -143,7 +143,7 @@ def test_the_stream_of_the_environment_causes_no_silent_loss(
         assert not list(client.consume(stream, follow=False, stream=stream))
 
 
-def test_a_consumer_skips_no_stream_that_its_token_lacks_on_one_node(
+def test_consumer_does_not_skip_stream_denied_on_one_node(
     cluster: DevCluster, admin: Client, stream: str, tmp_path: Path
 ) -> None:
     worker = cluster.nodes[1]
@@ -158,7 +158,7 @@ def test_a_consumer_skips_no_stream_that_its_token_lacks_on_one_node(
     assert admin.consumer(stream).position == added.position
 
 
-def test_an_answer_names_a_stream_without_records(admin: Client, stream: str) -> None:
+def test_response_names_a_stream_without_records(admin: Client, stream: str) -> None:
     other = f"{stream}x"
     admin.post("x", stream=stream)
     for _ in range(2):  # the node remembers its search
@@ -168,7 +168,7 @@ def test_an_answer_names_a_stream_without_records(admin: Client, stream: str) ->
     assert not admin.count(stream=[stream, other]).explanation.notes
 
 
-def test_the_spool_keeps_the_records_of_a_stream_that_the_token_lacks(
+def test_spool_keeps_records_of_denied_stream(
     cluster: DevCluster, admin: Client, stream: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spool = tmp_path / "spool"
@@ -189,9 +189,7 @@ def test_the_spool_keeps_the_records_of_a_stream_that_the_token_lacks(
         assert next(admin.tail(id=foreign.id)).text == "foreign"
 
 
-def test_the_command_line_says_what_limits_an_answer(
-    cluster: DevCluster, admin: Client, stream: str, tmp_path: Path
-) -> None:
+def test_cli_reports_stream_limits_on_results(cluster: DevCluster, admin: Client, stream: str, tmp_path: Path) -> None:
     cli = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=cluster.master.address)
     anna = cli.with_env(AUTH_TOKEN=ANNA)
     assert "--stream" in anna.fails(ExitCode.DENIED, "post", "x")["remedy"]

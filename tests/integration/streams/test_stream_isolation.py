@@ -119,13 +119,13 @@ def test_each_method_and_route_has_a_case(twins: Twins) -> None:
 
 
 @pytest.mark.parametrize("roles", ROLES)
-def test_no_answer_depends_on_streams_with_similar_names(twins: Twins, roles: str) -> None:
+def test_responses_do_not_depend_on_similarly_named_streams(twins: Twins, roles: str) -> None:
     check(twins, FULL_SCENE._replace(is_blank=roles == "reader"), roles)
 
 
 @examples(one_in=10)
 @given(scene=scenes, roles=st.sampled_from(sorted(ROLES)))
-def test_no_answer_depends_on_other_streams(twins: Twins, scene: Scene, roles: str) -> None:
+def test_responses_do_not_depend_on_other_streams(twins: Twins, scene: Scene, roles: str) -> None:
     check(twins, scene, roles)
 
 

@@ -67,7 +67,7 @@ def test_a_steady_load_keeps_to_its_rate_and_prints_the_lag_of_each_node(tmp_pat
 
 
 @pytest.mark.slow
-def test_all_systems_give_the_same_answers_to_the_searches() -> None:
+def test_all_systems_return_same_search_results() -> None:
     ran = CommandLine({}, module="benchmarks").run("search", "--records", "12000")  # PostgreSQL cannot read tmp_path
     assert ran.code == 0, ran.err
     assert re.search(r"a rare field value +1 ", ran.out)

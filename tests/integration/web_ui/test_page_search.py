@@ -91,7 +91,7 @@ def titles(page: Browser) -> list[str]:
     return page.texts("#titles bdi")
 
 
-def test_the_break_in_is_found_and_proved(page: Browser, sample: list[int]) -> None:
+def test_break_in_is_found_and_verified(page: Browser, sample: list[int]) -> None:
     visit(page, stream="sample")
     wait_for_total(page, EVENTS)
     assert state_of(page)["clock"] == ["event"]  # by arrival time, all events would fall into a few bars
@@ -234,7 +234,7 @@ def test_an_invalid_query_is_shown_with_its_place(page: Browser, site: Site) -> 
     assert page.texts("#rows .payload mark") == ["Failed"]
 
 
-def test_a_doubt_on_a_field_is_shown_once_and_ends_with_a_page_that_lacks_it(page: Browser, site: Site) -> None:
+def test_field_hint_is_shown_once_and_cleared_by_page_without_it(page: Browser, site: Site) -> None:
     def hints(records: int, *names: str) -> list[dict[str, object]]:
         unknown = [pb.UnknownField(name=name, searched_records=records) for name in names]
         return list(map(hint_json, explanation_of(pb.Explanation(unknown_fields=unknown)).hints))
@@ -264,7 +264,7 @@ def test_csv_marks_an_event_without_a_time(page: Browser, site: Site, tmp_path: 
     assert [line[2] for line in downloaded_csv(page, tmp_path)] == ["'@undated", "true", "false"]
 
 
-def test_a_record_says_that_a_reserved_key_is_no_field(page: Browser, site: Site) -> None:
+def test_record_says_that_a_reserved_key_is_not_a_field(page: Browser, site: Site) -> None:
     name = f"urn:x:{new_id()}"
     [offset] = post_and_wait(site, [NewMessage({"@id": name})])
     visit(page, q=f'"{name}"', record=offset)
@@ -453,7 +453,7 @@ def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site
     assert page.find("#query").get_property("value") == f'lines id:{json.dumps(mark)} _HOSTNAME:"web-1"'
 
 
-def test_a_link_has_the_whole_view_and_survives_the_sign_in(page: Browser, site: Site, sample: list[int]) -> None:
+def test_link_preserves_view_across_sign_in(page: Browser, site: Site, sample: list[int]) -> None:
     visit(page, q=f"user:{SECOND_ACCOUNT}", clock="event", zone="local", since="2025-03-01", by="action")
     page.wait_for("#rows-state", "Found 4 records")
     for label in ("Column detail", "Column ip", "Remove the column Summary", "Move detail to the left"):

@@ -170,7 +170,7 @@ def wait_until(browser: Browser, expression: str) -> None:
     eventually_true(lambda: browser.value(expression), what=expression)
 
 
-def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp_path: Path) -> None:
+def test_verifier_says_what_is_verified_and_what_is_not(verifier: Browser, tmp_path: Path) -> None:
     files = evidence(tmp_path, Claim())
     choose(verifier, {"policy": files["policy"], "receipt": files["receipt"]})
     expect(verifier, "partly", "NOT checked: payload and headers.")
@@ -225,7 +225,7 @@ def test_no_verdict_outlasts_a_change_of_the_files(verifier: Browser, tmp_path: 
     expect(verifier, "refused")
 
 
-def test_dropped_files_find_their_places_but_replace_no_policy_unasked(verifier: Browser, tmp_path: Path) -> None:
+def test_drag_and_drop_assigns_files_without_silently_replacing_policy(verifier: Browser, tmp_path: Path) -> None:
     files = evidence(tmp_path, Claim())
     drop(verifier, "h1", *files.values(), tmp_path / "verify.html")
     expect(verifier, "proved")
@@ -238,7 +238,7 @@ def test_dropped_files_find_their_places_but_replace_no_policy_unasked(verifier:
     assert verifier.texts("#policy .proof-value") == ["trusted"]
 
 
-def test_files_in_wrong_places_are_named_and_all_can_be_chosen_at_once(verifier: Browser, tmp_path: Path) -> None:
+def test_misplaced_files_are_reported_and_multiple_selection_works(verifier: Browser, tmp_path: Path) -> None:
     files = evidence(tmp_path, Claim())
     for place, kind, text in (
         ("policy", "receipt", "The file under Policy is a receipt"),
@@ -291,7 +291,7 @@ def test_the_gateway_serves_the_verifier_without_a_token(browser: Browser, site:
     assert browser.errors() == []
 
 
-def test_records_of_all_kinds_are_proved(page: Browser, site: Site) -> None:
+def test_records_of_all_kinds_are_verified(page: Browser, site: Site) -> None:
     headers = {"__proto__": "", "offset": "7", "@id": "other", "@timestamp": "\ufeff", "\U0001f600": '"\n'}
     payloads = (b"", b"\xff\0", '\ufeff{"offset":8}\r\n'.encode())
     offsets = [0, *(site.client.post(payload, headers=headers, write_concern="all").offset for payload in payloads)]
@@ -306,7 +306,7 @@ def test_records_of_all_kinds_are_proved(page: Browser, site: Site) -> None:
     page.wait_for(".proof-details", "its plaintext is not verified")
 
 
-def test_a_record_that_differs_from_its_receipt_is_not_proved(page: Browser, site: Site) -> None:
+def test_record_that_differs_from_its_receipt_is_not_verified(page: Browser, site: Site) -> None:
     for true, false, reason in (
         (to_base64(PAYLOAD), to_base64(b"pay 900 EUR"), "payload does not match"),
         (to_base64(PAYLOAD), to_base64(b"pay 900 EUR").rstrip("="), "malformed record"),
@@ -332,7 +332,7 @@ def test_a_record_that_differs_from_its_receipt_is_not_proved(page: Browser, sit
     page.wait_for("#record-state", "a different record")
 
 
-def test_fields_that_differ_from_the_payload_are_not_proved(page: Browser, site: Site) -> None:
+def test_fields_that_differ_from_the_payload_are_not_verified(page: Browser, site: Site) -> None:
     payload = '{"amount":100,"path":["a","b"],"kind":"gift","time":"2026-01-01T00:00:00Z"}'
     offset = site.client.post(payload, headers={"kind": "order"}, write_concern="all").offset
     wait_for_commit(site.cluster, offset)
@@ -432,7 +432,7 @@ def test_the_reader_can_check_with_a_policy_of_their_own(page: Browser, site: Si
     expect(page, "proved", "Under the gateway's policy")
 
 
-def test_a_check_that_cannot_be_made_is_neither_proof_nor_refusal(page: Browser) -> None:
+def test_check_that_cannot_be_made_is_neither_proof_nor_rejection(page: Browser) -> None:
     headers = {"Content-Type": "application/problem+json"}
     for status, reason in ((403, "Your token is not allowed"), (410, "deleted this record"), (503, "a majority")):
         problem = "Response.json({ detail: 'why' }, arguments[1])"
@@ -451,9 +451,7 @@ def test_a_check_that_cannot_be_made_is_neither_proof_nor_refusal(page: Browser)
         assert page.texts(".proof-downloads :disabled") == []
 
 
-def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
-    page: Browser, site: Site, tmp_path: Path
-) -> None:
+def test_evidence_is_exported_despite_hung_node_and_verifies_offline(page: Browser, site: Site, tmp_path: Path) -> None:
     """This test stops the cluster, so it comes last."""
     site.cluster.send_signal("node-3", signal.SIGSTOP)
     # A new record: for an older one, the master may repeat a checkpoint that node-3 has just signed.

@@ -87,7 +87,7 @@ def test_sign_in_and_out(page: Browser, site: Site) -> None:
     page.wait_for("#sign-in")
 
 
-def test_hostile_records_are_only_text(page: Browser, site: Site) -> None:
+def test_hostile_records_render_as_text(page: Browser, site: Site) -> None:
     html = '<img src=x onerror="throw 1">'
     with client_of(site) as client, client_of(site, Encryption(Fernet.generate_key())) as encrypting:
         marked = client.post(f"{html}\u202e\x1b", id=html + new_id(), headers={"offset": "1", "<b>": "\u2066"}).offset
@@ -204,7 +204,7 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
         page.value(use_token, TOKEN)
 
 
-def test_answers_for_different_streams_are_not_joined(page: Browser, site: Site) -> None:
+def test_responses_for_different_streams_are_not_joined(page: Browser, site: Site) -> None:
     post_and_wait(site, [NewMessage("regranted")] * 51)
     # Make every response after the first look as if the token had become stream-limited.
     change_requests(page, 'url.includes("&before=") ? `${url}&stream=billing` : url')
@@ -390,7 +390,7 @@ def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> N
 
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
 @pytest.mark.slow
-def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) -> None:
+def test_web_ui_shows_start_offset(browser: Browser, tmp_path: Path) -> None:
     with running_with_clocks(tmp_path, {**PATIENT, "retention": {"keep": "1d"}}, nodes=1) as clocks:
         with clocks.client() as client:
             client.post("an old order")

@@ -18,7 +18,7 @@ UNUSED_POLICY = cast(Policy, None)  # the auditor needs it only to judge a rewri
 
 
 class ScriptedCluster:
-    """Gives these answers to the requests for a checkpoint, in order."""
+    """Returns scripted responses to checkpoint requests, in order."""
 
     def __init__(self, *answers: Checkpoint | Exception) -> None:
         self._answers = iter(answers)
@@ -38,9 +38,7 @@ class ScriptedCluster:
     [(CHECKPOINT, CHECKPOINT.note), (Unavailable("no answer"), ""), (malformed("nonsense"), "")],
     ids=["checkpoint", "silence", "malformed"],
 )
-def test_a_refusal_to_prove_stays_an_alarm(
-    tmp_path: Path, second_answer: Checkpoint | Exception, evidence: str
-) -> None:
+def test_declined_proof_remains_an_alarm(tmp_path: Path, second_answer: Checkpoint | Exception, evidence: str) -> None:
     cluster = ScriptedCluster(OffsetExpired("dropped"), second_answer, CHECKPOINT)
     auditor = Auditor(cluster, tmp_path / "state", UNUSED_POLICY, keep_s=None)
     auditor.state_file.write_bytes(CHECKPOINT.note.encode())

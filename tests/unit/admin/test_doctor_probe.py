@@ -12,7 +12,7 @@ from replicad.wire import rpcs
 
 
 @pytest.mark.parametrize("expected", [[rpcs.FULL_STATUS.path], [rpcs.FULL_STATUS.path, rpcs.PEER_STATUS.path]])
-async def test_a_token_is_taken_for_that_of_a_node_only_after_a_refusal(
+async def test_token_is_treated_as_node_token_only_after_rejection(
     expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     called = []

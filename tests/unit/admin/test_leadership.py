@@ -91,7 +91,7 @@ def test_a_promotion_plan_lists_reachable_nodes_and_missing_records() -> None:
     assert "no reachable voter has more" in plan_promotion(without_master(), "n3").text
 
 
-def test_a_promotion_never_counts_a_partial_voter() -> None:
+def test_promotion_never_counts_a_recovering_voter() -> None:
     rows = without_master(n3=row("n3", state="waiting", size=5, partial=True))
     _, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
     assert message.startswith("n2 needs the votes of 2 of 3 voters; can vote: n2; unreachable: n1; recovering: n3.")
@@ -101,7 +101,7 @@ def test_a_promotion_never_counts_a_partial_voter() -> None:
     assert refusal(lambda: plan_promotion(rows, "n3"))[2] == "promote one of n1, n2"
 
 
-def test_an_open_master_whose_other_voters_are_partial_can_accept_data_loss() -> None:
+def test_active_master_with_recovering_voters_can_accept_data_loss() -> None:
     rows = cluster_of(n2=row("n2", partial=True), n3=row("n3", partial=True))
     assert plan_promotion(rows, "n1", accept_data_loss=True).address == "n1:1"
     assert plan_promotion(cluster_of(), "n1", accept_data_loss=True).address is None
@@ -162,7 +162,7 @@ def test_an_unknown_node_name_is_a_usage_error() -> None:
     assert refusal(lambda: plan_switchover(cluster_of(), "n9"))[:2] == unknown
 
 
-def test_a_node_that_does_not_answer_is_not_promoted() -> None:
+def test_node_that_does_not_respond_is_not_promoted() -> None:
     rows = without_master(n2=row("n2", reachable=False, seen_by_master=False))
     code, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
     assert (code, message) == (ExitCode.TRY_AGAIN, "n2 is unreachable at n2:1: nobody takes connections")

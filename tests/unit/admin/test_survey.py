@@ -17,7 +17,7 @@ NAMES = ("n1", "n2", "n3")
 
 
 def status(name: str, *, size: int = 10, health: str = "HEALTHY", partial: bool = False) -> Status:
-    """Return the status of one of three nodes, whose addresses are their names. ``health`` is that of n3."""
+    """Return the status of one of three nodes, whose addresses are their names. ``health`` applies to n3."""
     role, state = ("master", "open") if name == "n1" else ("worker", "following")
     healths = {"n3": health, name: "self"}
     nodes = tuple(NodeStatus(n, n, "", healths.get(n, "HEALTHY"), 0, 0, "", partial=partial) for n in NAMES)
@@ -40,7 +40,7 @@ def asking(answers: Mapping[str, StatusResult]) -> StatusFetcher:
 ALL: dict[str, StatusResult] = {name: status(name) for name in NAMES}
 
 
-async def test_one_address_is_enough_and_its_answer_comes_first() -> None:
+async def test_one_address_is_enough_and_its_response_comes_first() -> None:
     assert list((await survey(asking(ALL), ["n2"])).items()) == [(name, ALL[name]) for name in ("n2", "n1", "n3")]
 
 
@@ -76,7 +76,7 @@ async def test_the_verdict_behind_a_proxy_is_true(answers: list[Status], reason:
     assert (verdict.reason, verdict.remedy) == (reason, remedy)
 
 
-async def test_there_is_no_verdict_if_a_proxy_leads_only_to_a_worker_that_has_a_master() -> None:
+async def test_no_verdict_if_proxy_reaches_only_a_worker_with_a_master() -> None:
     with pytest.raises(Unavailable, match=r"cluster status: master n1 is unreachable \(proxy routes only to n2\)"):
         await survey(behind_proxy(status("n2")), ["proxy"])
 
@@ -86,12 +86,12 @@ async def test_another_name_of_a_node_is_not_taken_for_a_proxy() -> None:
     assert verdict_of(rows_of(await survey(asking(answers), ["localhost"]))).reason == "no_master"
 
 
-async def test_if_no_node_answers_a_refusal_is_reported_rather_than_a_lost_connection() -> None:
+async def test_rejection_is_reported_over_lost_connection_if_no_node_responds() -> None:
     with pytest.raises(Unauthorized):
         await survey(asking({"a": Unavailable("gone"), "b": Unauthorized("no token")}), "ab")
 
 
-async def test_if_no_node_answers_every_reason_is_reported() -> None:
+async def test_if_no_node_responds_every_reason_is_reported() -> None:
     with pytest.raises(Unavailable, match="no node is responding: a: gone; b: lost"):
         await survey(asking({"a": Unavailable("a: gone"), "b": Unavailable("b: lost")}), "ab")
 

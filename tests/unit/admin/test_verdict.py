@@ -60,7 +60,7 @@ def test_the_gravest_problem_of_any_node_is_the_verdict() -> None:
     assert [row.note for row in rows_of(answers)] == ["something; wrong time", "", "slow disk"]
 
 
-def test_a_master_with_a_stalled_disk_has_no_spare_node() -> None:
+def test_stalled_master_disk_leaves_no_fault_tolerance() -> None:
     answers = whole(n1=master(obstacle="disk_stalled"))
     assert judged(answers).startswith(
         "critical disk_stalled: The cluster is not accepting posts: the disk of the master n1"
@@ -68,26 +68,26 @@ def test_a_master_with_a_stalled_disk_has_no_spare_node() -> None:
     assert failover_text(rows_of(answers)).startswith("NONE")
 
 
-def test_a_worker_that_is_behind_is_no_spare_node() -> None:
+def test_lagging_worker_adds_no_fault_tolerance() -> None:
     answers = whole(n1=seeing(master(spare=0), "n3", health="DEGRADED", ready=False, detail="it is 9 s behind"))
     assert judged(answers).startswith("warning node_behind: n3 is behind")
     assert failover_text(rows_of(answers)) == "NONE, n3 is behind: posts stop if one more node fails"
 
 
-def test_a_default_write_concern_of_all_leaves_no_spare_node() -> None:
+def test_default_write_concern_all_leaves_no_fault_tolerance() -> None:
     answers = whole(n1=master(spare=0))
     assert judged(answers).startswith("warning no_failover")
     assert "write_concern.default or min_nodes needs more than a majority" in failover_text(rows_of(answers))
 
 
 @pytest.mark.parametrize("change", [{"voter": False}, {"keys": (NodeKey("0badc0de", None),)}])
-def test_no_node_is_spare_if_a_voter_has_other_lists_whatever_the_master_counts(change: dict[str, Any]) -> None:
+def test_mismatched_voter_lists_override_masters_fault_tolerance(change: dict[str, Any]) -> None:
     rows = rows_of(whole(n2=seeing(node_status("n2"), "n3", **change)))
     assert fault_tolerance_of(rows) == 0
     assert failover_text(rows).startswith("NONE, the voters or keys in the config of n2 differ from the master's")
 
 
-def test_other_settings_are_named_as_the_reason_for_no_spare_node() -> None:
+def test_mismatched_settings_are_reported_as_cause_of_zero_fault_tolerance() -> None:
     n3 = node_status("n3")._replace(problems=(Problem("settings_differ", "min_nodes", "copy the config"),))
     assert failover_text(rows_of(whole(n1=master(spare=0), n3=n3))).startswith("NONE, the settings differ between n3")
 
@@ -125,7 +125,7 @@ def test_a_node_decides_itself_when_its_certificate_is_a_problem() -> None:
     assert judged(whole(n1=master(certificate_expires_ms=1))).startswith("ok")
 
 
-def test_a_chore_hides_no_node_that_is_behind_and_is_no_remedy_for_an_outage() -> None:
+def test_warning_does_not_mask_lagging_node_or_outage_remedy() -> None:
     assert judged(whole(n1=seeing(master(problems=(quarantined(1, node="n1"),)), "n3", health="DEGRADED"))).startswith(
         "warning node_behind"
     )
@@ -198,6 +198,6 @@ def test_a_rollback_does_not_hide_why_the_node_cannot_catch_up() -> None:
     assert judged(whole(n1=master(), n3=n3)).endswith("copy the config")
 
 
-def test_the_address_of_a_removed_node_is_no_dead_end_after_a_rollback() -> None:
+def test_address_of_a_removed_node_is_not_a_dead_end_after_a_rollback() -> None:
     answers = whole(n1=rolled_back("n1", 5), n2=rolled_back("n2", 5), n3=waiting("n3", 9))
     assert "omit the addresses" in judged(answers | {"removed:1": Unavailable("gone")})

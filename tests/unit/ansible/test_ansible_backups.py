@@ -35,7 +35,7 @@ def rows(**sizes: int | None) -> list[dict[str, Any]]:
     [
         (ALL, {"log_1": 9, "log_2": 7, "log_3": 8}, "", "log-3"),
         (["h1", "h2"], {"log_1": 9, "log_2": 7, "log_3": 8}, "", "log-2"),
-        (ALL, {"log_1": 9, "log_2": None, "log_3": None}, "", "log-1"),  # what does not answer comes last
+        (ALL, {"log_1": 9, "log_2": None, "log_3": None}, "", "log-1"),  # unresponsive nodes come last
         (ALL, {}, "", "log-1"),
         (ALL, {"log_1": 9, "log_2": 7, "log_3": 8}, "log-1", "log-1"),
         (["h1"], {"log_1": 9, "log_2": 7, "log_3": 8}, "log-2", None),

@@ -93,7 +93,7 @@ def test_each_error_in_the_inventory_is_named(groups: dict[str, Any], variables:
     "streams",
     [None, "", [], "billing", [""], [None], [7], ["*"], ["Hr"], ["a,b"], ["replicad"], ["a" * 65], ["a"] * 33],
 )
-def test_the_inventory_refuses_the_streams_that_a_node_refuses(streams: object) -> None:
+def test_inventory_rejects_the_streams_that_a_node_rejects(streams: object) -> None:
     with pytest.raises(BadValue):
         StreamList("").read(streams)
     variables = VARIABLES | {"tokens": [LIMITED | {"streams": streams}]}

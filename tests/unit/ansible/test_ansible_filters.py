@@ -46,7 +46,7 @@ def test_the_master_is_first_and_name_and_address_default_to_the_host(
     ]
 
 
-def test_the_ports_are_those_of_the_roles_defaults() -> None:
+def test_ports_match_role_defaults() -> None:
     defaults = yaml.safe_load((ROLE / "defaults/main.yml").read_text())
     assert (defaults["replicad_port"], defaults["replicad_mutual_port"]) == (filters.PORT, filters.MUTUAL_PORT)
     assert defaults["replicad_metrics_port"] == filters.METRICS_PORT
@@ -123,7 +123,7 @@ def test_a_joining_or_leaving_node_has_no_vote(tmp_path: Path) -> None:
     assert [each["stage"] for each in found] == ["", "joining", "leaving"]
 
 
-def test_a_removed_node_is_no_peer_and_its_keys_are_valid_until_its_removal(tmp_path: Path) -> None:
+def test_removed_node_is_not_a_peer_and_its_keys_are_valid_until_its_removal(tmp_path: Path) -> None:
     know(tmp_path, "log-2", public_key="log-2+1+A", former_keys=[])
     former = [{"public_key": "log-3+1+A", "until": 7}]
     know(tmp_path, "log-3", public_key="log-3+2+B", former_keys=former, stage="left", left_at=90)

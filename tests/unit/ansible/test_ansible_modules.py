@@ -130,7 +130,7 @@ def test_a_node_that_does_not_start_or_catch_up_fails_the_task(tmp_path: Path) -
     assert caught.value.result == {"timed_out": True}
 
 
-def test_a_log_begins_only_if_every_node_of_the_inventory_is_empty(tmp_path: Path) -> None:
+def test_log_starts_only_if_every_node_of_the_inventory_is_empty(tmp_path: Path) -> None:
     empty = [row(number, role="worker", verdict={"reason": "new_cluster", "summary": "new"}) for number in (1, 2)]
     with pytest.raises(ModuleError, match="There is no active master"):
         node(host := Played(tmp_path, empty), "n1", new_cluster=["n1", "n2", "n3"], ready_timeout=0)
@@ -161,7 +161,7 @@ def test_a_file_is_replaced_only_after_its_check(tmp_path: Path, configure: Any)
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o640)
 
 
-def test_a_refused_reload_of_the_tokens_is_a_failure(tmp_path: Path, configure: Any) -> None:
+def test_rejected_reload_of_the_tokens_is_a_failure(tmp_path: Path, configure: Any) -> None:
     with pytest.raises(ModuleError, match="rejected the reload: why"):
         configure(Played(tmp_path, events=[{"EVENT": "reload_refused", "MESSAGE": "why"}]), tokens="a", reload=True)
 
@@ -218,7 +218,7 @@ def test_a_certificate_stays_only_while_it_fits(tmp_path: Path) -> None:
         assert found["problem"].partition(":")[0] == expected
 
 
-def test_a_test_message_that_retention_has_just_dropped_is_posted_again(tmp_path: Path) -> None:
+def test_test_message_deleted_by_retention_is_reposted(tmp_path: Path) -> None:
     answers = [{"offset": 1, "duplicate": True}, None, {"offset": 9, "duplicate": False}, {"text": "hello"}]
 
     class Dropping(Played):

@@ -280,7 +280,7 @@ def test_node_missing_from_the_inventory_counts_as_missed(cluster: Cluster) -> N
     assert line.startswith("n2: ")
 
 
-def test_all_tokens_can_be_replaced_at_once(cluster: Cluster) -> None:
+def test_all_tokens_can_be_replaced_together(cluster: Cluster) -> None:
     cluster.groups |= {"replicad_archivers": ["web"], "replicad_journals": ["web"]}
     cluster.install_tokens("deploy")
     cluster.install_tokens("journals")

@@ -64,7 +64,7 @@ def test_the_verdict_of_the_cli_is_the_only_problem_of_the_cluster(condition: st
     assert report({}, nodes)["problems"] == ["cluster: Why; do this"]
 
 
-def test_a_cluster_that_does_not_answer_is_one_problem_with_the_reason() -> None:
+def test_cluster_that_does_not_respond_is_one_problem_with_the_reason() -> None:
     found = report({}, [], "the token is unknown")
     assert found["problems"] == ["cluster: the token is unknown"]
     assert "no response" in found["lines"][1]

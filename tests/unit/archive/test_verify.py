@@ -95,7 +95,7 @@ def archive(tmp_path: Path) -> Archive:
     return Archive(tmp_path / "archive", log, notes)
 
 
-def test_an_intact_archive_is_proved(archive: Archive) -> None:
+def test_intact_archive_is_verified(archive: Archive) -> None:
     report = archive.report(keyring=keyring(), kept={"kept": checkpoint_of(archive.log)})
     model = report.archives[CLUSTER]
     assert report.problems == []
@@ -160,13 +160,13 @@ def test_forged_statistics_are_found_without_a_hash(archive: Archive) -> None:
     ],
     ids=lambda options: next(iter(options)),
 )
-def test_metadata_that_our_writer_does_not_set_is_refused(archive: Archive, options: dict[str, Any]) -> None:
+def test_metadata_that_our_writer_does_not_set_is_rejected(archive: Archive, options: dict[str, Any]) -> None:
     rewrite(archive.path(2), **options)
     assert archive.problems() == [("structure", 2)]
     assert archive.restored_size() == archive.log.size
 
 
-def test_bytes_that_pyarrow_skips_are_refused(archive: Archive) -> None:
+def test_bytes_that_pyarrow_skips_are_rejected(archive: Archive) -> None:
     """A dictionary's offset can point DuckDB to forged pages there."""
     content = archive.path(2).read_bytes()
     footer = len(content) - 8 - int.from_bytes(content[-8:-4], "little")
@@ -180,7 +180,7 @@ def test_merged_files_have_a_wrong_hash(archive: Archive) -> None:
     assert archive.problems() == [("hash", 1)]
 
 
-def test_a_page_index_is_refused(archive: Archive) -> None:
+def test_page_index_is_rejected(archive: Archive) -> None:
     rewrite(archive.path(2), write_page_index=True)
     assert archive.problems() == [("statistics", 2)]
 
@@ -196,14 +196,14 @@ def test_a_wrong_signature_is_found_with_the_keys_of_a_config(archive: Archive) 
     assert archive.problems(keyring=keyring()) == [("signature", 2)]
 
 
-def test_no_damaged_footer_crashes(archive: Archive) -> None:
+def test_corrupt_footer_never_causes_crash(archive: Archive) -> None:
     content, rng = archive.path(2).read_bytes(), random.Random(1)
     for at in rng.sample(range(len(content) // 2, len(content)), 30):
         archive.path(2).write_bytes(content[:at] + bytes([rng.randrange(256)]) + content[at + 1 :])
         assert {index for _, index in archive.problems()} <= {2}, at
 
 
-def test_no_damaged_byte_goes_unnoticed(archive: Archive) -> None:
+def test_every_corrupt_byte_is_detected(archive: Archive) -> None:
     content, rng = archive.path(0).read_bytes(), random.Random(1)
     for at in rng.sample(range(len(content)), 40):
         archive.path(0).write_bytes(content[:at] + bytes([content[at] ^ 1 << rng.randrange(8)]) + content[at + 1 :])
@@ -251,7 +251,7 @@ def test_overlapping_files_are_reported(archive: Archive) -> None:
     assert archive.problems() == [("overlap", 2)]
 
 
-def test_a_file_that_one_node_has_signed_is_not_proved(archive: Archive) -> None:
+def test_file_signed_by_one_node_fails_verification(archive: Archive) -> None:
     size, forged = archive.log.size, archive.log.fork()
     forged.add(2)
     note = write_file(archive.root, forged, size, cosigners=["n1"])
@@ -262,7 +262,7 @@ def test_a_file_that_one_node_has_signed_is_not_proved(archive: Archive) -> None
     assert archive.restored_size(unproved=True) == size + 2
 
 
-def test_an_unproved_file_that_overlaps_the_end_is_not_left_out_silently(archive: Archive) -> None:
+def test_unverified_file_that_overlaps_the_end_is_not_left_out_silently(archive: Archive) -> None:
     size = archive.log.size
     archive.log.add(2)
     note = write_file(archive.root, archive.log, size - 1, cosigners=["n1"])
@@ -293,13 +293,13 @@ def test_the_newest_policy_proves_files_with_former_keys(archive: Archive) -> No
     assert archive.problems(policies=trusting(generation=2)) == []
 
 
-def test_a_damaged_last_file_is_not_left_out_silently(archive: Archive) -> None:
+def test_corrupt_last_file_is_not_left_out_silently(archive: Archive) -> None:
     archive.path(2).write_bytes(b"PAR1")
     with pytest.raises(VerificationError, match="pass --before"):
         archive.restored_size()
 
 
-def test_a_backup_is_proved_by_a_checkpoint_of_a_longer_log(archive: Archive) -> None:
+def test_backup_is_verified_by_a_checkpoint_of_a_longer_log(archive: Archive) -> None:
     size = archive.log.size
     archive.log.add(300)
     write_file(archive.root, archive.log, archive.notes[2].name.first, size)
@@ -339,14 +339,14 @@ def test_two_logs_with_one_cluster_name_need_a_choice_and_two_policies(archive: 
 
 
 @pytest.mark.parametrize("index", range(3))
-def test_true_rows_in_a_made_up_folder_are_refused_and_not_restored(archive: Archive, index: int) -> None:
+def test_authentic_rows_in_forged_folder_are_rejected_and_not_restored(archive: Archive, index: int) -> None:
     copy_to_origin(archive.root, archive.path(index), RESTORED)
     assert archive.problems() == [("overlap", index), ("origin", directory_of(RESTORED))]
     assert ("origin", directory_of(RESTORED)) in archive.problems(from_offset=archive.notes[2].name.first)
     assert archive.restored_size() == archive.log.size
 
 
-def test_a_note_does_not_prove_a_folder(archive: Archive) -> None:
+def test_manifest_entry_does_not_authenticate_folder(archive: Archive) -> None:
     first = archive.log.size
     copy = copy_to_origin(archive.root, archive.path(2), RESTORED)
     archive.path(2).unlink()
@@ -356,7 +356,7 @@ def test_a_note_does_not_prove_a_folder(archive: Archive) -> None:
     assert archive.problems() == [("origin", name.directory)]
 
 
-def test_a_copy_in_another_true_folder_is_refused(archive: Archive) -> None:
+def test_copy_in_another_true_folder_is_rejected(archive: Archive) -> None:
     first = archive.log.size
     archive.log.add_epoch(1_000_001)
     write_file(archive.root, archive.log, first, origin=RESTORED)
@@ -409,7 +409,7 @@ def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
     assert json.loads(capsys.readouterr().out)["size"] == first + 200
 
 
-def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(archive: Archive) -> None:
+def test_files_with_only_deleted_records_are_not_needed_and_cold_ones_are_named(archive: Archive) -> None:
     first = archive.log.size
     begin = archive.notes[2].name.first
     archive.log.add_messages(RetentionRecord(begin, 1, 0, b"").message())
@@ -432,7 +432,7 @@ def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(
         restored_size()
 
 
-def test_a_lock_of_minutes_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_lock_of_minutes_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["run", "--lock", "18m", "s3://audit/archive"]) == 2
     assert "at least 1d, not 18m (m means minutes" in capsys.readouterr().err
 

@@ -73,7 +73,7 @@ def test_a_verdict_needs_all_rounds_to_agree(metric: str, new: tuple[float, ...]
     assert report([found]).splitlines()[1].endswith(verdict)
 
 
-def test_a_figure_that_one_side_lacks_is_left_out() -> None:
+def test_figure_missing_from_one_side_is_omitted() -> None:
     both, one = ("W1", 100, "msg_per_s"), ("W9", 100, "msg_per_s")
 
     found = compare([({both: 1.0}, {both: 1.0, one: 1.0}), ({both: 1.0, one: 1.0}, {both: 1.0})])
@@ -86,7 +86,7 @@ def test_a_checkout_directory_is_used_as_is() -> None:
         assert directory == ROOT
 
 
-def test_an_unknown_checkout_or_revision_is_refused_with_a_message(tmp_path: Path) -> None:
+def test_unknown_checkout_or_revision_is_rejected_with_a_message(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "benchmarks", "compare", str(tmp_path / "nothing")]
 
     ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

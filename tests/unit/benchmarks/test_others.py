@@ -33,7 +33,7 @@ def test_percentiles_are_observed_latencies() -> None:
     assert result_of([0.002], 1.0) == Result(1.0, 2.0, 2.0)
 
 
-def test_a_run_without_answers_has_no_result() -> None:
+def test_run_without_responses_has_no_result() -> None:
     with pytest.raises(BenchmarkError, match="no requests completed"):
         result_of([], 1.0)
 

@@ -138,7 +138,7 @@ def test_create_leaves_nothing_after_a_wrong_name(tmp_path: Path, run: Run, argu
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_bundle_of_another_host_is_refused(made: Path, root: Path, run: Run) -> None:
+def test_bundle_of_another_host_is_rejected(made: Path, root: Path, run: Run) -> None:
     before = files(root)
     assert "is for host 2001:db8::3" in run("install", made / "node-3.bundle", "--root", root, code=ExitCode.CONFIG)
     assert files(root) == before
@@ -155,7 +155,7 @@ def test_the_bundle_of_another_host_is_refused(made: Path, root: Path, run: Run)
         "etc/replicad/node.env",
     ],
 )
-def test_a_host_in_use_is_refused(made: Path, root: Path, run: Run, name: str) -> None:
+def test_host_in_use_is_rejected(made: Path, root: Path, run: Run, name: str) -> None:
     write(root / name, b"mine\n")
     before = files(root)
     said = run("install", made / "node-1.bundle", "--root", root, code=ExitCode.CONFIG)
@@ -192,7 +192,7 @@ def test_a_full_disk_is_named(made: Path, root: Path, run: Run, monkeypatch: pyt
     assert "free some space" in run("create", "--cluster", "c", "--dir", root / "c", "a", code=ExitCode.CONFIG)
 
 
-def test_a_link_is_not_followed_and_an_empty_disk_is_no_data(made: Path, root: Path, run: Run) -> None:
+def test_link_is_not_followed_and_empty_disk_does_not_count_as_data(made: Path, root: Path, run: Run) -> None:
     install = ("install", made / "node-1.bundle", "--root", root)
     (root / bundle.DATA / "lost+found").mkdir(parents=True)
     (root / bundle.KEY).parent.mkdir()
@@ -225,7 +225,7 @@ def test_an_installation_that_was_interrupted_at_any_file_is_completed(
         assert is_marked(host, "node-1")
 
 
-def test_a_damaged_or_hostile_bundle_changes_nothing(made: Path, root: Path, run: Run) -> None:
+def test_corrupt_or_hostile_bundle_changes_nothing(made: Path, root: Path, run: Run) -> None:
     content, before = (made / "node-1.bundle").read_bytes(), files(root)
     good = dict(bundle.parse_bundle(content).files)
     elsewhere = good[bundle.CONFIG].replace(b"/var/lib/replicad", b"/etc")
@@ -244,7 +244,7 @@ def test_a_damaged_or_hostile_bundle_changes_nothing(made: Path, root: Path, run
     assert files(root) == before
 
 
-def test_a_host_without_the_package_is_refused(
+def test_host_without_the_package_is_rejected(
     made: Path, root: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pwd, "getpwnam", {"replicad": pwd.getpwuid(os.geteuid())}.__getitem__)

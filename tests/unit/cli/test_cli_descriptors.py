@@ -63,7 +63,7 @@ def test_tail_ends_when_the_reader_of_its_output_is_gone(pipe: Pipe, monkeypatch
 
 
 def test_a_read_write_fifo_does_not_end_tail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As in `exec 3<>FIFO; replicad-cli tail >&3`: its own descriptor can be read, and never closes by itself."""
+    """With `exec 3<>FIFO; replicad-cli tail >&3`, the output descriptor is itself readable and stays open."""
     os.mkfifo(tmp_path / "fifo")
     with FileIO(os.open(tmp_path / "fifo", os.O_RDWR), "r+") as both:
         monkeypatch.setattr(sys, "stdout", both)

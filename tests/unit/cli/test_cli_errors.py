@@ -44,7 +44,7 @@ def test_every_exit_code_is_documented() -> None:
     assert set(EXIT_CODES) == {*map(int, ExitCode), 130, 141, 143}
 
 
-def test_a_read_that_hits_damaged_records_reports_where_to_resume() -> None:
+def test_read_that_hits_corrupt_records_reports_where_to_resume() -> None:
     assert service_failure(Unavailable("offsets 3 to 8 can't be read", offset=9)).remedy.endswith("--from 9")
 
 
@@ -101,7 +101,7 @@ def test_an_unknown_outcome_says_how_to_look_it_up() -> None:
     assert "`replicad-cli outcome x`, or post the same message again with --id x" in failure.as_text()
 
 
-def test_an_error_after_a_possibly_lost_answer_says_how_to_look_up_the_outcome() -> None:
+def test_error_after_a_possibly_lost_response_says_how_to_look_up_the_outcome() -> None:
     error = Unavailable("nobody there")
     error.applied = Applied.UNKNOWN
     assert "replicad-cli outcome x" in post_failure(error, message_id="x").as_text()
@@ -162,7 +162,7 @@ def test_an_os_error_on_a_file_has_a_remedy(error: OSError, exit_code: int, reme
 def test_an_unreadable_file_is_not_a_usage_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for command in commands():
         for parameter in command.params:
-            if isinstance(parameter.type, click.Path):  # else click itself refuses it, with exit code 2 and no remedy
+            if isinstance(parameter.type, click.Path):  # otherwise click rejects it with exit code 2 and no remedy
                 assert not parameter.type.readable, (command.name, parameter.name)
 
 

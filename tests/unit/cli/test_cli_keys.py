@@ -69,7 +69,7 @@ def test_a_key_is_never_overwritten(here: Path, capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.parametrize("name", ["Node 1", "", "../evil", "-"])
-def test_an_invalid_node_name_is_refused(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_node_name_is_rejected(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "not a valid node name" in run(capsys, "generate", "--", name, code=2)[1]
     assert "not a valid node name" in run(capsys, "show", "x.key", "--node", name or "A", code=2)[1]
 
@@ -80,7 +80,7 @@ def test_a_missing_key_error_gives_the_generate_command(capsys: pytest.CaptureFi
     assert "replicad-cli keys generate node-9" in err
 
 
-def test_a_key_that_others_may_read_is_refused(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_key_that_others_may_read_is_rejected(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run(capsys, "generate", "node-1")
     (here / "node-1.key").chmod(0o644)
     error = json.loads(run(capsys, "show", "node-1", "--output", "json", code=3)[1])

@@ -21,7 +21,7 @@ from tests.support.scripted_server import PostCall, ScriptedServer
 
 
 class ServerThread:
-    """A scripted server in a loop and a thread of its own, for a command that runs in this one."""
+    """A scripted server with its own thread and event loop, so that the command can run in the test's thread."""
 
     def __init__(self) -> None:
         self.server = ScriptedServer()
@@ -184,11 +184,11 @@ def test_an_interrupted_pipe_reports_the_unconfirmed_lines(
         (["--lines", "--unique", "--id", "01a207f3-5112-77b6-880f-000000000001"], "omit --id"),
     ],
 )
-def test_incompatible_options_are_refused(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_incompatible_options_are_rejected(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["post", *arguments]) == 2
     assert told in capsys.readouterr().err
 
 
-def test_a_first_id_that_cannot_be_incremented_is_refused() -> None:
+def test_first_id_that_cannot_be_incremented_is_rejected() -> None:
     with pytest.raises(click.UsageError, match="must be a UUID"):
         lines_module.counting_ids("order-7")

@@ -19,7 +19,7 @@ def test_a_duration_takes_a_unit_and_defaults_to_seconds(text: str, seconds: flo
 
 
 @pytest.mark.parametrize("text", ["", "5 sec", "-1s", "5d", "0s", "25h", "1e9", "nan", "\u0665s"])
-def test_an_invalid_duration_is_refused(text: str) -> None:
+def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter):
         duration(text)
 
@@ -64,7 +64,7 @@ def test_a_duration_is_an_age(text: str, age_s: int) -> None:
         *("0", "-5", "3600", "2026", "170000000", "202601311200", "20260131120000", "1700000000123456"),
     ],
 )
-def test_an_invalid_time_is_refused(text: str) -> None:
+def test_invalid_time_is_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter):
         timestamp(text)
 
@@ -75,7 +75,7 @@ def test_a_valid_offset_is_accepted(text: str, number: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "x", str(1 << 63), "\u0663", "1_000"])
-def test_an_invalid_offset_is_refused(text: str) -> None:
+def test_invalid_offset_is_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter):
         offset(text)
 
@@ -86,7 +86,7 @@ def test_a_valid_write_concern_is_passed_unchanged(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "most", "", "1.0", "99999"])
-def test_an_invalid_write_concern_is_refused(text: str) -> None:
+def test_invalid_write_concern_is_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter):
         write_concern(text)
 
@@ -97,7 +97,7 @@ def test_a_header_is_split_at_its_first_equals_sign() -> None:
 
 
 @pytest.mark.parametrize("text", ["k", "=v", "", "k=\udcff"])
-def test_an_invalid_header_is_refused(text: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_header_is_rejected(text: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--address", "127.0.0.1:1", "post", "--header", text, "text"]) == 2
 
 
@@ -107,7 +107,7 @@ def test_a_size_takes_a_unit_and_defaults_to_bytes(text: str, size_bytes: int) -
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "1kB", "65MiB", "x"])
-def test_an_invalid_size_is_refused(text: str) -> None:
+def test_invalid_size_is_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter):
         size(text)
 

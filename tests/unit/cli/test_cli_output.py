@@ -112,7 +112,7 @@ def test_a_terminal_without_colour_gets_aligned_fields_with_the_id_last(monkeypa
     )
 
 
-def test_a_terminal_with_colour_gets_no_escape_sequence_of_the_payload(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_payload_escape_sequences_do_not_reach_color_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NO_COLOR", raising=False)
     monkeypatch.setenv("TERM", "xterm")
     text = printed([ODD], terminal=True)

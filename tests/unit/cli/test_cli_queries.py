@@ -76,7 +76,7 @@ def test_the_arguments_become_one_query(arguments: list[str], query: str | None)
 
 
 @pytest.mark.parametrize("arguments", [[""], ["a", ""], ["user:Anna B", "verb:get"], ["--fields", "a,", "b"], ["-x"]])
-def test_arguments_that_may_mean_something_else_are_refused(arguments: list[str]) -> None:
+def test_arguments_that_may_mean_something_else_are_rejected(arguments: list[str]) -> None:
     with pytest.raises(click.UsageError):
         listing.command.make_context("list", arguments)
 

@@ -61,7 +61,7 @@ def test_an_unknown_outcome_is_reported_by_the_exit_code(monkeypatch: pytest.Mon
     assert failed.value.exit_code == ExitCode.UNKNOWN_OUTCOME
 
 
-def test_records_below_the_begin_need_a_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_below_start_offset_require_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     class Later(Log):
         async def status(self) -> SimpleNamespace:
             return SimpleNamespace(begin=5)

@@ -210,7 +210,7 @@ def test_health_and_lag_are_unknown_without_a_master() -> None:
         ("opening", "asks 2 voters", "the master n1 is opening: asks 2 voters", "start n3"),
     ],
 )
-def test_a_master_that_refuses_posts_is_unhealthy_with_a_reason(state: str, detail: str, why: str, remedy: str) -> None:
+def test_master_that_rejects_posts_is_unhealthy_with_a_reason(state: str, detail: str, why: str, remedy: str) -> None:
     obstacle = "disk_full" if state == "read-only" else "not_open"
     master = node_status("n1", role="master")._replace(state=state, detail=detail, obstacle=obstacle)
     rows = rows_of(whole(n1=master, n3=Unavailable("gone")))
@@ -271,7 +271,7 @@ def test_the_last_line_warns_before_a_failure_stops_posts(text: str) -> None:
     assert failover_text(rows_of(whole(**FAILOVER[text]))) == text
 
 
-def test_a_link_that_is_down_is_named_if_both_nodes_answer() -> None:
+def test_link_that_is_down_is_named_if_both_nodes_respond() -> None:
     n2 = seeing(N2, "n3", link_down=True)
     assert rows_of(whole(n2=n2))[1].note == "no connection to n3"
     assert rows_of(whole(n2=n2, n3=Unavailable("gone")))[1].note == ""
@@ -288,13 +288,13 @@ def test_of_two_masters_the_one_with_the_higher_epoch_is_used() -> None:
     assert [row.lag for row in rows] == [0, 0, 7]
 
 
-def test_an_unknown_address_is_shown_if_it_does_not_answer() -> None:
+def test_unknown_address_is_shown_if_it_does_not_respond() -> None:
     rows = rows_of({"old-host:1": Unavailable("no such host"), **whole()})
     assert [row.name for row in rows] == [*NAMES, "?"]
     assert "old-host:1" in text_of(rows)
 
 
-def test_an_answer_from_an_unconfigured_address_counts() -> None:
+def test_response_from_an_unconfigured_address_counts() -> None:
     answers = {"localhost:51" if key == address("n1") else key: answer for key, answer in whole().items()}
     assert [row.status is not None for row in rows_of(answers)] == [True] * 3
 

@@ -27,18 +27,18 @@ def verify(directory: Path, headers: bytes, *options: str) -> Result:
 
 
 @pytest.mark.parametrize("start", [b"", BOM_UTF8])
-def test_the_true_headers_are_proved(tmp_path: Path, start: bytes) -> None:
+def test_true_headers_are_verified(tmp_path: Path, start: bytes) -> None:
     assert "headers: verified" in verify(tmp_path, start + json.dumps(HEADERS).encode()).output
 
 
 @pytest.mark.parametrize("headers", [b"{}", rb'{"a": "b=c\u0000"}', rb'{"a=b": "\ud800"}'])
-def test_other_headers_are_refused(tmp_path: Path, headers: bytes) -> None:
+def test_other_headers_are_rejected(tmp_path: Path, headers: bytes) -> None:
     with pytest.raises(VerificationError, match="headers do not match"):
         verify(tmp_path, headers)
 
 
 @pytest.mark.parametrize("headers", [b"", b"\xff", b"[]", b"null", b'{"a": 1}', rb'{"a=b": "", "a=b": "c\u0000"}'])
-def test_a_file_that_is_no_object_of_texts_is_an_error(tmp_path: Path, headers: bytes) -> None:
+def test_file_must_be_an_object_of_strings(tmp_path: Path, headers: bytes) -> None:
     result = verify(tmp_path, headers)
     assert result.exit_code == 2
     assert "with unique keys" in result.output
@@ -48,7 +48,7 @@ def test_no_header_is_ignored_beside_the_file(tmp_path: Path) -> None:
     assert verify(tmp_path, json.dumps(HEADERS).encode(), "--header=paid=yes").exit_code == 2
 
 
-def test_first_line_says_proved_only_if_the_content_was_checked(tmp_path: Path) -> None:
+def test_first_line_reports_verification_only_if_content_was_checked(tmp_path: Path) -> None:
     headers = json.dumps(HEADERS).encode()
     assert verify(tmp_path, headers).output.startswith("content NOT CHECKED (payload): offset ")
     (tmp_path / "payload").write_bytes(Claim().payload)

@@ -151,7 +151,7 @@ async def call_async(call: Callable[[Any], Any], client: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("name", WRONG)
-async def test_an_invalid_argument_is_refused_by_name_before_sending(name: str, server: ScriptedServer) -> None:
+async def test_invalid_argument_is_rejected_by_name_before_sending(name: str, server: ScriptedServer) -> None:
     call, error, begins_with = WRONG[name]
     async with AsyncClient(server.address, token="") as client:
         with pytest.raises(error) as caught:
@@ -169,7 +169,7 @@ async def test_a_wrong_type_is_an_error_before_anything_is_sent(name: str, serve
 
 
 @pytest.mark.parametrize("name", WRONG)
-async def test_the_blocking_client_refuses_the_same_arguments(name: str, server: ScriptedServer) -> None:
+async def test_blocking_client_rejects_the_same_arguments(name: str, server: ScriptedServer) -> None:
     call, error, begins_with = WRONG[name]
     blocking = Client(server.address, token="")
     try:
@@ -181,7 +181,7 @@ async def test_the_blocking_client_refuses_the_same_arguments(name: str, server:
     assert (server.requests, server.calls.qsize()) == ([], 0)
 
 
-async def test_an_invalid_message_from_an_async_iterable_is_refused(server: ScriptedServer) -> None:
+async def test_invalid_message_from_an_async_iterable_is_rejected(server: ScriptedServer) -> None:
     async def messages() -> AsyncIterator[Any]:
         yield 7
 

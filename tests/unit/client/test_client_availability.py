@@ -71,7 +71,7 @@ async def test_reads_log_an_outage_too(server: ScriptedServer, caplog: pytest.Lo
     assert logged(caplog) == ["unavailable:", "available"]
 
 
-async def test_a_refusal_is_not_an_outage(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_rejection_is_not_an_outage(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
     server.on_frame = lambda call, frame: call.reject(frame, RateLimited("slow down", retry_after_s=1000))
     async with AsyncClient(server.address, token="", timeout_s=100) as client:
         with pytest.raises(ReplicadError) as caught:

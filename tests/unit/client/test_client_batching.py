@@ -37,7 +37,7 @@ async def test_posts_made_before_a_frame_is_sent_join_that_frame() -> None:
     assert setting.lanes.is_empty()
 
 
-async def test_each_write_concern_and_timeout_has_its_own_frames_sent_in_turn() -> None:
+async def test_frames_are_split_by_write_concern_and_timeout_and_sent_in_sequence() -> None:
     setting = Harness()
     setting.add(THREE, "a")
     setting.add(ONE, "b")
@@ -96,7 +96,7 @@ async def test_a_frame_excludes_posts_made_much_later_than_its_first() -> None:
     assert setting.take() == ["b"]
 
 
-async def test_frames_of_already_answered_posts_are_not_sent() -> None:
+async def test_frames_of_completed_posts_are_not_sent() -> None:
     setting = Harness()
     setting.add(ONE, "a")
     setting.begun[0].finish()

@@ -87,7 +87,7 @@ async def test_a_fast_async_iterable_fills_whole_frames(log: Log, client: AsyncC
     assert [len(frame.messages) for frame in log.frames][:2] == [FRAME_MESSAGES, FRAME_MESSAGES]
 
 
-async def test_a_slow_input_is_answered_as_it_comes(log: Log, client: AsyncClient) -> None:
+async def test_slow_input_is_acknowledged_as_it_comes(log: Log, client: AsyncClient) -> None:
     """The next message is read only when the one before it is in the log."""
     confirmed = asyncio.Event()
 
@@ -112,7 +112,9 @@ async def test_caller_ids_and_headers_are_kept(log: Log, client: AsyncClient) ->
     assert second.id == frame.messages.ids[1]
 
 
-async def test_results_keep_input_order_despite_reordered_answers(server: ScriptedServer, client: AsyncClient) -> None:
+async def test_results_keep_input_order_despite_reordered_responses(
+    server: ScriptedServer, client: AsyncClient
+) -> None:
     large = [b"%d" % index * FRAME_BYTES for index in range(3)]
     batches = asyncio.ensure_future(all_posted_async(client.post_many(large)))
     call = await server.call()
@@ -170,7 +172,7 @@ async def test_each_message_has_a_result_and_an_invalid_one_stops_no_other(
         assert [each.offset for each in results] == [1, 99, 2, None, 3, None, 4]
 
 
-async def test_a_frame_that_was_lost_is_sent_again_whole(server: ScriptedServer, client: AsyncClient) -> None:
+async def test_lost_frame_is_resent_in_full(server: ScriptedServer, client: AsyncClient) -> None:
     results = asyncio.ensure_future(all_posted_async(client.post_many(["a", "b", "c"])))
     call = await server.call()
     lost = await call.frame()
@@ -242,7 +244,7 @@ async def test_bulk_and_single_posts_share_the_stream(server: ScriptedServer, cl
     assert posted.offset == 4
 
 
-async def test_a_full_disk_ends_a_bulk_post_at_once(server: ScriptedServer, client: AsyncClient) -> None:
+async def test_full_disk_ends_a_bulk_post_immediately(server: ScriptedServer, client: AsyncClient) -> None:
     server.on_frame = lambda call, frame: call.reject(frame, StorageFull("disk full"))
     posting = client.post_many([bytes(FRAME_BYTES)] * 100)
     assert [type(each) for each in await soon(anext(posting))] == [StorageFull]

@@ -68,12 +68,12 @@ async def test_the_top_is_cut_last(has_planted_bug: bool) -> None:
 
 
 @pytest.mark.parametrize("step", [1, 2, 9])
-async def test_ties_have_one_order_and_none_is_no_text(step: int) -> None:
+async def test_tie_order_is_deterministic_and_none_is_not_a_string(step: int) -> None:
     counts = await count_all(BY_USER, Log([None, "b", "z", "", "a", "z"], step=step).count)
     assert [row.values for row in counts.rows] == [("z",), ("",), ("a",), ("b",), (None,)]
 
 
-async def test_with_buckets_the_top_is_that_of_all_together() -> None:
+async def test_top_values_are_ranked_across_all_buckets() -> None:
     request = count_request(Filter(), by=["user"], every=timedelta(milliseconds=3))
     counts = await count_all(request, Log("aaxbbxccx", step=2).count, top=2)
     rows = [(row.time_ms, *row.values, row.count) for row in counts.rows]
@@ -87,7 +87,7 @@ async def test_the_rarest_values_come_first(rarest: int, values: str) -> None:
     assert (counts.total, counts.distinct) == (6, 3)
 
 
-async def test_with_buckets_the_rarest_are_those_of_all_together() -> None:
+async def test_rarest_values_are_ranked_across_all_buckets() -> None:
     request = count_request(Filter(), by=["user"], every=timedelta(milliseconds=3))
     counts = await count_all(request, Log("aaxxxc", step=2).count, rarest=2)
     assert counts.rows == (CountRow(0, ("a",), 2), CountRow(3, ("c",), 1))
@@ -122,7 +122,7 @@ async def test_a_drop_midway_never_leaves_a_hole() -> None:
         (Filter(since_ms=5, clock="event"), None, True),
     ],
 )
-async def test_dropped_records_get_a_note_if_they_might_match(
+async def test_deleted_records_that_might_match_produce_hint(
     match: Filter, from_offset: int | None, has_note: bool
 ) -> None:
     log = Log("aabbcc", step=9, begins=[4])
@@ -159,7 +159,7 @@ async def test_too_many_values_fail_also_with_a_top(count: int, width: int, limi
         ({}, {"rarest": 1}),
     ],
 )
-async def test_invalid_arguments_are_refused(options: dict[str, Any], cut: dict[str, Any]) -> None:
+async def test_invalid_arguments_are_rejected(options: dict[str, Any], cut: dict[str, Any]) -> None:
     with pytest.raises(BadRequest):
         await count_all(count_request(Filter(), **options), Log("a", step=1).count, **cut)
 

@@ -55,7 +55,7 @@ async def error_of(post: asyncio.Task[Posted]) -> ServiceError:
 
 
 async def conflicting(server: ScriptedServer, client: AsyncClient) -> tuple[asyncio.Task[Posted], PostCall]:
-    """A post of "hello" under the id "a" that the server has answered with a conflict."""
+    """Post "hello" with ID "a" and have the server respond with a conflict."""
     post = asyncio.create_task(client.post("hello", id="a"))
     call = await server.call()
     call.respond(FrameResult((await call.frame()).sequence, errors=((0, CONFLICT),)))
@@ -119,7 +119,7 @@ async def test_an_oversized_ciphertext_error_gives_both_sizes(server: ScriptedSe
     assert [str(each) for each in await anext(client.post_many([b"x" * 900]))] == [str(error)]
 
 
-async def test_a_ciphertext_above_the_hard_limit_is_refused_before_encryption(client: AsyncClient) -> None:
+async def test_ciphertext_above_the_hard_limit_is_rejected_before_encryption(client: AsyncClient) -> None:
     with pytest.raises(
         TooLarge, match=r"50331648 bytes grows to 67108964 bytes when encrypted, .* hard limit of 67108864"
     ):

@@ -67,7 +67,7 @@ def test_runs_and_errors_in_any_order_are_matched_to_their_messages() -> None:
         FrameResult(1, (Run(0, 1, 5, False),), ((2, IdConflict()),)),
     ],
 )
-def test_a_result_that_misses_or_repeats_a_message_is_refused(result: FrameResult) -> None:
+def test_result_that_misses_or_repeats_a_message_is_rejected(result: FrameResult) -> None:
     with pytest.raises(PeerError, match="frame 1"):
         outcomes_of(["a", "b"], result)
 
@@ -88,7 +88,7 @@ async def test_a_cancelled_caller_does_not_affect_the_others() -> None:
     assert frame.waiters[1].result() == Posted("b", 2, False, 2)
 
 
-async def test_only_the_first_answer_to_a_frame_counts() -> None:
+async def test_only_the_first_response_to_a_frame_counts() -> None:
     frame = bulk_frame("a")
     frame.settle([Posted("a", 1, False, 2)])
     frame.fail(Unavailable())
@@ -178,7 +178,7 @@ async def test_headers_are_sent_only_when_a_message_has_any() -> None:
 
 
 @pytest.mark.parametrize("kind", SERVICE_ERRORS.values())
-async def test_a_refusal_never_says_not_applied_after_an_uncertain_attempt(kind: type[ServiceError]) -> None:
+async def test_rejection_never_says_not_applied_after_an_uncertain_attempt(kind: type[ServiceError]) -> None:
     frame = calls_frame("a")
     assert final_error(frame, kind(), 0).applied is kind.applied
     frame.maybe_applied = True
@@ -188,7 +188,7 @@ async def test_a_refusal_never_says_not_applied_after_an_uncertain_attempt(kind:
         assert final_error(frame, kind(), 0).applied is kind.applied
 
 
-async def test_a_timeout_without_an_uncertain_attempt_raises_the_last_refusal() -> None:
+async def test_timeout_without_an_uncertain_attempt_raises_the_last_rejection() -> None:
     frame = calls_frame("a")
     nothing = timeout_error(frame, None)
     assert (type(nothing), nothing.applied) == (Unavailable, Applied.NO)
@@ -196,7 +196,7 @@ async def test_a_timeout_without_an_uncertain_attempt_raises_the_last_refusal() 
     assert (type(of_client), of_client.message) == (Unauthorized, "who?")
 
 
-async def test_a_timeout_with_an_unanswered_attempt_is_unknown_and_names_the_refusal() -> None:
+async def test_timeout_with_pending_attempt_is_unknown_and_names_rejection() -> None:
     frame = calls_frame("a")
     frame.maybe_applied = True
     error = timeout_error(frame, NotMaster("not me"))

@@ -27,7 +27,7 @@ def coded(text: str = "new wording", *, field: str = "a") -> pb.Explanation:
     return pb.Explanation(notes=OLD.notes, hints=[pb.Hint(code="wrong_type", text=text, values={"field": field})])
 
 
-def test_json_contains_each_hint_as_a_note_and_with_its_code() -> None:
+def test_json_lists_each_hint_in_notes_field_and_with_its_code() -> None:
     fields = explanation_json(explanation_of(coded()))
     assert fields["notes"] == ["new wording"]
     assert fields["hints"] == [{"code": "wrong_type", "text": "new wording", "values": {"field": "a"}}]

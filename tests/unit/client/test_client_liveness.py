@@ -37,7 +37,7 @@ def client_of(servers: list[ScriptedServer]) -> AsyncClient:
 
 
 async def is_asked_again(server: ScriptedServer) -> None:
-    """Return when the client has acted on the server's current answer."""
+    """Wait until the client has acted on the server's current response."""
     wanted = server.streams + 2
 
     async def asked() -> bool:
@@ -96,7 +96,7 @@ async def test_an_idle_stream_triggers_no_status_requests(servers: list[Scripted
     assert [server.streams for server in servers] == [1, 0, 0]
 
 
-async def test_a_replaced_master_is_left_even_if_it_answers_other_posts(
+async def test_client_leaves_replaced_master_that_still_responds_to_posts(
     servers: list[ScriptedServer],
 ) -> None:
     servers[0].epoch = 3

@@ -74,7 +74,9 @@ async def error_of(post: asyncio.Task[Posted]) -> ServiceError:
     return caught.value
 
 
-async def test_concurrent_posts_share_a_frame_and_get_separate_answers(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_concurrent_posts_share_a_frame_and_get_separate_responses(
+    a: ScriptedServer, client: AsyncClient
+) -> None:
     posts = posting(client, "x", "y", "z")
     call = await a.call()
     frame = await call.frame()
@@ -88,7 +90,7 @@ async def test_concurrent_posts_share_a_frame_and_get_separate_answers(a: Script
     ]
 
 
-async def test_all_frames_go_on_one_stream_and_may_be_answered_in_any_order(
+async def test_all_frames_go_on_one_stream_and_may_be_acknowledged_in_any_order(
     a: ScriptedServer, client: AsyncClient
 ) -> None:
     [first] = posting(client, "x")
@@ -153,7 +155,7 @@ async def test_posts_follow_a_redirect_from_a_worker_to_the_master(
     await soon(worker.half_closed.wait())
 
 
-async def test_frames_still_waiting_on_the_old_master_get_their_answers_from_it(
+async def test_frames_still_waiting_on_the_old_master_get_their_responses_from_it(
     a: ScriptedServer, b: ScriptedServer, client: AsyncClient
 ) -> None:
     [old] = posting(client, "old", concern=3)
@@ -212,7 +214,7 @@ async def test_no_listener_means_unavailable_and_not_applied(a: ScriptedServer) 
     assert a.address in error.message
 
 
-async def test_refusals_until_the_timeout_mean_not_applied(a: ScriptedServer) -> None:
+async def test_rejections_until_the_timeout_mean_not_applied(a: ScriptedServer) -> None:
     refused: list[PostFrame] = []
 
     def refuse(call: PostCall, frame: PostFrame) -> None:
@@ -226,7 +228,7 @@ async def test_refusals_until_the_timeout_mean_not_applied(a: ScriptedServer) ->
     assert len(refused) >= 2
 
 
-async def test_a_refused_message_is_not_resent_just_before_its_deadline(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_rejected_message_is_not_resent_just_before_its_deadline(a: ScriptedServer, client: AsyncClient) -> None:
     """The outcome is known now. With another attempt in flight at the deadline, it would be unknown."""
     client._start_poster(PostTiming(min_retry_left_s=60.0))
     [post] = posting(client, "x")
@@ -236,7 +238,7 @@ async def test_a_refused_message_is_not_resent_just_before_its_deadline(a: Scrip
     assert (type(error), error.applied) == (Unavailable, Applied.NO)
 
 
-async def test_no_answer_in_time_is_an_unknown_outcome(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_no_response_in_time_is_an_unknown_outcome(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x", timeout_s=SHORT_S)
     await (await a.call()).frame()
     error = await error_of(post)
@@ -251,7 +253,7 @@ async def test_an_unknown_outcome_carries_the_message_id(a: ScriptedServer, clie
     assert [error.id] == frame.messages.ids
 
 
-async def test_a_lost_attempt_stays_unknown_after_refusals_by_other_nodes(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_lost_attempt_stays_unknown_after_rejections_by_other_nodes(a: ScriptedServer, b: ScriptedServer) -> None:
     async with AsyncClient([a.address, b.address], token="", timeout_s=SHORT_S) as client:
         [post] = posting(client, "x")
         await (await a.call()).frame()
@@ -261,7 +263,7 @@ async def test_a_lost_attempt_stays_unknown_after_refusals_by_other_nodes(a: Scr
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
 
 
-async def test_a_final_refusal_after_a_lost_attempt_is_an_unknown_outcome(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_final_rejection_after_a_lost_attempt_is_an_unknown_outcome(a: ScriptedServer, b: ScriptedServer) -> None:
     async with client_without_probes(a, b) as client:
         [post] = posting(client, "x")
         await (await a.call()).frame()
@@ -273,7 +275,7 @@ async def test_a_final_refusal_after_a_lost_attempt_is_an_unknown_outcome(a: Scr
 
 
 @pytest.mark.parametrize("kind", [StorageFull, Unauthorized, IdConflict, BadRequest, TooLarge])
-async def test_a_permanent_refusal_is_raised_at_once(
+async def test_permanent_rejection_is_raised_immediately(
     a: ScriptedServer, client: AsyncClient, kind: type[ServiceError]
 ) -> None:
     [post] = posting(client, "x")
@@ -305,7 +307,7 @@ async def test_a_post_without_a_timeout_waits_out_a_full_disk_and_a_missing_node
     assert await client.delay_reason() is None
 
 
-async def test_refused_frames_are_resent_in_order(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_rejected_frames_are_resent_in_order(a: ScriptedServer, client: AsyncClient) -> None:
     posts = posting(client, "x")
     call = await a.call()
     frames = [await call.frame()]
@@ -380,7 +382,7 @@ async def test_only_retryable_messages_are_resent(a: ScriptedServer, client: Asy
     assert [(await soon(x)).offset, (await soon(z)).offset] == [6, 7]
 
 
-async def test_an_unknown_outcome_stays_unknown_after_later_refusals(a: ScriptedServer) -> None:
+async def test_unknown_outcome_stays_unknown_after_later_rejections(a: ScriptedServer) -> None:
     def fail_first(call: PostCall, frame: PostFrame) -> None:
         if frame.sequence == 1:
             call.respond(FrameResult(frame.sequence, errors=((0, OutcomeUnknown("stopped")),)))
@@ -406,7 +408,7 @@ async def test_a_rate_limited_client_pauses_for_the_requested_time(a: ScriptedSe
     await soon(asyncio.gather(post, later))
 
 
-async def test_a_pause_longer_than_the_timeout_fails_at_once(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_pause_longer_than_the_timeout_fails_immediately(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x", timeout_s=5.0)
     call = await a.call()
     call.reject(await call.frame(), RateLimited("come back later", retry_after_s=60))
@@ -441,12 +443,12 @@ async def test_a_message_awaiting_retry_survives_many_distinct_timeouts(a: Scrip
     a.on_frame = lambda call, frame: call.accept(frame)
     call.reject(refused, InternalError("a bug"))
     [probe] = posting(client, "probe", concern=1)
-    await soon(probe)  # the refusal was heard before this
+    await soon(probe)  # the rejection has arrived by now
     await soon(asyncio.gather(*(client.post("y", timeout_s=20.0 + index) for index in range(100))))
     assert (await soon(post)).id == "x"
 
 
-async def test_a_wrong_token_fails_all_waiting_posts_at_once(a: ScriptedServer) -> None:
+async def test_wrong_token_fails_all_waiting_posts_immediately(a: ScriptedServer) -> None:
     a.reject_streams = Unauthorized("who are you?")
     async with AsyncClient(a.address, token="wrong") as client:
         posts = [*posting(client, "x", concern=1), *posting(client, "y", concern=2)]
@@ -464,7 +466,7 @@ async def test_frames_are_sent_even_if_the_server_sends_no_greeting(a: ScriptedS
     assert (await soon(post)).offset == 3
 
 
-async def test_an_answer_that_comes_too_late_is_ignored(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_response_that_comes_too_late_is_ignored(a: ScriptedServer, client: AsyncClient) -> None:
     call, late = await _time_out(a, client)
     [post] = posting(client, "y")
     fresh = await call.frame()
@@ -486,7 +488,7 @@ async def _time_out(a: ScriptedServer, client: AsyncClient) -> tuple[PostCall, P
 
 
 @pytest.mark.parametrize("clock_step_s", [1e-9, 0.25], ids=["fine-clock", "coarse-clock"])
-async def test_the_client_moves_on_from_a_node_that_never_answers(
+async def test_client_moves_on_from_a_node_that_never_responds(
     clock_step_s: float, a: ScriptedServer, b: ScriptedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This also holds if the greeting and the first frame have the same loop time."""
@@ -580,7 +582,7 @@ async def test_text_headers_and_a_generated_id_reach_the_server(a: ScriptedServe
     assert len(posted.id) == 36
 
 
-async def test_an_invalid_message_is_refused_before_sending(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_invalid_message_is_rejected_before_sending(a: ScriptedServer, client: AsyncClient) -> None:
     for wrong in (
         client.post("x", id=""),
         client.post("x", id="replicad:x"),
@@ -637,7 +639,7 @@ async def test_the_error_says_why_a_redirect_target_is_unreachable(a: ScriptedSe
     assert "n2 is a worker; the master is n1, which is not responding: " in error.message
 
 
-async def test_a_message_too_large_for_grpc_is_refused_and_blocks_no_other(a: ScriptedServer) -> None:
+async def test_message_too_large_for_grpc_is_rejected_and_blocks_no_other(a: ScriptedServer) -> None:
     """gRPC would end the whole stream, including the other frames on it."""
     a.receive_bytes = 1 << 20
     await a.stop()

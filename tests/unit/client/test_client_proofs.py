@@ -26,7 +26,7 @@ POLICY = (VECTORS / "policy").read_text()
 
 
 def answering(response: pb.CheckpointResponse | pb.PolicyResponse) -> Any:
-    """Return nodes that give this answer to every call."""
+    """Return fake nodes that send ``response`` to every request."""
 
     class Liar:
         async def call(self, *_: object, **__: object) -> object:
@@ -37,7 +37,7 @@ def answering(response: pb.CheckpointResponse | pb.PolicyResponse) -> Any:
     return Liar()
 
 
-async def test_a_repeated_checkpoint_is_refused_after_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_repeated_checkpoint_is_rejected_after_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     saved, policy = parse_receipt((VECTORS / "receipt.tlog-proof").read_bytes()).checkpoint, parse_policy(POLICY)
     nodes, times_s = answering(pb.CheckpointResponse(checkpoint=saved.note)), policy.verify(saved).cosigners.values()
     monkeypatch.setattr(time, "time", lambda: min(times_s) + 600)
@@ -57,7 +57,7 @@ async def test_a_repeated_checkpoint_is_refused_after_ten_minutes(monkeypatch: p
     ],
     ids=["invalid", "control characters", "no quorum", "too few"],
 )
-async def test_an_invalid_or_weaker_policy_is_refused(text: str, cosigners: int, check: str) -> None:
+async def test_invalid_or_weaker_policy_is_rejected(text: str, cosigners: int, check: str) -> None:
     assert await proofs.policy(answering(pb.PolicyResponse(policy=POLICY)), 2) == POLICY
     with pytest.raises(VerificationError) as raised:
         await proofs.policy(answering(pb.PolicyResponse(policy=text)), cosigners)
@@ -73,7 +73,7 @@ def checkpoint_of(log: Hashes, size: int) -> Checkpoint:
 
 
 def node(*logs: Hashes, size: int, growth: int = 0, lies: bool = False, others: tuple[Any, ...] = ()) -> Any:
-    """Return a node that answers from these logs in turn. Its log grows after each answer."""
+    """Return a node that responds from each of ``logs`` successively. Its log grows after each response."""
     answers = 0
 
     async def answer(_: object, request: pb.CheckpointRequest) -> pb.CheckpointResponse:
@@ -97,7 +97,7 @@ async def test_another_node_makes_up_for_a_wrong_proof_also_while_the_log_grows(
 
 @pytest.mark.parametrize("size", [7, 8, 11])
 @pytest.mark.parametrize("logs", [(LOG,), (FORK,), (LOG, FORK)], ids=["saved side", "other side", "two-faced"])
-async def test_no_answer_of_another_node_hides_a_fork(logs: tuple[Hashes, ...], size: int) -> None:
+async def test_response_from_another_node_cannot_hide_fork(logs: tuple[Hashes, ...], size: int) -> None:
     forked = node(FORK, size=size, others=(node(*logs, size=20),))
     with pytest.raises(VerificationError, match="is not an extension of") as raised:
         await proofs.checkpoint(forked, cosigners=0, policy=None, since=checkpoint_of(LOG, 7))
@@ -123,7 +123,7 @@ async def test_a_smaller_checkpoint_is_excused_only_if_it_is_older_and_of_the_sa
             await check(log, later_s=later_s)
 
 
-async def test_a_refusal_to_prove_stands_unless_another_node_proves() -> None:
+async def test_declined_proof_stands_unless_another_node_supplies_it() -> None:
     saved = checkpoint_of(LOG, 7)
     refusing = node(LOG, size=9, others=(node(LOG, size=9),))
     refusing.call_for_cosignatures = AsyncMock(side_effect=OffsetExpired("dropped"))

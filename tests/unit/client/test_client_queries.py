@@ -111,7 +111,7 @@ async def test_after_a_failover_the_next_node_counts_the_rest_of_the_same_log(tw
     assert (request.from_offset, request.before_offset, request.min_offset) == (4, 9, 8)
 
 
-async def test_a_later_page_can_add_a_note(two: Servers) -> None:
+async def test_later_page_can_add_a_hint(two: Servers) -> None:
     one, _, client = two
     first = page(records=UNFILTERED[:1], next_offset=1, has_more=True, explanation=EXPLAINED)
     one.scripts = [[first], [page(next_offset=2, explanation=pb.Explanation(has_undated=True))]]
@@ -151,7 +151,7 @@ async def test_an_empty_list_says_if_all_nodes_are_stale(two: Servers) -> None:
     assert "not in sync" in reported[-1].notes[0]
 
 
-async def test_no_answer_continues_with_another_time_of_events(two: Servers) -> None:
+async def test_event_time_results_fail_if_event_time_settings_change(two: Servers) -> None:
     one, _, client = two
     before = pb.Explanation(uses_event_time=True, event_time_fields=["created"])
     after = pb.Explanation(uses_event_time=True)
@@ -173,7 +173,7 @@ async def test_no_answer_continues_with_another_time_of_events(two: Servers) -> 
         await client.count(clock="event")
 
 
-def test_other_answers_continue_with_another_time_of_events() -> None:
+def test_other_results_continue_if_event_time_settings_change() -> None:
     earlier = Explanation("a:b", "arrival")
     assert explanation_of(pb.Explanation(event_time_fields=["created"]), earlier) == earlier
 
@@ -205,9 +205,7 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
         (Filter(query="a:1", since_ms=5, until_ms=5), pb.Explanation(has_exact_values=True), ["empty_time_range"]),
     ],
 )
-async def test_an_empty_answer_gets_only_advice_that_fits(
-    match: Filter, message: pb.Explanation, codes: list[str]
-) -> None:
+async def test_empty_result_gets_only_relevant_hints(match: Filter, message: pb.Explanation, codes: list[str]) -> None:
     finds_nothing = AsyncMock(return_value=pb.ListResponse(explanation=EXPLAINED))
     hints = await further_hints(match, explanation_of(message), finds_nothing, is_empty=True)
     assert [hint.code for hint in hints] == codes

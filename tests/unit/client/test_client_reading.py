@@ -109,7 +109,7 @@ async def test_last_at_level_local_counts_the_records_on_disk(a: ScriptedServer,
     assert await offsets(client.list(last=2, level="local", include_system=True)) == [3, 4]
 
 
-async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_tail_starts_with_the_last_records_or_with_none(a: ScriptedServer, client: AsyncClient) -> None:
     second = log(3, 2)[1]
     a.scripts += [[list_response(commit_size=5)], [list_response(), list_response(second)]]
     assert await first_offsets(client.tail(last=2, include_system=True), 2) == [3, 4]
@@ -215,7 +215,9 @@ async def test_reads_stay_with_the_address_that_works(a: ScriptedServer, b: Scri
 
 
 @pytest.mark.parametrize("error", [OffsetExpired("gone", offset=9), BadRequest("no")])
-async def test_a_permanent_error_is_raised_at_once(a: ScriptedServer, client: AsyncClient, error: ServiceError) -> None:
+async def test_permanent_error_is_raised_immediately(
+    a: ScriptedServer, client: AsyncClient, error: ServiceError
+) -> None:
     a.scripts += [[error], [error]]
     with pytest.raises(type(error), match=error.message) as caught:
         await offsets(client.list(0))
@@ -225,7 +227,7 @@ async def test_a_permanent_error_is_raised_at_once(a: ScriptedServer, client: As
 
 
 @pytest.mark.parametrize("tails", [True, False])
-async def test_records_damaged_on_every_node_end_a_read_with_the_resume_offset(
+async def test_records_corrupt_on_every_node_end_a_read_with_the_resume_offset(
     a: ScriptedServer, b: ScriptedServer, tails: bool
 ) -> None:
     first, _, _ = log(3, 1, 2)
@@ -377,7 +379,7 @@ async def test_leaving_a_tail_ends_the_call_on_the_server(a: ScriptedServer, cli
     await soon(left.wait())
 
 
-async def test_invalid_arguments_are_refused_at_once(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_invalid_arguments_are_rejected_immediately(a: ScriptedServer, client: AsyncClient) -> None:
     wrong: list[Callable[[], object]] = [
         lambda: client.list(-1),
         lambda: client.list(1 << 63),
@@ -402,7 +404,7 @@ async def test_an_interrupted_list_by_time_is_not_ended_by_a_lagging_node(a: Scr
     assert [(each.HasField("min_offset"), each.min_offset) for each in b.requests] == [(True, 3)]
 
 
-async def test_closing_ends_reads_with_a_client_error_and_refuses_new_ones(a: ScriptedServer) -> None:
+async def test_closing_ends_reads_with_a_client_error_and_rejects_new_ones(a: ScriptedServer) -> None:
     [body] = log(1)
 
     async def waits(_: object) -> AsyncIterator[bytes | ServiceError]:

@@ -31,7 +31,7 @@ async def b() -> AsyncIterator[ScriptedServer]:
 
 
 def answers(server: ScriptedServer, *, master: str, outcome: Any) -> None:
-    """Script the server's master address and its answer to a lookup by id."""
+    """Script the server's master address and its response to an ID lookup."""
 
     def unary(request: Any) -> Any:
         if isinstance(request, log_pb2.StatusRequest):
@@ -115,7 +115,7 @@ async def test_outcome_asks_the_master_first(a: ScriptedServer, b: ScriptedServe
     assert (asked(a), asked(b)) == ([], ["x"])
 
 
-async def test_an_id_that_the_master_lacks_is_not_found(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_id_missing_from_master_is_not_found(a: ScriptedServer, b: ScriptedServer) -> None:
     answers(a, master=b.address, outcome=HERE)
     answers(b, master=b.address, outcome=NotFound("not in the log"))
     async with AsyncClient([a.address, b.address], token="") as client:
@@ -171,7 +171,7 @@ async def test_a_worker_redirects_to_the_master(a: ScriptedServer, b: ScriptedSe
         assert (await client.outcome("x")).offset == 7
 
 
-async def test_a_last_attempt_without_an_answer_does_not_hide_the_cause() -> None:
+async def test_last_attempt_without_a_response_does_not_hide_the_cause() -> None:
     busy = Unavailable("busy")
     busy.from_node = True
     attempt = AsyncMock(side_effect=[busy, Unavailable("Deadline Exceeded")])

@@ -51,7 +51,7 @@ def test_each_address_is_tried_once_without_delay_and_then_with_backoff() -> Non
     assert [delay for delay, _ in steps] == [0.0, 0.0, 0.0, FIRST_DELAY_S, 2 * FIRST_DELAY_S]
 
 
-def test_a_redirect_is_followed_at_once_even_to_an_unconfigured_address() -> None:
+def test_redirect_is_followed_immediately_even_to_an_unconfigured_address() -> None:
     way = route("a", "b")
     assert way.failed("elsewhere") == 0.0
     assert way.current == "elsewhere"
@@ -80,7 +80,7 @@ def test_a_redirect_loop_does_not_cause_busy_retries() -> None:
     assert delays[2:] == [next_delay(attempt, Highest()) for attempt in range(6)]
 
 
-def test_delays_stay_short_during_an_election_and_a_new_master_is_tried_at_once() -> None:
+def test_delays_stay_short_during_an_election_and_a_new_master_is_tried_immediately() -> None:
     way = route("a", "b", "c")
     assert max(way.failed(fast_retry=way.current == "b") for _ in range(30)) == 0.05
     assert max(way.failed() for _ in range(4)) == 1.0

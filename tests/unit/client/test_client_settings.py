@@ -47,7 +47,7 @@ def test_a_token_is_sent_to_a_remote_host_only_with_tls() -> None:
 
 
 @pytest.mark.parametrize("token", ["secret\n", "se cret", "secr\xe9t", "\tsecret", "secret\x7f"])
-def test_an_invalid_token_is_refused_and_not_shown(token: str) -> None:
+def test_invalid_token_is_rejected_and_not_shown(token: str) -> None:
     for kind in (AsyncClient, Client):
         with pytest.raises(ValueError, match=r"^the token contains .*the token alone") as caught:
             kind("127.0.0.1:1", token=token)
@@ -86,7 +86,7 @@ def test_an_incomplete_set_of_tls_files_names_the_missing_one(files: dict[str, s
     "addresses",
     ["", ",", "host", "host:", ":1", "host:port", "127.0.0.1:99999", "a:0", "a:²", "::1:5", "a b:1", []],
 )
-def test_an_invalid_address_is_refused(addresses: Any) -> None:
+def test_invalid_address_is_rejected(addresses: Any) -> None:
     with pytest.raises(ValueError, match=r"HOST:PORT"):
         make_settings(addresses, token=None, timeout_s=1, write_concern=None, env={})
 

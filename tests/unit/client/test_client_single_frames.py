@@ -29,7 +29,7 @@ Response = list[FrameResult] | ServiceError  # an empty list accepts the stream,
 
 
 class Node:
-    """Stands for the connections, the connection and the stream. It answers the public method with RESULT."""
+    """A fake connection pool, connection and stream in one. The public method responds with RESULT."""
 
     address = ADDRESS
     is_ready = True

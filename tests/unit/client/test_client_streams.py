@@ -62,7 +62,7 @@ def test_an_invalid_stream_never_means_all(stream: Any) -> None:
 
 
 @pytest.mark.parametrize("streams", [None, [], ["hr"], ["billing", "hr"]])
-def test_an_answer_for_other_streams_is_refused(streams: list[str] | None) -> None:
+def test_response_for_other_streams_is_rejected(streams: list[str] | None) -> None:
     response = pb.TailResponse.FromString(tailed(streams))
     with pytest.raises(Unavailable, match="upgrade"):
         check_explained(pb.Filter(streams=["billing"]), response)
@@ -85,7 +85,7 @@ async def test_a_scan_does_not_resume_as_a_search(node: ScriptedServer, client: 
         await soon(anext(client.tail()))
 
 
-async def test_a_new_limit_costs_one_refusal_and_no_answer(node: ScriptedServer, client: AsyncClient) -> None:
+async def test_new_limit_causes_one_rejection_and_loses_no_response(node: ScriptedServer, client: AsyncClient) -> None:
     await client.principal()
     node.principal.streams.append("hr")
     page = pb.ListResponse(

@@ -54,7 +54,7 @@ class Log:
         self.size += len(frame.messages)
 
 
-async def test_a_post_blocks_until_it_is_answered(server: ScriptedServer, client: Client) -> None:
+async def test_post_blocks_until_it_is_acknowledged(server: ScriptedServer, client: Client) -> None:
     Log(server)
     first = await asyncio.to_thread(client.post, "x", id="a", headers={"k": "v"}, write_concern=2, timeout_s=5)
     second = await asyncio.to_thread(client.post, b"y")
@@ -69,7 +69,7 @@ async def test_a_record_is_posted_again_under_its_id(server: ScriptedServer, cli
     assert [frame.write_concern for frame in log.frames] == ["2"]
 
 
-async def test_posts_of_many_threads_each_get_their_own_answer(server: ScriptedServer, client: Client) -> None:
+async def test_posts_of_many_threads_each_get_their_own_response(server: ScriptedServer, client: Client) -> None:
     Log(server)
     results: dict[str, int] = {}
 
@@ -143,7 +143,7 @@ async def test_status_and_outcome_work(server: ScriptedServer, client: Client) -
     assert (await asyncio.to_thread(client.outcome, "x")).offset == 4
 
 
-async def test_a_closed_client_stops_its_thread_and_refuses_calls(server: ScriptedServer) -> None:
+async def test_closed_client_stops_its_thread_and_rejects_calls(server: ScriptedServer) -> None:
     client = Client(server.address, token="")
     posting = asyncio.create_task(asyncio.to_thread(client.post, "x"))
     await (await server.call()).frame()

@@ -45,7 +45,7 @@ async def test_lines_are_split_only_at_line_feeds() -> None:
     assert await lines_of_pipe(b"a\r\nb\x0b\n\n \xff\n") == [b"a\r", b"b\x0b", b"", b" \xff"]
 
 
-async def test_the_last_line_may_lack_its_line_feed() -> None:
+async def test_final_line_feed_is_optional() -> None:
     assert await lines_of_pipe(b"a\nb") == [b"a", b"b"]
     assert await lines_of_pipe(b"a\n") == [b"a"]
     assert await lines_of_pipe() == []
@@ -97,7 +97,7 @@ async def test_a_reader_that_waits_can_be_cancelled() -> None:
         os.close(reading)
 
 
-async def test_a_line_above_the_hard_limit_is_refused_before_it_fills_memory(tmp_path: Path) -> None:
+async def test_line_above_the_hard_limit_is_rejected_before_it_fills_memory(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"good\n" + b"x" * (2 << 20))
     with (tmp_path / "file").open("rb") as file, pytest.raises(TooLarge, match="the line is longer than 1 MiB"):
         await all_lines(file.fileno(), max_bytes=1 << 20)

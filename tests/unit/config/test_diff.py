@@ -218,7 +218,7 @@ def test_the_same_config_changes_nothing() -> None:
     assert (made.config, made.taken, made.need_restart) == (config(), (), ())
 
 
-def test_a_reload_that_conflicts_with_the_retained_values_is_refused() -> None:
+def test_reload_that_conflicts_with_the_retained_values_is_rejected() -> None:
     """Five nodes are enough for the write concern in the file, but the node runs with three."""
     five = [{**sample()["nodes"][0], "name": f"n{n}", "address": f"127.0.0.1:{n}"} for n in range(1, 6)]
     for node in five:

@@ -485,7 +485,7 @@ def test_the_default_write_concern_counts_only_voters() -> None:
     ]
 
 
-def test_all_errors_are_reported_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     mapping = sample(
         role="boss", listen="0.0.0.0:1", limits={"payload": "1MB", "nope": 1}, timeouts={"heartbeat": "1h"}, key=...
     )

@@ -52,7 +52,7 @@ def test_frames_get_offsets_in_arrival_order() -> None:
     ]
 
 
-def test_an_answer_waits_for_the_write_concern_and_reports_the_node_count() -> None:
+def test_response_waits_for_the_write_concern_and_reports_the_node_count() -> None:
     stage = PostStage()
     stage.post("a", w=2)
     stage.post("b", w=3)
@@ -81,7 +81,7 @@ def test_a_post_that_waits_for_nodes_keeps_no_payload() -> None:
 
 
 def test_a_large_looked_up_post_keeps_little_memory_per_message_while_it_waits() -> None:
-    """Ids that do not increase need a look-up. A run and an answer for each message would take megabytes."""
+    """Non-increasing IDs require a lookup. Keeping a run and a result per message would take megabytes."""
     ids = [f"{n:05}" for n in range(4000)]
     stage = with_a_log(*ids[:2000])
     stage.post(*ids[:2000], "a", *ids[2000:], w=3)
@@ -111,7 +111,7 @@ def test_a_batch_is_closed_at_its_byte_limit() -> None:
     assert stage.posts.queue_bytes == 400
 
 
-def test_beyond_the_limit_of_waiting_frames_posts_are_refused_until_one_is_answered() -> None:
+def test_beyond_the_limit_of_waiting_frames_posts_are_rejected_until_one_is_acknowledged() -> None:
     stage = PostStage(waiting_frames=2)
     stage.post("a")
     stage.post("b")
@@ -175,7 +175,7 @@ def test_an_id_that_the_disk_does_not_know_is_new() -> None:
     assert stage.sync() == ["answer #1: [0]@2 new, on 1"]
 
 
-def test_a_frame_of_which_the_disk_has_no_id_is_admitted_as_a_whole() -> None:
+def test_frame_with_only_new_ids_is_admitted_in_one_piece() -> None:
     stage = with_a_log("m")
     posted = messages("b", "z", "a")
     stage.record_effects(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored, now=0))
@@ -199,7 +199,7 @@ def test_no_id_is_new_if_the_lookup_fails(ids: list[str], in_record: bool, error
     assert not stage.posts.queued
 
 
-def test_a_frame_in_lookup_counts_as_queued_until_batched_or_answered() -> None:
+def test_frame_in_lookup_counts_as_queued_until_batched_or_completed() -> None:
     """Otherwise a client with ids that do not increase could fill the memory while the disk is slow."""
     stage = with_a_log("m")
     for message_id in ("a", "b", "m"):
@@ -296,7 +296,7 @@ def with_one_record(payload: bytes, headers: dict[str, str], *, author: str = "f
 
 
 def retried(stage: PostStage, payload: bytes, headers: dict[str, str]) -> str:
-    """The answer to frame 1, which posts "a" again."""
+    """Return the response to frame 1, which reposts "a"."""
     stage.post("a", payloads=[payload], headers=[headers] if headers else [])
     stage.disk()
     [answer] = stage.disk() or stage.reach(1)
@@ -377,7 +377,7 @@ def test_headers_distinguish_messages_within_a_frame() -> None:
     assert stage.sync() == ["answer #1: [0]@0 new, [2]@0 duplicate, [1] ID_CONFLICT applied=no @0, on 1"]
 
 
-def test_a_frame_with_only_conflicts_is_answered_at_once() -> None:
+def test_frame_with_only_conflicts_completes_immediately() -> None:
     stage = with_a_log("a")
     stage.post("a", "a", payloads=[b"x", b"y"])
     stage.disk()
@@ -445,7 +445,7 @@ def test_two_equal_frames_in_concurrent_lookup_are_written_once() -> None:
 
 
 def test_an_id_admitted_during_its_lookup_is_found_in_memory() -> None:
-    """The answer from disk is older than the record, so memory must keep the id meanwhile."""
+    """The disk lookup's result predates the record, so the ID must stay in memory in the meantime."""
     log = LogBuilder()
     log.add_messages(messages("m"))
     stage = PostStage(log=log, recent_ids=1)
@@ -469,7 +469,7 @@ def test_an_id_admitted_during_its_lookup_is_found_in_memory() -> None:
 
 
 def test_an_id_evicted_during_another_lookup_is_looked_up_too() -> None:
-    """The answer from disk holds only for the ids in the request."""
+    """A disk lookup's result is valid only for the requested IDs."""
     log = LogBuilder()
     log.add_messages(messages("m"))
     stage = PostStage(log=log, recent_ids=4)
@@ -492,7 +492,7 @@ def test_an_id_evicted_during_another_lookup_is_looked_up_too() -> None:
 # --- withdrawing queued messages --------------------------------------------------------------------------------
 
 
-def test_refused_messages_were_not_applied_and_their_ids_are_free_again() -> None:
+def test_rejected_messages_were_not_applied_and_their_ids_are_free_again() -> None:
     stage = PostStage()
     stage.post("a")
     stage.seal()
@@ -508,7 +508,7 @@ def test_refused_messages_were_not_applied_and_their_ids_are_free_again() -> Non
     assert stage.sync() == ["answer #3: [0]@1 new, on 1"]
 
 
-def test_duplicates_in_a_refused_frame_keep_waiting_for_their_write_concern() -> None:
+def test_duplicates_in_a_rejected_frame_keep_waiting_for_their_write_concern() -> None:
     stage = with_a_log("a")
     stage.post("a", "z", w=2)
     stage.disk()
@@ -518,7 +518,7 @@ def test_duplicates_in_a_refused_frame_keep_waiting_for_their_write_concern() ->
     assert stage.reach(1, 1) == ["answer #1: [0]@0 duplicate, [1] STORAGE_FULL applied=no, on 2"]
 
 
-def test_duplicates_in_a_refused_frame_time_out_normally() -> None:
+def test_duplicates_in_a_rejected_frame_time_out_normally() -> None:
     stage = with_a_log("a")
     stage.post("a", "z", w=2, deadline=7.0)
     stage.disk()
@@ -552,7 +552,7 @@ def test_a_retry_of_a_batched_message_is_not_reported_as_not_applied() -> None:
     assert stage.reach(1) == ["answer #2: [0]@0 duplicate, on 1"]
 
 
-def test_a_frame_waiting_for_a_sealed_and_a_refused_message_gets_both_results() -> None:
+def test_frame_waiting_for_a_sealed_and_a_rejected_message_gets_both_results() -> None:
     stage = PostStage()
     stage.post("a")
     stage.seal()
@@ -564,7 +564,7 @@ def test_a_frame_waiting_for_a_sealed_and_a_refused_message_gets_both_results() 
     ]
 
 
-def test_a_frame_in_lookup_survives_a_refusal_and_replaces_the_refused_message() -> None:
+def test_frame_in_lookup_survives_a_rejection_and_replaces_the_rejected_message() -> None:
     stage = with_a_log("m")
     stage.post("a")
     stage.post("z")
@@ -574,7 +574,7 @@ def test_a_frame_in_lookup_survives_a_refusal_and_replaces_the_refused_message()
     assert stage.sync() == ["answer #1: [0]@1 new, on 1"]
 
 
-def test_a_large_partly_refused_frame_gets_a_result_for_every_message() -> None:
+def test_large_partly_rejected_frame_gets_a_result_for_every_message() -> None:
     ids = [f"{n:05}" for n in range(300)]
     stage = with_a_log(*ids)
     stage.post(*ids, *(f"z{n:05}" for n in range(300)), *ids)
@@ -586,7 +586,7 @@ def test_a_large_partly_refused_frame_gets_a_result_for_every_message() -> None:
     assert [index for index, _ in stage.responses[1].errors] == list(range(300, 600))
 
 
-def test_a_conflict_with_a_message_of_the_same_frame_ends_when_that_is_refused() -> None:
+def test_conflict_with_a_message_of_the_same_frame_ends_when_that_is_rejected() -> None:
     stage = PostStage()
     stage.post("a", "a", payloads=[b"1", b"2"])
     assert stage.record_effects(stage.posts.reject_queued(FULL, tip=0)) == [
@@ -633,7 +633,7 @@ def test_conflicts_stay_conflicts_after_the_deadline() -> None:
 
 @pytest.mark.slow
 def test_a_large_partly_replicated_frame_times_out_quickly() -> None:
-    """Each message is a run of its own. Comparing them with each other once took seconds."""
+    """Each message forms a separate run. Comparing the runs pairwise used to take seconds."""
     ids = [f"{n:05}" for n in range(4096)]
     stage = with_a_log(*ids)
     stage.post(*(each for n in ids for each in (n, f"z{n}")), w=2, deadline=5.0)
@@ -663,7 +663,7 @@ def test_a_retry_whose_original_does_not_reach_the_disk_has_a_deadline_too() -> 
 # --- abandoning -------------------------------------------------------------------------------------------------
 
 
-def test_abandoning_answers_every_pending_frame_once() -> None:
+def test_abandoning_completes_every_pending_frame_once() -> None:
     stage = with_a_log("m")
     stage.post("z")  # admitted
     stage.post("a")  # held: the disk is asked
@@ -679,7 +679,7 @@ def test_abandoning_answers_every_pending_frame_once() -> None:
     assert stage.sync() == []
 
 
-def test_the_expected_size_counts_queued_messages_and_a_refused_id_stays_free() -> None:
+def test_expected_size_counts_queued_messages_and_a_rejected_id_stays_free() -> None:
     stage = PostStage()
     assert stage.post("a", expected_size=0) == []
     assert "UNAVAILABLE" in stage.post("b", expected_size=0)[0]

@@ -58,7 +58,7 @@ def test_the_result_is_always_confirmed_by_a_comparison() -> None:
         assert found == -1 or found in asked
 
 
-def test_an_answer_after_the_end_changes_nothing() -> None:
+def test_response_after_the_end_changes_nothing() -> None:
     common = PrefixSearch(low=0, high=4)
     common.report(True)
     common.report(False)
@@ -139,7 +139,7 @@ def test_peer_logs_that_diverge_below_the_lower_bound_do_not_agree() -> None:
     assert run(own, peer, low=3)[0] == 3
 
 
-def test_answers_about_another_size_are_ignored() -> None:
+def test_responses_about_another_size_are_ignored() -> None:
     own, peer = logs(common=2, own=8, peer=6)
     log = own_log(own)
     root_search = RootSearch("n2", 7, promise("n2", peer), low=0, high=6)
@@ -152,7 +152,7 @@ def test_answers_about_another_size_are_ignored() -> None:
 
 
 @pytest.mark.parametrize("own_first", [True, False])
-def test_answers_may_come_in_either_order(own_first: bool) -> None:
+def test_responses_may_come_in_either_order(own_first: bool) -> None:
     own, peer = logs(common=3, own=8, peer=6)
     own_root, peer_root = stored(own).root_at(3), stored(peer).root_at(3)
     root_search, log = RootSearch("n2", 7, promise("n2", peer), low=0, high=6), own_log(own)
@@ -167,7 +167,7 @@ def test_answers_may_come_in_either_order(own_first: bool) -> None:
     assert show_all(last) == ["disk: root at 4 for n2", "n2 < root? 4"]
 
 
-def test_a_finished_search_ignores_further_answers() -> None:
+def test_finished_search_ignores_further_responses() -> None:
     own, peer = logs(common=4, own=4, peer=4)
     root_search, log = RootSearch("n2", 7, promise("n2", peer), low=0, high=4), own_log(own)
     assert root_search.request_roots(log) == []

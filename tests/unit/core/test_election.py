@@ -54,13 +54,13 @@ def turn(lines: list[str]) -> str | None:
 
 
 def reply(script: WorkerScript, peer: str = "n3", **fields: Any) -> str | None:
-    """Let ``peer`` answer a PreVote; by default it grants. Returns the line for Lead if the worker campaigns."""
+    """Reply to a PreVote as ``peer``, granting it by default. Return the Lead line if the worker campaigns."""
     frame = PreVoteReply(peer, 1, "n1", 1, 4, granted=True, priority=1, start_id=3, asked_ms=int(script.now * 1000))
     return turn(script.feed(FrameArrived(peer, replace(frame, **fields))))
 
 
 def campaigns(script: WorkerScript, *, within_s: float = 3.0, **answer: Any) -> str | None:
-    """Let n3 answer every PreVote for ``within_s``. Returns the line for Lead if the worker campaigns."""
+    """Reply to every PreVote as n3 for ``within_s``. Return the Lead line if the worker campaigns."""
     ends = script.now + within_s
     while script.now < ends:
         script.now = min(max(script.now + 0.001, script.machine.wake_at()), ends)
@@ -152,7 +152,7 @@ def test_each_attempt_waits_a_different_fraction_of_a_heartbeat() -> None:
     assert len(delays_s) == 5
 
 
-def test_after_a_tie_with_a_node_that_answers_the_rank_decides() -> None:
+def test_after_a_tie_with_a_node_that_responds_the_rank_decides() -> None:
     script = last_master(promised=5, automatic=True)
     script.tick()
     reply(script, "n1", promised_epoch=5, promised_to="")
@@ -168,11 +168,11 @@ def test_a_worker_pre_votes_after_two_silent_heartbeats_and_later_drops_its_mast
 
 
 @pytest.mark.parametrize("answer", [{"node": "n1"}, {"asked_ms": 90_000}, {"partial": True}], ids=str)
-def test_a_misplaced_delayed_or_partial_answer_does_not_count(answer: dict[str, Any]) -> None:
+def test_misplaced_delayed_or_recovering_node_response_does_not_count(answer: dict[str, Any]) -> None:
     assert campaigns(follower(), **answer) is None
 
 
-def test_the_answer_of_a_non_voter_does_not_count() -> None:
+def test_response_of_a_non_voter_does_not_count() -> None:
     assert campaigns(follower(workers=("n1", "n3", "n4"), non_voters=frozenset({"n3"}))) is None
 
 
@@ -182,7 +182,7 @@ def test_a_starting_node_expects_a_master_unless_it_was_the_master() -> None:
     assert not grants(started(new_disk())), "a partial node never grants"
 
 
-def test_an_old_answer_does_not_count() -> None:
+def test_old_response_does_not_count() -> None:
     script = follower()
     script.down("n1#1")
     script.now += HEARTBEAT_S
@@ -191,7 +191,7 @@ def test_an_old_answer_does_not_count() -> None:
     assert turn(script.tick()) is None
 
 
-def test_a_stream_without_answers_is_renewed() -> None:
+def test_stream_without_responses_is_renewed() -> None:
     script = follower()
     script.down("n1#1")
     lines = []
@@ -201,7 +201,7 @@ def test_a_stream_without_answers_is_renewed() -> None:
     assert [line for line in lines if line.startswith("hang up")] == ["hang up n1: silent"]
 
 
-def test_an_answer_counts_only_while_its_stream_is_up() -> None:
+def test_response_counts_only_while_its_stream_is_up() -> None:
     script = follower()
     script.down("n1#1")
     script.now += HEARTBEAT_S
@@ -318,7 +318,7 @@ def test_no_request_replaces_an_open_master(event: Promote | FrameArrived, write
     assert "n1 is still the master" in script.machine.election.request_failure
 
 
-def test_a_promoted_node_gives_up_if_too_few_voters_answer() -> None:
+def test_promoted_node_gives_up_if_too_few_voters_respond() -> None:
     script = asked(Promote())
     script.tick(UNHEALTHY_S - 0.1)
     assert not script.machine.election.request_failure
@@ -342,14 +342,14 @@ def test_a_failed_promotion_does_not_keep_the_last_master_from_returning(accept_
     assert campaigns(script) == "become master above e4"
 
 
-def test_with_accept_data_loss_every_voter_must_answer() -> None:
+def test_with_accept_data_loss_every_voter_must_respond() -> None:
     script = asked(Promote(accept_data_loss=True))
     assert campaigns(script) is None
     assert "no response from n1" in script.machine.detail
     assert reply(script, "n1", partial=True) == f"{LEADS}, accept_data_loss"
 
 
-def test_the_target_of_a_switchover_waits_only_for_a_new_answer_of_the_old_master() -> None:
+def test_target_of_a_switchover_waits_only_for_a_new_response_of_the_old_master() -> None:
     script = asked(TIMEOUT_NOW)
     assert reply(script, "n1", granted=False, leads=True, asked_ms=99_990) is None
     assert reply(script, "n1", granted=False) == LEADS

@@ -26,7 +26,7 @@ from tests.support.script import opened
         ({"min_nodes": 4}, {"n2": Report(links_down=("n3",))}, 0),
     ],
 )
-def test_only_voters_that_could_elect_a_master_together_are_spare(
+def test_fault_tolerance_counts_only_voters_that_can_elect_a_master_together(
     changes: dict[str, object], reports: dict[str, Report], spare: int
 ) -> None:
     master = opened(voters=5, **{"automatic_failover": True, **changes}).machine

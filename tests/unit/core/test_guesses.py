@@ -45,7 +45,7 @@ def test_limit_spans_requests_and_ends_with_the_flood() -> None:
     assert not guess(stage, "till", [RIGHT]).errors
 
 
-def test_limit_spares_the_author_and_retries_by_other_principals() -> None:
+def test_limit_exempts_author_and_retries_by_other_principals() -> None:
     stage = stage_with_secret()
     guess(stage, "till", FLOOD)
     assert guess(stage, "shop", [*FLOOD, RIGHT]).runs

@@ -38,7 +38,7 @@ class Observer:
         return self.feed(FrameArrived(stream, frame))
 
 
-def test_a_node_introduces_itself_on_its_own_streams_and_answers_pings() -> None:
+def test_node_introduces_itself_on_own_streams_and_responds_to_pings() -> None:
     node = Observer("old")
     assert node.feed(PeerUp("n3")) + node.feed(PeerUp("n3#1")) == ["n3 < pre-vote of n1"]
     assert node.receive("n3", Ping(4)) + node.receive("old", Ping(5)) == [
@@ -48,7 +48,7 @@ def test_a_node_introduces_itself_on_its_own_streams_and_answers_pings() -> None
 
 
 @pytest.mark.parametrize("order", [("old", "young"), ("young", "old")])
-def test_the_younger_instance_is_refused_if_the_older_one_answers(order: tuple[str, str]) -> None:
+def test_younger_instance_is_rejected_if_the_older_one_responds(order: tuple[str, str]) -> None:
     node = Observer(*order)
     assert node.lines == ["old < ping 1"]
     node.receive("young", PREPARE)

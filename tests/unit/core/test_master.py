@@ -93,7 +93,7 @@ def test_records_carry_the_creation_time_of_their_batch() -> None:
 
 
 @pytest.mark.parametrize(("w", "order"), [(1, "n1"), (2, "n1 n2"), (2, "n1 n3"), (3, "n1 n2 n3"), (3, "n3 n2 n1")])
-def test_a_post_is_answered_only_when_its_write_concern_is_met(w: int, order: str) -> None:
+def test_post_is_acknowledged_only_when_its_write_concern_is_met(w: int, order: str) -> None:
     script = opened()
     script.post("a", w=w)
     nodes = order.split()
@@ -104,7 +104,7 @@ def test_a_post_is_answered_only_when_its_write_concern_is_met(w: int, order: st
 
 
 def answers(script: MasterScript, node: str) -> list[str]:
-    """The answers to posts when ``node`` has the whole log on disk."""
+    """Return the post responses sent once ``node`` has stored the entire log."""
     lines = script.disk() if node == "n1" else script.acks(node, script.machine.log.tip)
     return [line for line in lines if line.startswith("answer")]
 
@@ -132,7 +132,7 @@ def test_w3_waits_for_a_stopped_worker_while_w1_and_w2_continue() -> None:
         assert answers(script, "n2") == [f"answer #{w2}: [0]@{w2} new, on 2"]
 
 
-def test_w3_is_answered_when_the_worker_is_back_and_has_caught_up() -> None:
+def test_w3_is_acknowledged_when_the_worker_is_back_and_has_caught_up() -> None:
     script = opened()
     script.down("n3")
     script.post("for all", w=3, timeout_s=1e6)
@@ -350,7 +350,7 @@ def test_a_silent_worker_is_suspected_then_unhealthy_and_its_stream_is_ended() -
     assert n2.phase is Phase.DOWN
 
 
-def test_a_suspected_worker_that_answers_is_healthy_again() -> None:
+def test_suspected_worker_that_responds_is_healthy_again() -> None:
     script = opened()
     script.tick(3.0)
     assert [worker.health for worker in script.machine.workers.values()] == [Health.SUSPECTED] * 2
@@ -368,7 +368,7 @@ def test_a_lost_worker_is_logged_once() -> None:
 # --- min_nodes --------------------------------------------------------------------------------------------------
 
 
-def test_below_min_nodes_posts_are_refused_before_any_append() -> None:
+def test_below_min_nodes_posts_are_rejected_before_any_append() -> None:
     script = opened(min_nodes=3)
     script.post("a")
     script.down("n3")
@@ -456,7 +456,7 @@ def test_workers_that_are_suspected_do_not_count_for_a_default_post() -> None:
     assert script.machine.obstacle is Obstacle.NO_MAJORITY
 
 
-def test_a_worker_that_refuses_batches_does_not_count_while_it_reconnects() -> None:
+def test_worker_that_rejects_batches_does_not_count_while_it_reconnects() -> None:
     script = opened(voters=2)
     script.post("a")
     script.disk()
@@ -482,7 +482,7 @@ def test_heartbeats_report_a_full_disk_before_a_write_has_failed() -> None:
 # --- unexpected answers -----------------------------------------------------------------------------------------
 
 
-def test_a_lookup_result_for_an_answered_frame_changes_nothing() -> None:
+def test_lookup_result_for_completed_frame_is_ignored() -> None:
     script = opened()
     assert script.feed(IdsFound(77, {"x": 0})) == []
 

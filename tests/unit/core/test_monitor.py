@@ -110,7 +110,7 @@ def test_a_disk_is_judged_by_the_time_of_its_syncs(nodes: Nodes, sync_s: float, 
     assert nodes.run(4) == {}
 
 
-def test_single_slow_syncs_are_no_problem(nodes: Nodes) -> None:
+def test_isolated_slow_syncs_are_not_a_problem(nodes: Nodes) -> None:
     for _ in range(5):
         nodes.sync_s["n1"] = 2.0
         nodes.run(2.5)
@@ -166,7 +166,7 @@ def test_the_others_learn_of_an_expired_certificate(nodes: Nodes) -> None:
     assert nodes.monitors["n1"].observed.fault_of("n3", nodes.settings["n1"]) == "its certificate has expired"
 
 
-def test_a_node_is_behind_when_it_has_lacked_anothers_records_for_two_seconds(nodes: Nodes) -> None:
+def test_node_is_behind_after_missing_peer_records_for_two_seconds(nodes: Nodes) -> None:
     nodes.feed("n2", FrameArrived("n1", Ping(0, is_answer=True, time_ms=WALL_MS, size=50)))
     nodes.cut = {("n1", "n2"), ("n2", "n1")}
     nodes.run(1.5)
@@ -181,7 +181,7 @@ def test_one_broken_link_is_the_problem_of_the_caller_who_connects_again(nodes: 
     assert nodes.hangups == [("n2", "n3")]
 
 
-def test_a_node_that_is_down_is_no_problem_of_the_others(nodes: Nodes) -> None:
+def test_down_node_is_not_reported_as_a_problem_by_peers(nodes: Nodes) -> None:
     nodes.cut = {pair for other in ("n1", "n2") for pair in ((other, "n3"), ("n3", other))}
     nodes.run(15)
     assert nodes.notes == []

@@ -50,7 +50,7 @@ def histories(*, common: int = 2, ours: int = 0, theirs: int = 0) -> tuple[LogBu
 # --- the promise ------------------------------------------------------------------------------------------------
 
 
-def test_a_master_of_one_opens_by_itself() -> None:
+def test_single_node_master_becomes_active_automatically() -> None:
     script = MasterScript(voters=1)
     assert script.start() == ["disk: promise 1 to n1"]
     assert script.disk() == ["disk: store 0..1 e1 commit=0"]
@@ -70,7 +70,7 @@ def test_no_prepare_is_sent_before_the_local_promise_is_on_disk() -> None:
     script = MasterScript()
     script.start()
     assert script.up("n2") == []
-    assert script.receive("n2", promise("n2")) == []  # an answer to a question that was not asked
+    assert script.receive("n2", promise("n2")) == []  # unsolicited response
     assert script.disk() == ["n2 < prepare e1 from n1"]
     assert script.up("n3") == ["n3 < prepare e1 from n1"]
 
@@ -86,7 +86,7 @@ def test_every_start_takes_a_higher_epoch_than_was_ever_promised() -> None:
 
 
 @pytest.mark.parametrize(("voters", "promises_needed"), [(3, 1), (4, 2), (5, 2)])
-def test_the_epoch_begins_when_a_majority_has_promised(voters: int, promises_needed: int) -> None:
+def test_epoch_starts_when_a_majority_has_promised(voters: int, promises_needed: int) -> None:
     script = MasterScript(voters=voters)
     script.start()
     script.disk()
@@ -137,7 +137,7 @@ def test_opening_also_waits_for_the_local_disk() -> None:
     assert script.disk() == ["state open"]
 
 
-def test_posts_are_refused_before_any_append_until_the_master_is_open() -> None:
+def test_posts_are_rejected_before_append_until_master_is_active() -> None:
     script = MasterScript()
     script.start()
     assert script.post("early") == ["answer #1: all UNAVAILABLE applied=no"]
@@ -177,7 +177,7 @@ def test_a_stream_that_replaces_another_needs_a_promise_of_its_own() -> None:
     assert script.confirm_promises()[0] == "disk: store 0..1 e1 commit=0"
 
 
-def test_a_promise_counts_only_after_its_node_answers_a_later_probe() -> None:
+def test_promise_counts_only_after_response_to_later_probe() -> None:
     """n2 may have lost its disk, and with it its promise, before n3 promised."""
     script = MasterScript(voters=5)
     script.start()
@@ -216,7 +216,7 @@ def test_an_opening_master_yields_to_an_equal_or_higher_promise(epoch: int, to: 
     assert script.receive("n2", Refused("epoch", "promised", epoch, to))[-1] == f"become worker, {follows}"
 
 
-def test_a_refusal_without_a_higher_promise_ends_only_the_stream() -> None:
+def test_rejection_without_a_higher_promise_ends_only_the_stream() -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -229,7 +229,7 @@ def test_a_refusal_without_a_higher_promise_ends_only_the_stream() -> None:
 # --- the missing tail -------------------------------------------------------------------------------------------
 
 
-def test_a_master_that_lacks_a_tail_fetches_it_before_its_epoch_begins() -> None:
+def test_master_fetches_missing_tail_before_starting_epoch() -> None:
     own, ahead = histories(common=2, theirs=3)
     script = MasterScript(store=stored(own), above_epoch=2)
     assert script.start() == ["disk: promise 3 to n1"]
@@ -328,7 +328,7 @@ def test_a_divergent_local_tail_is_quarantined_before_the_fetch() -> None:
 
 
 def agree_on(script: MasterScript, ahead: LogBuilder, size: int) -> list[str]:
-    """n2 answers with the root of its log at a size."""
+    """Have n2 respond with its root at ``size``."""
     return script.receive("n2", RootAnswer(size, stored(ahead).root_at(size)))
 
 
@@ -414,7 +414,7 @@ def test_the_fetch_moves_to_the_next_node_ahead_if_its_source_is_lost() -> None:
     assert agree_on(script, ahead, 2) == ["n2 < fetch 2"]
 
 
-def test_the_epoch_begins_without_a_lost_source_if_a_quorum_remains() -> None:
+def test_epoch_starts_without_a_lost_source_if_a_quorum_remains() -> None:
     """The source is not needed: records that only it has were never committed."""
     script, _ = fetching()
     script.up("n3")
@@ -422,7 +422,7 @@ def test_the_epoch_begins_without_a_lost_source_if_a_quorum_remains() -> None:
     assert script.down("n2")[0] == "disk: store 2..3 e3 commit=0"
 
 
-def test_a_pending_tail_of_a_lost_source_is_stored_before_the_epoch_begins() -> None:
+def test_pending_tail_of_a_lost_source_is_stored_before_the_epoch_starts() -> None:
     script, ahead = fetching()
     script.receive("n2", supply(ahead, 2, count=2))
     script.up("n3")
@@ -487,7 +487,7 @@ def test_the_epoch_record_is_retried_after_a_full_disk() -> None:
     assert script.disk() == ["state open"]
 
 
-def test_a_worker_that_connects_after_the_epoch_began_replicates_normally() -> None:
+def test_worker_that_connects_after_the_epoch_started_replicates_normally() -> None:
     script = MasterScript()
     script.start()
     script.disk()

@@ -218,7 +218,7 @@ def test_lists_of_voters_in_quarantined_records_do_not_count() -> None:
     assert began(script) == EpochLists(OLD)
 
 
-def test_a_tail_with_an_invalid_list_of_voters_is_refused() -> None:
+def test_tail_with_an_invalid_list_of_voters_is_rejected() -> None:
     mine = log_of()
     bad = mine.fork("n2", epoch=2)
     bad.add_messages(messages("replicad:epoch:2", payloads=[b"{}"]), author="node:n2")
@@ -230,7 +230,7 @@ def test_a_tail_with_an_invalid_list_of_voters_is_refused() -> None:
     assert script.store.load().size == 2
 
 
-def test_with_too_many_lists_of_voters_the_epoch_does_not_begin() -> None:
+def test_with_too_many_lists_of_voters_the_epoch_does_not_start() -> None:
     members = [f"m{n:02}" for n in range(MAX_PRIOR)]
     log = log_of(("n1", "n2"), prior=tuple((name, "n1") for name in members))
     script = opening(stored(log), nodes=("n1", "n3", "n2", *members), without_vote=["n2", *members])
@@ -339,7 +339,7 @@ def test_an_old_log_gets_a_history_and_new_leaves_without_waiting_for_all_nodes(
     assert [decode_records(batch.body).leaves[0][0] for batch in batches] == [1, 2]
 
 
-def test_a_worker_of_release_0_3_is_refused_with_the_remedy_and_its_promise_does_not_count() -> None:
+def test_worker_of_release_0_3_is_rejected_with_the_remedy_and_its_promise_does_not_count() -> None:
     script = opening(stored(), nodes=OLD)
     script.receive("n2", replace(promise("n2"), format=0))
     assert script.outbox[-1] == Hangup("n2", "format")

@@ -90,7 +90,7 @@ def test_a_search_without_a_promise_is_a_bug() -> None:
 # --- the last common size ---------------------------------------------------------------------------------------
 
 
-def test_a_worker_in_sync_gets_truncate_and_replicates_after_its_answer() -> None:
+def test_worker_in_sync_gets_truncate_and_replicates_after_its_response() -> None:
     log, builder = log_of(1, 2)
     progress = with_promise(builder)
     assert lines(progress.begin_search(log)) == ["n2 < truncate 3"]
@@ -267,7 +267,7 @@ def test_an_acknowledgement_before_the_logs_agree_does_not_count() -> None:
     del log
 
 
-def test_the_latest_answered_probe_never_decreases() -> None:
+def test_latest_acknowledged_probe_never_decreases() -> None:
     log, builder = log_of(1)
     progress = replicating(log, builder)
     progress.acknowledged(Ack(1, 5))

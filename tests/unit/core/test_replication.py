@@ -14,14 +14,14 @@ from tests.support.script import AUTOMATIC, HEARTBEAT_S, MasterScript, WorkerScr
 
 
 def emptied(script: MasterScript) -> list[str]:
-    """Let n2 return with a new disk, store the whole log, and answer the first probe."""
+    """Have n2 rejoin with a new disk, store the entire log and respond to the first probe."""
     script.up("n2")
     script.receive("n2", replace(promise("n2"), partial=True))
     script.settle()
     return script.receive("n2", Ack(script.machine.log.tip, 1, partial=True))
 
 
-def test_a_partial_worker_counts_for_no_post_read_or_majority() -> None:
+def test_recovering_worker_does_not_count_toward_posts_reads_or_majorities() -> None:
     script = opened(**AUTOMATIC)
     script.post("a", w=2)
     script.confirm(9)
@@ -42,7 +42,7 @@ def test_the_acknowledgements_of_a_lost_disk_are_forgotten() -> None:
     assert "worker_lost_records" in script.logged_event_names
 
 
-def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
+def test_acknowledgements_of_a_rejected_copy_are_forgotten() -> None:
     script = opened()
     script.post("a", w=3)
     script.acks("n2", 2)
@@ -51,7 +51,7 @@ def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
 
 
 @pytest.mark.parametrize("too_little", [Ack(2, 0), Ack(1, 1)], ids=["no probe", "not committed"])
-def test_a_worker_is_whole_once_others_commit_its_log_and_answer_a_probe(too_little: Ack) -> None:
+def test_worker_is_recovered_once_others_commit_its_log_and_acknowledge_probe(too_little: Ack) -> None:
     script = opened()
     script.post("a", w=3)
     assert emptied(script) + script.receive("n3", too_little) == []
@@ -60,14 +60,14 @@ def test_a_worker_is_whole_once_others_commit_its_log_and_answer_a_probe(too_lit
     assert script.acks("n2", 2, probe=1) == ["answer #1: [0]@1 new, on 3"]
 
 
-def test_a_worker_that_lacks_records_stays_partial() -> None:
+def test_worker_with_missing_records_stays_recovering() -> None:
     script = opened()
     script.up("n2")
     script.receive("n2", replace(promise("n2"), partial=True))
     assert script.acks("n3", 1, probe=1) + script.receive("n2", Ack(0, 1, partial=True)) == []
 
 
-def test_a_partial_worker_does_not_open_an_epoch() -> None:
+def test_recovering_worker_does_not_open_an_epoch() -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -77,7 +77,7 @@ def test_a_partial_worker_does_not_open_an_epoch() -> None:
     assert script.acks("n3", 1, probe=1) == ["n2 < heartbeat commit=1 probe=1, whole", "state open"]
 
 
-def test_a_worker_reports_that_it_is_whole_only_when_that_is_on_disk() -> None:
+def test_worker_reports_recovered_only_once_persisted() -> None:
     script = WorkerScript(store=new_disk()).following()
     assert script.receive("n1#1", Heartbeat(0, 1)) == ["n1#1 < ack 0 probe=1, partial"]
     assert script.receive("n1#1", Heartbeat(0, 1, whole=True)) == [
@@ -87,6 +87,6 @@ def test_a_worker_reports_that_it_is_whole_only_when_that_is_on_disk() -> None:
     assert script.disk() == ["n1#1 < ack 0 probe=1"]
 
 
-def test_a_partial_worker_refuses_a_switchover() -> None:
+def test_recovering_worker_rejects_a_switchover() -> None:
     script = WorkerScript(store=new_disk()).following()
     assert script.receive("n1#1", TimeoutNow(1))[0] == "n1#1 < refused unfit, promised 1"

@@ -61,7 +61,7 @@ class Node:
         return self.receive().stamp
 
 
-def test_a_stamp_is_sent_only_when_it_is_on_disk() -> None:
+def test_rollback_counter_is_sent_only_when_it_is_on_disk() -> None:
     node = Node()
     node.hears()
     assert node.check() == [StoreStamps(replace(STORED, own=NOW_MS))]
@@ -71,20 +71,22 @@ def test_a_stamp_is_sent_only_when_it_is_on_disk() -> None:
 
 
 @pytest.mark.parametrize(("wall_ms", "time_ms"), [(5, NOW_MS), (NOW_MS, 5)], ids=["clock is behind", "ping is old"])
-def test_a_stamp_rises_by_one_unless_both_clocks_are_later(wall_ms: int, time_ms: int) -> None:
+def test_rollback_counter_rises_by_one_unless_both_clocks_are_later(wall_ms: int, time_ms: int) -> None:
     node = Node()
     node.hears(wall_ms=wall_ms, time_ms=time_ms)
     assert node.next_stamp() == STORED.own + 1
 
 
 @pytest.mark.parametrize(("membership", "has_master"), [(WHOLE, False), (PARTIAL, True)])
-def test_a_stamp_stays_while_the_node_counts_for_no_record(membership: Membership, has_master: bool) -> None:
+def test_rollback_counter_is_unchanged_while_node_counts_toward_no_record(
+    membership: Membership, has_master: bool
+) -> None:
     node = Node(STORED, membership)
     node.hears(has_master=has_master)
     assert node.check() == []
 
 
-def test_only_the_highest_stamp_of_an_answer_in_the_same_log_is_remembered() -> None:
+def test_only_highest_rollback_counter_from_same_log_is_remembered() -> None:
     node = Node()
     node.hears(stamp=3000, is_answer=True)
     node.hears(stamp=2500, is_answer=True)
@@ -96,21 +98,21 @@ def test_only_the_highest_stamp_of_an_answer_in_the_same_log_is_remembered() -> 
 
 
 @pytest.mark.parametrize("fields", [{"receiver": ""}, {"receiver": "n3"}, {"log_id": 8}])
-def test_the_stamp_of_another_node_or_log_is_no_rollback(fields: dict[str, Any]) -> None:
+def test_rollback_counter_of_another_node_or_log_is_ignored(fields: dict[str, Any]) -> None:
     assert Node().hears(receiver_stamp=5000, **fields) == []
 
 
 def test_a_new_disk_is_excused_from_what_a_node_remembers_at_its_first_call() -> None:
     node = Node(NO_STAMPS)
     assert node.hears(receiver_stamp=40_000, is_answer=True) == []
-    assert node.hears(receiver_stamp=50_000) == []  # a last answer of the former disk has reached n2 in between
+    assert node.hears(receiver_stamp=50_000) == []  # meanwhile, n2 received a last response from the old disk
     assert node.hears(receiver_stamp=50_000) == []
     assert node.next_stamp() == 50_001
     assert node.hears(receiver_stamp=50_001) == []
     assert RolledBack in types(node.hears(receiver_stamp=50_002))
 
 
-def test_a_rollback_is_reported_once_and_lasts_until_the_node_is_whole() -> None:
+def test_rollback_is_reported_once_and_lasts_until_recovered() -> None:
     node = Node()
     assert types(node.hears(receiver_stamp=5000)) == [LogEvent, RolledBack, StoreStamps]
     assert node.hears(receiver_stamp=5000) == []
@@ -124,13 +126,13 @@ def test_a_rollback_is_reported_once_and_lasts_until_the_node_is_whole() -> None
     assert node.keeper.rollback(PARTIAL) == ""
 
 
-def test_a_stamp_beyond_the_calendar_is_shown_as_a_number() -> None:
+def test_rollback_counter_beyond_the_calendar_is_shown_as_a_number() -> None:
     node = Node()
     node.hears(receiver_stamp=2**62)
     assert str(2**62) in node.keeper.rollback(WHOLE)
 
 
-def test_a_restored_partial_node_reports_nothing_later() -> None:
+def test_restored_recovering_node_reports_nothing_later() -> None:
     node = Node(STORED, PARTIAL)
     assert node.hears(receiver_stamp=5000) == []
     node.log.membership = WHOLE
@@ -166,7 +168,7 @@ def monitor_effects(stream: str, *frames: Ping | PreVote) -> list[Effect]:
     return effects
 
 
-def test_an_answer_counts_before_the_called_node_has_introduced_itself() -> None:
+def test_response_counts_before_the_called_node_has_introduced_itself() -> None:
     assert RolledBack in types(monitor_effects("n2", replace(PING, is_answer=True, receiver_stamp=5000)))
 
 
@@ -175,7 +177,7 @@ def test_a_caller_that_was_not_accepted_cannot_take_the_vote() -> None:
 
 
 @pytest.mark.parametrize(("called", "receiver"), [("n1", "n2"), ("n3", "")])
-def test_the_stamps_of_an_answer_are_only_for_a_caller_that_wanted_this_node(called: str, receiver: str) -> None:
+def test_rollback_counters_are_sent_only_to_callers_addressing_this_node(called: str, receiver: str) -> None:
     introduction = pre_vote(settings("n2"), log_of(WHOLE), 0.0)
     [answer] = monitor_effects("stream #1", introduction, replace(PING, receiver=called))
     assert isinstance(answer, Send)
@@ -183,7 +185,7 @@ def test_the_stamps_of_an_answer_are_only_for_a_caller_that_wanted_this_node(cal
     assert answer.frame.receiver == receiver
 
 
-def test_the_stamp_fits_into_a_ping_whatever_another_node_claims() -> None:
+def test_rollback_counter_fits_into_a_ping_whatever_another_node_claims() -> None:
     node = Node(NO_STAMPS)
     node.hears(receiver_stamp=MAX_INT64)
     assert node.next_stamp() == MAX_INT64

@@ -26,7 +26,7 @@ def test_timeout_now_is_sent_only_when_the_target_has_the_whole_log() -> None:
     assert script.acks("n2", 2) == []  # once is enough
 
 
-def test_new_posts_are_refused_and_pending_ones_are_answered() -> None:
+def test_new_posts_are_rejected_and_pending_ones_are_acknowledged() -> None:
     script = with_work()
     script.switchover(7, "n2")
     assert script.post("b") == ["answer #2: all UNAVAILABLE applied=no"]
@@ -35,7 +35,7 @@ def test_new_posts_are_refused_and_pending_ones_are_answered() -> None:
     assert script.acks("n3", 2) == ["answer #1: [0]@1 new, on 3"]
 
 
-def test_queued_posts_outside_a_batch_are_refused_not_lost() -> None:
+def test_queued_posts_outside_a_batch_are_rejected_not_lost() -> None:
     script = opened(unstored_batches=1)
     script.post("a")
     script.post("b")  # waits for the first batch
@@ -85,7 +85,7 @@ def test_a_target_that_reconnects_gets_timeout_now_again() -> None:
     assert script.acks("n2", 1) == []
 
 
-def test_a_target_that_refuses_ends_the_switchover_at_once() -> None:
+def test_target_that_rejects_ends_the_switchover_immediately() -> None:
     script = opened()
     script.switchover(7, "n2")
     assert script.receive("n2", Refused("unfit", "n2 is not to be the master: no room", 1, "n1")) == [
@@ -158,7 +158,7 @@ def test_without_a_name_the_target_is_the_worker_with_the_most_records() -> None
     ],
 )
 def test_switchover_stop_and_status_choose_the_same_successor(priorities: dict[str, int], n3: Ack, chosen: str) -> None:
-    """n2 lacks one record."""
+    """n2 is one record behind."""
     script = opened(priorities=priorities, automatic_failover=True)
     script.post("a")
     script.disk()
@@ -176,7 +176,7 @@ def test_a_worker_with_priority_0_takes_over_only_if_it_is_named() -> None:
     assert script.switchover(8, "n2") == ["state handing-over", "n2 < timeout now in e1"]
 
 
-def test_invalid_switchover_targets_are_refused() -> None:
+def test_invalid_switchover_targets_are_rejected() -> None:
     script = opened()
     script.down("n2")
     (line,) = script.switchover(7, "n2")
@@ -192,7 +192,7 @@ def test_invalid_switchover_targets_are_refused() -> None:
     assert script.machine.state is State.OPEN
 
 
-def test_an_opening_master_refuses_a_switchover() -> None:
+def test_opening_master_rejects_a_switchover() -> None:
     script = MasterScript()
     script.start()
     (line,) = script.switchover(7, "n2")
@@ -202,7 +202,7 @@ def test_an_opening_master_refuses_a_switchover() -> None:
 # --- other nodes that connect to a master -----------------------------------------------------------------------
 
 
-def test_a_master_answers_a_pre_vote() -> None:
+def test_master_responds_to_pre_vote() -> None:
     script = opened()
     assert script.receive_inbound("n2#1", PreVote(CLUSTER, "n2")) == [
         "n2#1 < pre-vote reply of n1: 1 to n1, e1 size=1, leads"
@@ -211,7 +211,7 @@ def test_a_master_answers_a_pre_vote() -> None:
     assert script.receive_inbound("n2#1", PreVote(CLUSTER, "n2")) == ["n2#1 < pre-vote reply of n1: 1 to n1, e1 size=1"]
 
 
-def test_a_master_refuses_another_master_of_the_same_or_a_lower_epoch() -> None:
+def test_master_rejects_another_master_of_the_same_or_a_lower_epoch() -> None:
     script = opened()
     for epoch in (0, 1):
         lines = script.receive_inbound("n2#1", Prepare(CLUSTER, "n2", epoch))
@@ -224,7 +224,7 @@ def test_frames_of_an_unknown_stream_are_ignored() -> None:
     assert script.feed(FrameArrived("n9", Refused("epoch", "text", 99, "n9"))) == []
 
 
-def test_no_voter_is_spare_if_no_worker_can_take_over() -> None:
+def test_fault_tolerance_is_zero_if_no_worker_can_take_over() -> None:
     master = opened(automatic_failover=True).machine
     assert (master.spare, master.successor) == (1, "n2")
     master.step(Observed({"n2": Report(links_down=("n3",)), "n3": Report(links_down=("n2",))}), now=0.0, wall_ms=0)

@@ -71,7 +71,7 @@ def test_after_a_restart_the_promise_still_holds() -> None:
     assert again.prepare("n3#1", 7, master="n3") == ["n3#1 < promise e0 size=0 commit=0", "state following"]
 
 
-def test_new_timeouts_apply_at_once() -> None:
+def test_new_timeouts_apply_immediately() -> None:
     script = following()
     script.feed(Reconfigured(replace(script.machine.settings, unhealthy_s=0.75), keyring()))
     assert script.machine.wake_at() == script.now + 0.75
@@ -86,7 +86,7 @@ def refusal(script: WorkerScript) -> Refused:
     return frame
 
 
-def test_a_master_of_another_cluster_is_refused() -> None:
+def test_master_of_another_cluster_is_rejected() -> None:
     script = WorkerScript()
     assert script.prepare("n1#1", 1, cluster="other") == ["n1#1 < refused cluster, promised 0", "hang up n1#1: cluster"]
     assert refusal(script).text == "this node belongs to cluster 'test', not 'other'"
@@ -94,25 +94,25 @@ def test_a_master_of_another_cluster_is_refused() -> None:
 
 
 @pytest.mark.parametrize("stranger", ["n9", "n2", ""])
-def test_a_master_that_is_not_a_configured_peer_is_refused(stranger: str) -> None:
+def test_master_that_is_not_a_configured_peer_is_rejected(stranger: str) -> None:
     script = WorkerScript()
     assert script.prepare("x#1", 1, master=stranger) == ["x#1 < refused unknown, promised 0", "hang up x#1: unknown"]
 
 
-def test_a_master_of_a_lower_epoch_is_refused_with_the_promised_epoch() -> None:
+def test_master_of_a_lower_epoch_is_rejected_with_the_promised_epoch() -> None:
     script = following(master_log(epoch=5))
     assert script.prepare("n3#1", 4, master="n3") == ["n3#1 < refused epoch, promised 5", "hang up n3#1: epoch"]
     assert script.machine.state is State.FOLLOWING
 
 
-def test_another_master_in_the_same_epoch_is_refused() -> None:
+def test_another_master_in_the_same_epoch_is_rejected() -> None:
     """At most one master opens in an epoch."""
     script = following(master_log(epoch=5))
     assert script.prepare("n3#1", 5, master="n3") == ["n3#1 < refused epoch, promised 5", "hang up n3#1: epoch"]
     assert "already promised to n1" in refusal(script).text
 
 
-def test_a_refused_master_does_not_disturb_the_current_one() -> None:
+def test_rejected_master_does_not_disturb_the_current_one() -> None:
     log = master_log()
     script = following(log)
     script.prepare("n3#1", 1, master="n3")
@@ -254,7 +254,7 @@ def refused(script: WorkerScript, reason: str) -> list[str]:
 
 
 def assert_unchanged(script: WorkerScript, log: LogBuilder) -> None:
-    """A refused batch has changed nothing, it was logged, and the next correct batch is accepted."""
+    """Assert that a rejected batch was logged and changed nothing, and that the next valid batch is accepted."""
     assert script.pending == script.pending.__class__()
     assert (script.machine.log.tip, script.machine.log.tree.root()) == (log.size, log.tree.root())
     assert script.store.load().size == log.size
@@ -264,7 +264,7 @@ def assert_unchanged(script: WorkerScript, log: LogBuilder) -> None:
     assert send_batch(script, log.add(1).batch, peer="n1#2")[0].startswith("disk: store")
 
 
-def test_a_signature_that_does_not_verify_is_refused() -> None:
+def test_signature_that_does_not_verify_is_rejected() -> None:
     log = master_log()
     script = following(log)
     batch = log.fork().add(1).batch
@@ -272,14 +272,14 @@ def test_a_signature_that_does_not_verify_is_refused() -> None:
     assert_unchanged(script, log)
 
 
-def test_a_batch_of_a_higher_epoch_than_the_session_is_refused() -> None:
+def test_batch_of_a_higher_epoch_than_the_session_is_rejected() -> None:
     log = master_log()
     script = following(log)
     assert send_batch(script, log.fork(epoch=2).add(1).batch) == refused(script, "epoch")
     assert_unchanged(script, log)
 
 
-def test_a_batch_of_this_epoch_not_signed_by_its_master_is_refused() -> None:
+def test_batch_of_this_epoch_not_signed_by_its_master_is_rejected() -> None:
     log = master_log()
     script = following(log)
     assert send_batch(script, log.fork("n3", epoch=1).add(1).batch) == refused(script, "signer")
@@ -339,7 +339,7 @@ def test_a_failed_write_from_an_old_stream_does_not_end_the_new_one() -> None:
 # --- requests from the master -----------------------------------------------------------------------------------
 
 
-def test_a_root_is_answered_from_the_disk() -> None:
+def test_root_is_served_from_disk() -> None:
     log = master_log(2)
     script = following(log)
     assert script.receive("n1#1", RootQuery(1)) == ["disk: root at 1 for n1#1"]
@@ -347,7 +347,7 @@ def test_a_root_is_answered_from_the_disk() -> None:
     assert script.last_sent == RootAnswer(1, log.appends[0].batch.root)
 
 
-def test_a_root_beyond_the_log_is_refused() -> None:
+def test_root_beyond_the_log_is_rejected() -> None:
     script = following(master_log(2))
     assert script.receive("n1#1", RootQuery(4)) == refused(script, "size")
 
@@ -375,7 +375,7 @@ def test_a_tail_beyond_the_log_is_empty() -> None:
     assert script.disk() == ["n1#1 < supply nothing of 3"]
 
 
-def test_answers_for_a_closed_stream_are_not_sent() -> None:
+def test_responses_for_a_closed_stream_are_not_sent() -> None:
     log = master_log(2)
     script = following(log)
     script.receive("n1#1", RootQuery(1))
@@ -384,7 +384,7 @@ def test_answers_for_a_closed_stream_are_not_sent() -> None:
     assert script.disk() == []
 
 
-def test_a_heartbeat_is_answered_with_the_stored_size_and_the_latest_probe() -> None:
+def test_heartbeat_is_acknowledged_with_the_stored_size_and_the_latest_probe() -> None:
     log = master_log()
     script = following(log)
     send_batch(script, log.add(1).batch)

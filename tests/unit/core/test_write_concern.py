@@ -33,7 +33,7 @@ def test_a_write_concern_names_a_number_of_nodes(text: str, voters: int, nodes: 
 
 
 @pytest.mark.parametrize("text", ["0", "4", "-1", "1.0", "", " 2", "ALL", "most", "٢", "²", "9" * 5000, "1e0", "+1"])
-def test_an_impossible_write_concern_is_refused_with_the_valid_values(text: str) -> None:
+def test_impossible_write_concern_is_rejected_with_the_valid_values(text: str) -> None:
     with pytest.raises(
         BadRequest, match="this cluster has 3 voters; use a number from 1 to 3, majority or all"
     ) as caught:

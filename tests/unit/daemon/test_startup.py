@@ -115,7 +115,7 @@ class FakeSystemd(Notifier):
 
 
 class Lines(Logger):
-    """A log that keeps the texts of its warnings."""
+    """A logger that collects warning messages."""
 
     def __init__(self) -> None:
         self.texts: list[str] = []

@@ -103,7 +103,7 @@ def test_a_reused_pid_is_left_alone(cluster: DevCluster) -> None:
         assert stranger.poll() is None
         assert stranger.stdin
         stranger.stdin.close()
-    assert stranger.returncode == 1  # of its own: end of file
+    assert stranger.returncode == 1  # it exited on EOF and was not killed
 
 
 @pytest.mark.parametrize("content", ["", "no pid", "0", "-1", "9" * 30])

@@ -191,7 +191,7 @@ def test_a_second_run_reuses_the_existing_cluster(dev: Callable[..., Dev], tmp_p
     assert [node.config_file.read_text() for node in cluster.nodes] == configs
 
 
-def test_a_second_run_is_refused_while_the_first_is_up(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_second_run_is_rejected_while_the_first_is_up(dev: Callable[..., Dev], tmp_path: Path) -> None:
     new(tmp_path)
     first = dev()
     read_until(first.stdout, "Ctrl-C stops all nodes.")
@@ -204,7 +204,7 @@ def test_a_second_run_is_refused_while_the_first_is_up(dev: Callable[..., Dev], 
     assert first.poll() is None
 
 
-def test_a_run_is_refused_while_nodes_of_an_earlier_run_are_alive(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_run_is_rejected_while_nodes_of_an_earlier_run_are_alive(dev: Callable[..., Dev], tmp_path: Path) -> None:
     cluster = new(tmp_path)
     cluster.start("node-2")
 
@@ -216,7 +216,7 @@ def test_a_run_is_refused_while_nodes_of_an_earlier_run_are_alive(dev: Callable[
     assert set(cluster.running()) == {"node-2"}
 
 
-def test_a_changed_node_count_is_refused(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_changed_node_count_is_rejected(dev: Callable[..., Dev], tmp_path: Path) -> None:
     new(tmp_path)
     process = dev("--nodes", "5")
     output, _ = process.communicate()

@@ -51,7 +51,7 @@ def keys_or_payloads(entries: list[Entry]) -> list[str | bytes]:
     ],
     ids=lambda value: repr(value[:30])[:30],
 )
-def test_damage_is_kept_and_costs_no_other_event(body: bytes, wanted: list[str | bytes]) -> None:
+def test_corrupt_data_is_kept_without_losing_other_events(body: bytes, wanted: list[str | bytes]) -> None:
     assert keys_or_payloads(entries_of(BATCH, body)) == wanted
 
 
@@ -149,7 +149,7 @@ def as_zip(content: bytes) -> bytes:
 @pytest.mark.parametrize(
     "body", [as_tar(EVENTS), as_zip(EVENTS), b"\0\n" + Random(1).randbytes(200_000)], ids=["tar", "zip", "noise"]
 )
-def test_binary_data_is_one_exact_entry_of_a_batch_and_is_refused_as_a_file(body: bytes) -> None:
+def test_binary_data_is_one_exact_entry_of_a_batch_and_is_rejected_as_a_file(body: bytes) -> None:
     assert entries_of(LINES, body) == [Entry(None, body, {"unrecognized": "binary"}, flaw=Flaw.BINARY)]
     with pytest.raises(ValueError, match="unpack the file"):
         entries_of(partial(LINES, file="name"), body)
@@ -175,7 +175,7 @@ def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(e
     assert entries_of(parser, in_parts((text + "more").encode(encoding), 777))[:-1] == entries
 
 
-def test_a_file_is_refused_if_it_needs_another_each() -> None:
+def test_file_is_rejected_if_it_needs_another_each() -> None:
     with pytest.raises(ValueError, match="no array at the JSON pointer specified by `each`"):
         entries_of(partial(BATCH, file="name", array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
     with pytest.raises(ValueError, match=r"the first entry exceeds .* `each` parameter"):
@@ -199,7 +199,7 @@ def test_a_bomb_is_decompressed_in_small_steps(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["gzip", "deflate", "deflate without a header", "zstd"])
-def test_a_compressed_body_that_is_cut_off_or_continued_is_refused(name: str) -> None:
+def test_compressed_body_that_is_cut_off_or_continued_is_rejected(name: str) -> None:
     declared, compress = COMPRESSIONS[name]
     body = compress(EVENTS[:200])
     for damaged in [body + b"x", body + b"and more text", *(body[:end] for end in range(4, len(body)))]:
@@ -207,7 +207,7 @@ def test_a_compressed_body_that_is_cut_off_or_continued_is_refused(name: str) ->
             list(decompressed([damaged], declared))
 
 
-def test_zstd_that_claims_a_large_window_is_refused() -> None:
+def test_zstd_that_claims_a_large_window_is_rejected() -> None:
     with pytest.raises(BadRequest, match="window of more than 8 MiB"):
         list(decompressed([b"\x28\xb5\x2f\xfd\x00\x88\x01\0\0"]))
 

@@ -78,7 +78,7 @@ def test_a_sender_gets_429_or_503_unless_its_request_is_invalid(kind: type[Servi
 
 
 @pytest.mark.parametrize(("peers", "named"), [("abb", ["a", "b"]), ("abc", ["a", "", "c"])])
-async def test_a_refused_post_names_its_own_client(peers: str, named: list[str]) -> None:
+async def test_rejected_post_names_its_own_client(peers: str, named: list[str]) -> None:
     master = Master(lambda messages: [None, Forbidden()] if messages else [])
     groups = PostGroups(master.nodes)
 

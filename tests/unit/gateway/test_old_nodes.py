@@ -35,7 +35,7 @@ async def old(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Setup]:
 
 
 @pytest.mark.parametrize("options", ["q=a:b", "clock=event&since=1h", "stream=billing"])
-async def test_a_list_a_stream_and_a_count_fail(old: Setup, options: str) -> None:
+async def test_list_stream_and_count_fail_on_old_nodes(old: Setup, options: str) -> None:
     node, cluster = old
     request = make_mocked_request("GET", f"/?{options}")
 

@@ -46,7 +46,7 @@ def test_an_option_takes_precedence_over_its_variable() -> None:
         ("--max-payload large", "use a value such as 512KiB"),
     ],
 )
-def test_invalid_options_are_refused(arguments: str, remedy: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_options_are_rejected(arguments: str, remedy: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
         parse(arguments.split(), {})
     assert remedy in capsys.readouterr().err

@@ -12,7 +12,7 @@ from replicad.security.roles import new_token
 from replicad.v1 import log_pb2 as pb
 
 
-def test_a_header_key_in_two_spellings_is_refused() -> None:
+def test_header_key_in_two_spellings_is_rejected() -> None:
     request = make_mocked_request("POST", "/v1/messages", {"Replicad-Headers": "a=1,%61=2"})
     with pytest.raises(BadRequest, match="each key only once"):
         requests.fill_post(request, pb.PostRequest())

@@ -32,7 +32,7 @@ def stream_for(query: str, token_streams: str, value: str = "acme") -> str:
     return requests.batch_routing(request_with(query)).for_token(Streams.of(token_streams.split())).stream_for(value)
 
 
-def test_the_stream_is_that_of_the_entry_the_query_or_the_token() -> None:
+def test_stream_comes_from_entry_query_or_token() -> None:
     assert stream_for("", "") == ""
     assert stream_for("", "a") == "a"
     assert stream_for("stream=b", "a b") == "b"
@@ -52,7 +52,7 @@ def test_a_token_needs_the_default_stream() -> None:
             stream_for(query, token_streams)
 
 
-def test_invalid_options_are_refused() -> None:
+def test_invalid_options_are_rejected() -> None:
     streams = [f"stream={name}" for name in ("", "replicad", "a.*", "A", "a&stream=b", f"a&{BY_CUSTOMER}")]
     prefixes = [f"stream_from=/a&stream_prefix={prefix}" for prefix in ("", ".", "replica", "a:.", "a" * 53 + ".")]
     for query in *streams, *prefixes, "stream_from=/a", "stream_prefix=a.":

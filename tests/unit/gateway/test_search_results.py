@@ -84,7 +84,7 @@ async def test_the_counts_of_one_token_leave_room_for_others() -> None:
         ({"newest_first": True, "before_offset": 5}, 0, False),
     ],
 )
-async def test_an_empty_page_gets_advice_only_if_it_is_the_whole_answer(
+async def test_empty_page_gets_hint_only_if_entire_result_is_empty(
     options: dict[str, Any], next_offset: int, is_whole: bool
 ) -> None:
     page = pb.ListResponse(

@@ -51,7 +51,7 @@ def fixed_form(entry: Entry) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("name", RECORDED)
-def test_recorded_requests_give_fixed_records(name: str) -> None:
+def test_recorded_requests_produce_stable_records(name: str) -> None:
     """If this fails, a sender's retry after an upgrade would be stored twice. Correct the code, not the file."""
     body, wanted = (VECTORS / name).read_bytes(), json.loads((VECTORS / "records.json").read_text())[name]
     assert list(map(fixed_form, entries_of(RECORDED[name].parser, body))) == wanted
@@ -82,9 +82,7 @@ def test_an_id_with_an_id_key_is_made_as_the_formats_page_says() -> None:
     ],
     ids=["batch", "journal", "kubernetes", "otlp"],
 )
-def test_no_hash_in_an_id_confirms_a_guess_without_the_id_key(
-    parser: stream.Parser, body: bytes, hashes_in_id: int
-) -> None:
+def test_id_hashes_cannot_confirm_guesses_without_id_key(parser: stream.Parser, body: bytes, hashes_in_id: int) -> None:
     [entry] = entries_of(parser, body)
 
     def hashes(sender: SenderIdentity) -> set[str]:
@@ -193,7 +191,7 @@ def test_brackets_take_little_more_time_than_strings() -> None:
     assert seconds(b"[[[[[[]]]]]],") < 8 * seconds(b'"","","","a",')  # 25 times, if each is counted in Python
 
 
-def test_a_caller_of_kubernetes_cannot_hide_an_event() -> None:
+def test_kubernetes_caller_cannot_hide_event() -> None:
     def event(content: bytes) -> bytes:
         return (
             b'{"auditID":"a","verb":"get","user":{"username":"eve"},"requestObject":%b,"stageTimestamp":"1"}' % content
@@ -209,7 +207,7 @@ def test_a_caller_of_kubernetes_cannot_hide_an_event() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"{}", b"[]", b'{"items": [{}', b'{"items": []} {}', b'{"items": [1 2]}'])
-def test_what_is_no_event_list_is_refused(body: bytes) -> None:
+def test_body_other_than_event_list_is_rejected(body: bytes) -> None:
     with pytest.raises(ValueError, match=r"unexpected (end|data)|a JSON array|a comma"):
         entries_of(parse_events, body)
 
@@ -237,7 +235,7 @@ def test_a_journal_entry_that_is_too_large_keeps_its_last_fields(part_bytes: int
 
 
 @pytest.mark.parametrize("body", [b"A=b", b"A\n\x05\0\0\0\0\0\0\0abc", b"A\n" + b"\xff" * 99, b"not a field\n\n"])
-def test_a_journal_that_ends_inside_a_field_is_refused(body: bytes) -> None:
+def test_journal_that_ends_inside_a_field_is_rejected(body: bytes) -> None:
     with pytest.raises(ValueError, match="field"):
         entries_of(parse_journal, body)
 

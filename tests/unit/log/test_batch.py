@@ -64,7 +64,7 @@ def test_the_statement_covers_every_position_field(other: bytes) -> None:
     assert other != GOLDEN_STATEMENT
 
 
-def test_the_statement_begins_with_a_unique_signing_context() -> None:
+def test_statement_starts_with_a_unique_signing_context() -> None:
     assert SIGNED_CONTEXT == b"replicad batch v1\n"
     assert statement().startswith(SIGNED_CONTEXT)
 

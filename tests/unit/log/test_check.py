@@ -102,7 +102,7 @@ def test_a_later_batch_may_have_any_equal_or_higher_epoch() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 3, 4])
-def test_a_batch_that_does_not_begin_where_the_log_ends_is_refused_as_a_gap(size: int) -> None:
+def test_batch_that_does_not_start_where_the_log_ends_is_rejected_as_a_gap(size: int) -> None:
     log = LogBuilder()
     log.add(2)
     batch = log.add(1).batch
@@ -112,15 +112,15 @@ def test_a_batch_that_does_not_begin_where_the_log_ends_is_refused_as_a_gap(size
     assert refusal(lambda: check(batch, tree=other.tree, last_epoch=1)) == "gap"
 
 
-def test_a_batch_of_a_lower_epoch_than_the_last_record_is_refused() -> None:
+def test_batch_of_a_lower_epoch_than_the_last_record_is_rejected() -> None:
     assert refusal(lambda: check(GOLDEN_BATCH, last_epoch=4)) == "epoch"
 
 
-def test_there_is_no_epoch_zero() -> None:
+def test_epoch_zero_is_invalid() -> None:
     assert refusal(lambda: check(LogBuilder(epoch=0).add().batch)) == "epoch"
 
 
-def test_a_batch_signed_by_an_unknown_node_is_refused() -> None:
+def test_batch_signed_by_an_unknown_node_is_rejected() -> None:
     assert refusal(lambda: check(GOLDEN_BATCH, keys=keyring(["n2", "n3"]))) == "signer"
 
 
@@ -129,7 +129,7 @@ def test_a_batch_of_another_cluster_does_not_verify() -> None:
     assert refusal(lambda: check(LogBuilder(cluster="other").add().batch)) == "signature"
 
 
-def test_an_all_empty_header_list_is_refused_as_not_canonical() -> None:
+def test_all_empty_header_list_is_rejected_as_not_canonical() -> None:
     batch = LogBuilder().add(2).batch
     records = decode_records(batch.body)
     assert refusal(lambda: check(signed(batch, replace(records, headers=[b"", b""])))) == "malformed"
@@ -147,7 +147,7 @@ def test_a_batch_with_the_key_of_another_node_does_not_verify() -> None:
 
 
 @pytest.mark.parametrize("signature", [b"", b"x", bytes(63), bytes(64), bytes(65), GOLDEN_BATCH.signature + b"\x00"])
-def test_a_malformed_signature_is_refused(signature: bytes) -> None:
+def test_malformed_signature_is_rejected(signature: bytes) -> None:
     assert refusal(lambda: check(replace(GOLDEN_BATCH, signature=signature))) == "signature"
 
 
@@ -171,7 +171,7 @@ def test_the_signature_of_another_batch_of_the_same_master_does_not_verify() -> 
     assert refusal(lambda: check(replace(first, signature=second.signature))) == "signature"
 
 
-def test_a_batch_of_another_history_is_refused_by_its_root() -> None:
+def test_batch_of_another_history_is_rejected_by_its_root() -> None:
     log = LogBuilder()
     other = log.fork(seed=1)
     log.add(2)
@@ -180,7 +180,7 @@ def test_a_batch_of_another_history_is_refused_by_its_root() -> None:
     assert refusal(lambda: check(batch, tree=other.tree, last_epoch=1)) == "root"
 
 
-def test_a_signed_root_that_does_not_match_the_records_is_refused() -> None:
+def test_signed_root_that_does_not_match_the_records_is_rejected() -> None:
     assert signed(GOLDEN_BATCH) == GOLDEN_BATCH
     assert refusal(lambda: check(signed(GOLDEN_BATCH, root=bytes(32)))) == "root"
 
@@ -215,7 +215,7 @@ def test_a_body_that_does_not_decode_is_malformed(body: bytes) -> None:
 
 @pytest.mark.parametrize("at", [0, 1, 2])
 @pytest.mark.parametrize("byte", [0, 8, 16, 24])  # the last bytes of version, epoch, offset and time
-def test_a_leaf_of_another_version_epoch_offset_or_time_is_refused(at: int, byte: int) -> None:
+def test_leaf_of_another_version_epoch_offset_or_time_is_rejected(at: int, byte: int) -> None:
     def change(records: Records) -> Records:
         leaf = bytearray(records.leaves[at])
         leaf[byte] ^= 1
@@ -225,21 +225,21 @@ def test_a_leaf_of_another_version_epoch_offset_or_time_is_refused(at: int, byte
 
 
 @pytest.mark.parametrize("length", [0, 24, 25, LEAF_HEAD.size - 1, LEAF_HEAD.size, LEAF_HEAD.size + 1])
-def test_a_truncated_leaf_is_refused(length: int) -> None:
+def test_truncated_leaf_is_rejected(length: int) -> None:
     def change(records: Records) -> Records:
         return replace(records, leaves=replaced(records.leaves, 1, records.leaves[1][:length]))
 
     assert refusal(lambda: check(faulty(change))) == "leaf"
 
 
-def test_a_leaf_with_trailing_bytes_is_refused() -> None:
+def test_leaf_with_trailing_bytes_is_rejected() -> None:
     def change(records: Records) -> Records:
         return replace(records, leaves=replaced(records.leaves, 2, records.leaves[2] + b"x"))
 
     assert refusal(lambda: check(faulty(change))) == "leaf"
 
 
-def test_a_leaf_without_an_id_is_refused() -> None:
+def test_leaf_without_an_id_is_rejected() -> None:
     def change(records: Records) -> Records:
         leaf = bytearray(records.leaves[0])
         leaf[LEAF_HEAD.size - 2 : LEAF_HEAD.size] = bytes((0, len(leaf) - LEAF_HEAD.size))
@@ -248,7 +248,7 @@ def test_a_leaf_without_an_id_is_refused() -> None:
     assert refusal(lambda: check(faulty(change))) == "leaf"
 
 
-def test_an_id_that_is_not_ascii_is_refused() -> None:
+def test_id_that_is_not_ascii_is_rejected() -> None:
     def change(records: Records) -> Records:
         leaf = bytearray(records.leaves[0])
         leaf[LEAF_HEAD.size] = 0xE9
@@ -258,14 +258,14 @@ def test_an_id_that_is_not_ascii_is_refused() -> None:
 
 
 @pytest.mark.parametrize("payload", [b"", b"hell", b"hello\x00", b"hellp"])
-def test_a_payload_that_does_not_match_its_leaf_is_refused(payload: bytes) -> None:
+def test_payload_that_does_not_match_its_leaf_is_rejected(payload: bytes) -> None:
     def change(records: Records) -> Records:
         return replace(records, payloads=replaced(records.payloads, 0, payload))
 
     assert refusal(lambda: check(faulty(change))) == "payload"
 
 
-def test_a_wrong_payload_length_in_the_leaf_is_refused() -> None:
+def test_wrong_payload_length_in_the_leaf_is_rejected() -> None:
     def change(records: Records) -> Records:
         leaf = bytearray(records.leaves[0])
         leaf[28] ^= 1
@@ -274,7 +274,7 @@ def test_a_wrong_payload_length_in_the_leaf_is_refused() -> None:
     assert refusal(lambda: check(faulty(change))) == "payload"
 
 
-def test_a_salt_that_does_not_match_its_leaf_is_refused() -> None:
+def test_salt_that_does_not_match_its_leaf_is_rejected() -> None:
     for at in (0, 15, 16, 47):
 
         def change(records: Records, at: int = at) -> Records:
@@ -285,7 +285,7 @@ def test_a_salt_that_does_not_match_its_leaf_is_refused() -> None:
         assert refusal(lambda change=change: check(faulty(change))) == "payload"  # type: ignore[misc]
 
 
-def test_headers_that_do_not_match_their_leaf_are_refused() -> None:
+def test_headers_that_do_not_match_their_leaf_are_rejected() -> None:
     def change_one(records: Records) -> Records:
         return replace(records, headers=replaced(records.headers, 0, encode_headers({"a": "y"})))
 
@@ -299,7 +299,7 @@ def test_headers_that_do_not_match_their_leaf_are_refused() -> None:
         assert refusal(lambda change=change: check(faulty(change))) == "headers"  # type: ignore[misc]
 
 
-def test_headers_added_to_a_batch_without_headers_are_refused() -> None:
+def test_headers_added_to_a_batch_without_headers_are_rejected() -> None:
     batch = LogBuilder(epoch=1).add(2).batch
 
     def change(records: Records) -> Records:
@@ -308,7 +308,7 @@ def test_headers_added_to_a_batch_without_headers_are_refused() -> None:
     assert refusal(lambda: check(faulty(change, batch))) == "headers"
 
 
-def test_records_in_another_order_are_refused() -> None:
+def test_records_in_another_order_are_rejected() -> None:
     def change(records: Records) -> Records:
         salts = records.salts
         return Records(
@@ -333,7 +333,7 @@ def test_missing_salts_are_malformed() -> None:
     assert refusal(lambda: check(replace(GOLDEN_BATCH, body=body))) == "malformed"
 
 
-def test_a_refused_batch_leaves_the_tree_of_the_caller_unchanged() -> None:
+def test_rejected_batch_leaves_the_tree_of_the_caller_unchanged() -> None:
     log = LogBuilder()
     log.add(300)
     tree, root = log.tree.copy(), log.tree.root()

@@ -74,7 +74,7 @@ def test_a_signature_by_an_unknown_key_says_how_to_add_the_key() -> None:
     assert "add its public key to this node's config and reload this node" in str(error)
 
 
-def test_an_unknown_node_and_the_key_of_another_node_are_refused() -> None:
+def test_unknown_node_and_the_key_of_another_node_are_rejected() -> None:
     ring = Keyring({"n1": list(keys_with(new=None).values()), "n2": list(keys_with(old=None).values())})
     assert refusal(ring, batch("n9", by=NEW)).reason == "signer"
     assert refusal(ring, batch("n2", by=NEW)).reason == "signature"

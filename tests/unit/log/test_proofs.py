@@ -64,7 +64,7 @@ def test_proofs_hold_for_the_first_the_last_and_random_offsets(size: int) -> Non
         assert not is_consistent(proof, old_size=old, old_root=EMPTY_ROOT, size=size, root=root)
 
 
-def test_consistency_proofs_are_those_of_rfc_6962_and_no_hash_may_change() -> None:
+def test_consistency_proofs_match_rfc_6962_and_detect_changed_hashes() -> None:
     for size in range(1, 34):
         for old in range(1, size + 1):
             proof = consistency_proof(hashes, old, size)
@@ -137,7 +137,7 @@ def test_only_a_leaf_of_version_1_lets_the_holder_of_a_bare_receipt_test_headers
     assert refusal(proof_of(2).encode(bare=True), headers=HEADERS) == "salt"
 
 
-def test_a_receipt_with_any_byte_changed_removed_or_added_is_refused() -> None:
+def test_receipt_with_any_byte_changed_removed_or_added_is_rejected() -> None:
     receipt, trusted = proof_of().encode().encode(), parse_policy(policy(3))
     for at, byte in enumerate(receipt):
         for other in (bytes([byte ^ 1]), bytes([byte ^ 32]), b"", bytes([byte, byte])):
@@ -150,7 +150,7 @@ def test_bytes_cannot_be_moved_from_the_payload_into_the_salt() -> None:
     assert refusal(replace(proof, salt=proof.salt + PAYLOAD[:1]), payload=PAYLOAD[1:]) == "format"
 
 
-def test_a_proof_for_another_root_beside_a_valid_checkpoint_is_refused() -> None:
+def test_proof_for_another_root_beside_a_valid_checkpoint_is_rejected() -> None:
     assert refusal(replace(proof_of(), checkpoint=proof_of(1).checkpoint)) == "inclusion"
 
 
@@ -171,7 +171,7 @@ def test_a_node_counts_once_with_two_lines_or_two_keys() -> None:
     assert (list(verified.cosigners), verified.nodes) == (["n1", "n2"], 3)
 
 
-def test_a_wrong_line_of_a_known_key_is_refused_and_that_of_an_unknown_key_ignored() -> None:
+def test_bad_signature_line_is_rejected_for_known_key_and_ignored_for_unknown() -> None:
     proof = proof_of()
     of_log, *_, last = proof.checkpoint.signatures
 
@@ -212,13 +212,13 @@ def test_changed_line_ends_are_explained() -> None:
         ("group", f"witness twin {cosigner_key('other', signer('n1').verifier).line}\ngroup", "same public key"),
     ],
 )
-def test_an_invalid_policy_is_refused_with_the_reason(old: str, new: str, error: str) -> None:
+def test_invalid_policy_is_rejected_with_the_reason(old: str, new: str, error: str) -> None:
     with pytest.raises(KeyFileError, match=error):
         parse_policy(policy().replace(old, new))
 
 
 @pytest.mark.parametrize("y", [1, PRIME - 1, 0, Y_OF_ORDER_8, PRIME - Y_OF_ORDER_8, PRIME, PRIME + 1])
-def test_a_policy_with_a_key_for_which_anybody_can_sign_is_refused(y: int) -> None:
+def test_policy_with_a_key_for_which_anybody_can_sign_is_rejected(y: int) -> None:
     for sign_of_x in (0, 1 << 255):
         key = make_verifier(ORIGIN, (y + sign_of_x).to_bytes(32, "little"))
         for line in (f"log {key.line}", f"witness weak {cosigner_key(CLUSTER, key).line}"):
@@ -253,7 +253,7 @@ def test_an_accepted_checkpoint_vouches_for_no_other_and_to_no_other_policy() ->
         replace(accepted, signatures=accepted.signatures[:1]),
         replace(accepted, signatures=(*intact, last._replace(value=bytes(len(last.value))))),
     ]
-    for other in others * 2:  # a refused one must not be remembered as accepted
+    for other in others * 2:  # twice, because a rejection must not be cached as a success
         with pytest.raises(VerificationError):
             policy.verify(other)
     with pytest.raises(VerificationError):

@@ -45,7 +45,7 @@ def test_the_golden_leaf_parses_to_its_parts() -> None:
     )
 
 
-def test_a_leaf_head_is_95_bytes_and_begins_with_its_position() -> None:
+def test_leaf_head_is_95_bytes_and_starts_with_its_position() -> None:
     assert LEAF_HEAD.size == 95
     assert GOLDEN_LEAF.startswith(LEAF_POSITION.pack(1, 3, 0, 1_700_000_000_000))
 
@@ -120,13 +120,13 @@ def test_headers_are_sorted_by_the_bytes_of_their_keys() -> None:
         b"".join(encode_headers({f"{n:03}": ""}) for n in range(MAX_HEADERS + 1)),
     ],
 )
-def test_headers_that_are_not_canonical_are_refused(encoded: bytes) -> None:
+def test_headers_that_are_not_canonical_are_rejected(encoded: bytes) -> None:
     with pytest.raises(ValueError, match=r"header|decode"):
         decode_headers(encoded)
 
 
 @pytest.mark.parametrize("length", [n for n in range(1, len(GOLDEN_HEADERS)) if n != len(encode_headers({"a": "x"}))])
-def test_truncated_headers_are_refused(length: int) -> None:
+def test_truncated_headers_are_rejected(length: int) -> None:
     with pytest.raises(ValueError, match="malformed"):
         decode_headers(GOLDEN_HEADERS[:length])
 
@@ -149,7 +149,7 @@ def test_headers_at_their_limits_are_accepted() -> None:
         ({"k": "\ud800"}, "surrogates not allowed"),
     ],
 )
-def test_headers_beyond_a_limit_are_refused_with_the_reason(headers: dict[str, str], text: str) -> None:
+def test_headers_beyond_a_limit_are_rejected_with_the_reason(headers: dict[str, str], text: str) -> None:
     with pytest.raises(ValueError, match=text):
         encode_headers(headers)
 
@@ -178,7 +178,7 @@ def test_a_printable_ascii_id_is_valid(message_id: str) -> None:
         ("replicad:", "reserved"),
     ],
 )
-def test_an_invalid_id_is_refused_with_the_reason(message_id: str, fault: str) -> None:
+def test_invalid_id_is_rejected_with_the_reason(message_id: str, fault: str) -> None:
     assert fault in (id_fault(message_id) or "")
 
 

@@ -60,7 +60,7 @@ def test_the_key_of_a_source_is_found_with_its_stream_and_cannot_choose_one() ->
         *[(role, ["billing"]) for role in ("admin", "monitor", "node")],
     ],
 )
-def test_a_faulty_limit_is_refused_and_does_not_become_no_limit(role: str, streams: object) -> None:
+def test_faulty_limit_is_rejected_and_does_not_become_no_limit(role: str, streams: object) -> None:
     entry = {"name": "anna", "roles": [role], "hash": f"sha256:{'0' * 64}", "streams": streams}
     with pytest.raises(InvalidError, match=r"principals\[0\]\.streams"):
         parse_tokens({"principals": [entry]})

@@ -96,7 +96,7 @@ def node_hashes(leaves: Sequence[bytes]) -> Hashes:
 
 
 @pytest.mark.parametrize("size", range(9))
-def test_roots_are_those_of_the_certificate_transparency_vectors(size: int) -> None:
+def test_roots_match_certificate_transparency_vectors(size: int) -> None:
     assert grown(CT_LEAVES[:size]).root() == CT_ROOTS[size]
     assert naive_tree.mth(CT_LEAVES[:size]) == CT_ROOTS[size]
 
@@ -211,7 +211,7 @@ def test_a_restored_tree_grows_like_the_original() -> None:
         assert restored.root() == grown([*LEAVES[:size], *LEAVES[:300]]).root()
 
 
-def test_restoring_from_an_edge_of_another_size_is_refused() -> None:
+def test_restoring_from_an_edge_of_another_size_is_rejected() -> None:
     kept = Tiles()
     kept.grow(LEAVES[:300])
     with pytest.raises(InvariantError):

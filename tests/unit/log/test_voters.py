@@ -78,12 +78,12 @@ def test_an_empty_payload_names_no_voters() -> None:
         b'{"voters":["n1"],"prior":' + b"9" * 5_000 + b"}",
     ],
 )
-def test_an_invalid_payload_is_refused(payload: bytes) -> None:
+def test_invalid_payload_is_rejected(payload: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
         parse_lists(payload)
 
 
-def test_the_longest_lists_fit_and_longer_ones_are_refused() -> None:
+def test_longest_lists_fit_and_longer_ones_are_rejected() -> None:
     longest = [tuple(sorted(f"{of:02}{n:02}".ljust(64, "x") for n in range(MAX_VOTERS))) for of in range(MAX_PRIOR + 2)]
     lists = EpochLists(longest[0], tuple(longest[1 : MAX_PRIOR + 1]))
     assert len(lists.encode()) < MAX_LISTS_BYTES
@@ -149,18 +149,18 @@ def test_the_text_for_a_prior_list_names_the_missing_nodes_and_the_remedy() -> N
     assert "add n6 back to `nodes`" in status_text([OLDER])
 
 
-def test_no_config_change_is_suggested_if_prior_voters_only_need_to_answer() -> None:
+def test_no_config_change_is_suggested_if_prior_voters_only_need_to_respond() -> None:
     assert status_text([OLD], others=("n2",)).endswith("waiting for n2; missing from `nodes` in this config: n3")
 
 
-def test_data_loss_is_suggested_only_if_most_voters_are_partial() -> None:
+def test_data_loss_is_suggested_only_if_most_voters_are_recovering() -> None:
     assert status_text([NEW], partial=("n4",)).endswith(
         "waiting for n5; unable to vote because of a new or restored disk: n4"
     )
     assert "--accept-data-loss" in status_text([NEW], partial=("n4", "n5"))
 
 
-def test_the_text_asks_for_no_more_nodes_than_the_quorum_lacks() -> None:
+def test_message_requests_only_nodes_missing_from_quorum() -> None:
     voters = ("m1", "m2", "m3", "m4", "m5")
     for present in range(1, 6):
         for nodes in combinations(voters, present):

@@ -35,7 +35,7 @@ def _new_process() -> Iterator[None]:
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> Resolved:
-    """The answers of the system resolver for each name. A test may change them."""
+    """Fake the system resolver's results for each name. Tests may modify them."""
     said: Resolved = {}
 
     def getaddrinfo(host: bytes, port: int, **_: Any) -> list[Any]:
@@ -117,7 +117,7 @@ async def test_a_slow_resolver_delays_only_the_first_call(monkeypatch: pytest.Mo
     answers.put("192.0.2.2")
 
 
-async def test_an_answer_outlasts_the_nameservers_but_not_the_name(names: Resolved) -> None:
+async def test_cached_address_survives_nameserver_outage_but_not_name_removal(names: Resolved) -> None:
     for names["log-1"] in ["192.0.2.1"], socket.gaierror(socket.EAI_AGAIN, "Temporary failure"):
         assert await soon(resolve("log-1:1", fresh_lookup_s=3600)) == ["192.0.2.1:1"]
     names["log-1"] = socket.gaierror(socket.EAI_NONAME, "Name or service not known")

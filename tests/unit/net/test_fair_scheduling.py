@@ -63,7 +63,7 @@ async def test_a_caller_with_a_crowd_of_calls_also_rests_for_its_threads() -> No
     await idle
 
 
-async def test_refused_calls_make_the_other_calls_of_their_caller_rest_but_not_for_long() -> None:
+async def test_rejected_rpcs_briefly_throttle_their_caller() -> None:
     turn = FairScheduler().of("flood")
     began = time.monotonic()
     for _ in range(100_000):
@@ -72,7 +72,7 @@ async def test_refused_calls_make_the_other_calls_of_their_caller_rest_but_not_f
     assert time.monotonic() - began >= 0.08
 
 
-async def test_a_timeout_reaches_work_that_waits_for_its_turn() -> None:
+async def test_timeout_applies_while_waiting_for_time_slice() -> None:
 
     async def work() -> None:
         async with asyncio.timeout(0.01):

@@ -41,7 +41,7 @@ def test_a_minute_without_a_failure_resets_the_delay() -> None:
     assert made._count_failure("x") == 0.1
 
 
-async def test_too_many_waiters_turn_away_new_connections_but_not_authenticated_ones() -> None:
+async def test_too_many_waiters_block_new_but_not_authenticated_connections() -> None:
     made = guard(free=0, longest_s=30.0)
     for _ in range(10):
         made._count_failure("1.2.3.4")

@@ -26,7 +26,7 @@ def test_max_connections_reserves_file_descriptors_for_the_node(
     assert max_connections(4096) == expected
 
 
-def test_all_addresses_are_those_of_ipv4_on_a_machine_without_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wildcard_address_falls_back_to_ipv4_without_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
     with listening.listening_socket("::", 0, key="--listen") as server:
         assert server.family == socket.AF_INET

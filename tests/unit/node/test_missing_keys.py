@@ -126,7 +126,9 @@ def test_check_config_reports_a_key_that_signed_the_log_of_this_host(
     assert "under `former_keys` of n2" in faults[1]
 
 
-def test_commands_do_not_report_a_missing_key_as_damage(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_commands_do_not_report_a_missing_key_as_corruption(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     record_and_check_keys(config(directory, "n1", "n2", "n3"))
     file, copy = directory.parent / "replicad.yaml", directory.parent / "copy"
     file.write_text(yaml.safe_dump(mapping(directory, "n2", "n3")))
@@ -140,7 +142,9 @@ def test_commands_do_not_report_a_missing_key_as_damage(directory: Path, capsys:
     assert not copy.exists()
 
 
-def test_damage_is_reported_even_if_a_key_is_missing_too(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_corruption_is_reported_even_if_a_key_is_missing_too(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = directory.parent / "replicad.yaml"
     file.write_text(yaml.safe_dump(mapping(directory, "n1", "n2")))
     with closing(sqlite3.connect(directory / "log.db")) as database, database:

@@ -67,14 +67,14 @@ def test_a_frame_is_admitted_after_the_reported_delay() -> None:
     assert admit(made, 3, wait_s + 1e-9) == 0
 
 
-def test_a_frame_refused_by_one_bucket_is_charged_to_none() -> None:
+def test_frame_rejected_by_one_bucket_is_charged_to_none() -> None:
     made = rates(Rate(messages=10), Rate(messages=15))
     assert admit(made, 8, 0.0, "a") == 0
     assert made.admit("a", messages=5, size_bytes=0, now=0.0) == (0.3, "messages per second for a")
     assert made.rates._buckets["", "messages"].wait_s(7, 0.0) == 0
 
 
-def test_a_writer_that_uses_up_the_total_rate_leaves_another_its_part() -> None:
+def test_writer_exhausting_total_rate_does_not_starve_another() -> None:
     rates, total = Rates(), Rate(messages=100)
 
     def wait_s(name: str, messages: int, now: float) -> float:
@@ -100,7 +100,7 @@ def test_a_clock_that_steps_back_adds_no_tokens() -> None:
     assert admit(made, 1, 50.0) > 0
 
 
-def test_a_changed_rate_begins_with_a_full_bucket() -> None:
+def test_changed_rate_starts_with_a_full_bucket() -> None:
     made = rates(Rate(messages=10))
     admit(made, 100, 0.0)
     made.own = Rate(messages=20)

@@ -121,7 +121,7 @@ async def test_an_unreplicated_tail_is_kept(old: Old, others: Others) -> None:
         assert (store.load().promised_epoch, store.load().promised_to) == (1, NODE)
 
 
-async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
+async def test_corrupt_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
     old.damage(COMMON)
     before = (old.data_dir / "log.db").read_bytes()
     with pytest.raises(CorruptionError, match=r"offsets 100 to 119 are corrupt, .* not reached"):
@@ -130,7 +130,7 @@ async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
 
 
 @pytest.mark.parametrize(("first", "last"), [(0, 49), (100, 119)])
-async def test_a_single_node_is_told_the_damaged_offsets_and_to_restore(old: Old, first: int, last: int) -> None:
+async def test_single_node_is_told_the_corrupt_offsets_and_to_restore(old: Old, first: int, last: int) -> None:
     old.damage(first)
     with pytest.raises(CorruptionError, match=f"offsets {first} to {last} are .*; keep this log and restore [^;]*$"):
         await old.rebuilt(Others(None), node_count=1)

@@ -57,7 +57,7 @@ DAMAGES = [
 
 
 @pytest.mark.parametrize("statement", DAMAGES)
-async def test_a_damaged_end_is_repaired_from_another_node(tmp_path: Path, statement: str) -> None:
+async def test_corrupt_end_is_repaired_from_another_node(tmp_path: Path, statement: str) -> None:
     state = await repaired(tmp_path / "data", statement)
     assert (state.size, state.last_epoch) == (9, 1)
 

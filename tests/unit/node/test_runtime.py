@@ -119,7 +119,7 @@ async def test_a_promise_waiting_for_disk_space_is_dropped_after_a_higher_one(
 
 
 async def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None:
-    """A Promise does not name its epoch. So a master inherits the streams of a worker, but not those of a master."""
+    """A Promise does not include its epoch, so a master inherits a worker's streams but not a master's."""
     async with running(stored()) as node:
         link = Link()
         node.runtime.peer_up("n1", link)
@@ -156,7 +156,7 @@ async def elected(node: Node, log: LogBuilder) -> Master:
 
 
 def damaged_log(monkeypatch: pytest.MonkeyPatch, method: str, broken: list[bool]) -> tuple[MemoryStore, LogBuilder]:
-    """Return a log of three batches. Reads by ``method`` report damage while ``broken`` is not empty."""
+    """Return a three-batch log. Reads through ``method`` report corruption while ``broken`` is non-empty."""
     log = LogBuilder()
     for _ in range(3):
         log.add()
@@ -192,7 +192,7 @@ async def test_a_failed_root_read_for_a_closed_stream_blocks_no_later_read(
 
 
 @pytest.mark.parametrize(("method", "question"), [("read", Fetch(0, 1 << 20)), ("root_at", RootQuery(2))])
-async def test_local_damage_does_not_keep_a_campaigning_node_waiting(
+async def test_local_corruption_does_not_keep_a_campaigning_node_waiting(
     monkeypatch: pytest.MonkeyPatch, method: str, question: Fetch | RootQuery
 ) -> None:
     store, _ = damaged_log(monkeypatch, method, [True])
@@ -202,10 +202,10 @@ async def test_local_damage_does_not_keep_a_campaigning_node_waiting(
         await until(lambda: link.ended == "damaged", "another node is left to be asked")
 
 
-async def test_a_post_whose_id_cannot_be_looked_up_reports_the_damage_and_waits_for_the_repair(
+async def test_post_whose_id_cannot_be_looked_up_reports_the_corruption_and_waits_for_the_repair(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The store does not refuse an id that it has. Only the look-up keeps it from being stored twice."""
+    """The store does not reject duplicate IDs, so only the lookup prevents an ID from being stored twice."""
     broken = [True]
     log = master_log(1, node="n2")
     store = stored(log)
@@ -263,7 +263,7 @@ async def test_a_bug_in_the_timer_stops_the_node(monkeypatch: pytest.MonkeyPatch
         node.faults.clear()
 
 
-async def test_a_request_during_the_write_of_a_rollback_gets_its_answer() -> None:
+async def test_request_during_the_write_of_a_rollback_gets_its_response() -> None:
     store = stored(master_log(), commit_size=1)
     store.set_stamps(Stamps(own=1, excused={"n1": 0}))
     faults: list[BaseException] = []

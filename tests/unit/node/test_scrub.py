@@ -78,7 +78,7 @@ def scrubbing_of(
     )
 
 
-async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub() -> None:
+async def test_corruption_found_by_a_reader_is_repaired_during_a_long_scrub() -> None:
     damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
     scrub = scrubbing_of(damage, records=1 << 40)
     task = asyncio.get_running_loop().create_task(scrub.run())
@@ -96,7 +96,7 @@ async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub() -> Non
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile() -> None:
+async def test_finishing_a_scrub_does_not_clear_corruption_found_meanwhile() -> None:
     damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
     store = Store(lambda: damage.found(CorruptionError("damaged", offset=STRUCTURE)))
     scrub = scrubbing_of(damage, records=3, store=store, interval_s=60.0)
@@ -113,7 +113,7 @@ async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile() -> None
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_damaged_structure_does_not_block_other_scrub_work() -> None:
+async def test_corrupt_structure_does_not_block_other_scrub_work() -> None:
     damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
     scrub = scrubbing_of(damage, records=0)
     task = asyncio.get_running_loop().create_task(scrub.run())

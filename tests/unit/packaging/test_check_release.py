@@ -47,7 +47,7 @@ def test_a_tagged_commit_with_one_version_is_a_release(repository: Path) -> None
     assert (done.returncode, done.stdout, done.stderr) == (0, "1.2.0\n", "")
 
 
-def test_all_errors_are_reported_at_once(repository: Path) -> None:
+def test_all_errors_are_reported_together(repository: Path) -> None:
     commit_release(repository, python="1.2.1", changelog="## [1.2.0] - Unreleased")
     (repository / "new").touch()
     done = check(repository)

@@ -27,6 +27,6 @@ def test_a_message_at_the_wrong_offset_is_reported() -> None:
     ]
 
 
-def test_the_longest_pause_is_measured_between_answers_sorted_by_time() -> None:
+def test_longest_pause_is_measured_between_responses_sorted_by_time() -> None:
     assert longest_pause_s(ANSWERS) == 2.5
     assert longest_pause_s(ANSWERS[:1]) == 0.0

@@ -63,7 +63,7 @@ def test_commits_merged_beside_the_newest_entry_are_not_in_the_previous_release(
     assert previous(history).stdout == f"{last}\n"
 
 
-def test_a_shallow_clone_fetches_what_it_lacks(history: Path, tmp_path: Path) -> None:
+def test_shallow_clone_fetches_missing_commits(history: Path, tmp_path: Path) -> None:
     last = commit(history, program="as it was released")
     commit(history, changelog=entries("0.2.0", "0.1.0"))
     commit(history, program="newer")

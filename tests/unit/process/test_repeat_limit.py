@@ -39,7 +39,7 @@ def test_a_burst_is_logged_and_then_one_line_with_a_count_every_ten_minutes() ->
     assert log.left_out[-1] == REFILL_S - 1
 
 
-def test_another_peer_reason_or_event_is_logged_at_once() -> None:
+def test_another_peer_reason_or_event_is_logged_immediately() -> None:
     log = Log()
     assert [log.event(peer="node-2", reason="signature") for _ in range(BURST + 1)] == [True] * BURST + [False]
     assert log.event(peer="node-3", reason="signature")

@@ -40,7 +40,7 @@ def test_notifications_use_the_systemd_syntax(systemd: socket.socket) -> None:
     ]
 
 
-def test_a_reload_begins_with_both_its_lines_in_one_message(systemd: socket.socket) -> None:
+def test_reload_starts_with_both_its_lines_in_one_message(systemd: socket.socket) -> None:
     """If they were sent separately, systemd 253 and later would not associate the timestamp with the reload."""
     before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
     Notifier().reloading()

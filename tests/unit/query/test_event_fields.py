@@ -119,7 +119,7 @@ def test_a_long_array_and_a_long_number_keep_their_values() -> None:
     assert matches("a:>1e9999", event_with(b'{"a": %b}' % (b"9" * 10_000)))
 
 
-def test_the_first_readable_time_is_that_of_the_event() -> None:
+def test_event_time_is_first_parsable_time() -> None:
     payload = {"ts": "2021-01-01", "time": "2022-01-01", "timestamp": "soon", "created": "2023-01-01"}
     configured = time_fields_with(["created"])
     with_header = event_with(payload, headers={"event_time": "2024-01-01"})
@@ -128,7 +128,7 @@ def test_the_first_readable_time_is_that_of_the_event() -> None:
     assert matches("@event_time:2024-01-01", Event(with_header.record, configured))
 
 
-def test_an_event_without_a_time_has_that_of_its_arrival() -> None:
+def test_event_time_defaults_to_arrival_time() -> None:
     event = event_with({"time": 0.25})
     assert event.time_ms("@event_time") == NOON_MS
     assert matches("@undated:true", event)

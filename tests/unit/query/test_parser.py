@@ -191,7 +191,7 @@ def test_a_query_is_understood(query: str, canonical: str) -> None:
     [*rows(REFUSALS), ["§ \n", "write *"], ["f:a§\u200b", r"\u200b"], ["§\u2013f:a", "NOT"]],
     ids=lambda row: row[0],
 )
-def test_a_refusal_has_the_position_and_the_remedy(row: list[str]) -> None:
+def test_rejection_has_the_position_and_the_remedy(row: list[str]) -> None:
     marked, *remedies = row
     error = refusal_of(marked.replace("§", ""))
     assert error.offset == marked.index("§"), error
@@ -199,7 +199,7 @@ def test_a_refusal_has_the_position_and_the_remedy(row: list[str]) -> None:
         assert remedy in error.message
 
 
-def test_quotes_that_turn_off_a_pattern_or_a_network_get_a_note() -> None:
+def test_quoted_pattern_or_network_gets_hint() -> None:
     pattern, network = (hint.text for hint in query_hints('NOT f:"a \x1b*" ip:(a OR "10.0.0.0/8")'))
     assert pattern.isprintable()
     assert r"write f:a\ " in pattern
@@ -246,7 +246,7 @@ def test_lark_is_not_loaded_before_the_length_is_checked() -> None:
     assert "more than 4096 characters" in ran.stderr
 
 
-def test_the_documentation_has_the_grammar_and_true_refusals() -> None:
+def test_documented_grammar_and_errors_match_parser() -> None:
     page = (ROOT / "docs/reference/search.md").read_text()
     assert f"```text{GRAMMAR}```" in page
     section = page.partition("\n### Rejected queries\n")[2].partition("\n#")[0]

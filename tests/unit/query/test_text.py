@@ -181,18 +181,18 @@ def test_the_tables_of_the_documentation_are_true() -> None:
         assert [text for text in found + not_found if condition.matches(event_with(text.encode()))] == found
 
 
-def test_a_network_as_the_text_of_a_filter_is_refused() -> None:
+def test_network_as_the_text_of_a_filter_is_rejected() -> None:
     with pytest.raises(BadRequest, match=r'query ::/0 to match .* query "::/0"'):
         condition_of(Filter.of(text="::/0"))
 
 
-def test_a_query_with_a_minus_before_a_word_is_refused() -> None:
+def test_query_with_a_minus_before_a_word_is_rejected() -> None:
     with pytest.raises(BadRequest, match="NOT"):
         condition_of(Filter.of(query="-healthz"))
 
 
 @pytest.mark.parametrize("text", ["", "*", '"()"', "a " * 33, "a" * 1025, ["a"] * 17])
-def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str]) -> None:
+def test_text_without_words_or_with_too_many_is_rejected(text: str | list[str]) -> None:
     with pytest.raises(BadRequest, match=r"text.*; (specify|use|include) "):
         filter_of({"text": text}, default_stream="")
 
@@ -206,7 +206,7 @@ def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str])
         ('"user":{"name":"mira"', 'use the query user.name:"mira"'),
     ],
 )
-def test_a_text_without_a_right_answer_is_refused(text: str, remedy: str) -> None:
+def test_text_that_cannot_be_matched_correctly_is_rejected(text: str, remedy: str) -> None:
     with pytest.raises(ValueError, match=remedy):
         pattern_test(text.split("*"))
 

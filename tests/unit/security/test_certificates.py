@@ -71,7 +71,7 @@ def test_the_expiry_is_the_earliest_in_the_chain(tmp_path: Path) -> None:
     assert identity.expires_s <= time.time() + 10 * 86_400
 
 
-def test_all_errors_are_reported_at_once_with_their_config_keys(shown: TlsIdentity, tmp_path: Path) -> None:
+def test_all_errors_are_reported_together_with_their_config_keys(shown: TlsIdentity, tmp_path: Path) -> None:
     certificate, key, ca = paths(shown)
     certificate.write_text("nothing of the kind")
     key.unlink()
@@ -130,7 +130,7 @@ def test_a_dead_end_intermediate_does_not_hide_a_valid_chain(tmp_path: Path) -> 
     reason="this release of cryptography makes no such signature, nor reads one",
 )
 def test_a_ca_that_signs_with_rsassa_pss_is_accepted() -> None:
-    """TLS takes it, so a node must not refuse to start with it."""
+    """TLS accepts such a CA, so it must not prevent a node from starting."""
     ca, key = rsa.generate_private_key(65537, 2048), ec.generate_private_key(ec.SECP256R1())
     builder = x509.CertificateBuilder().issuer_name(ca_name("ca")).not_valid_before(NOW)
     builder = builder.not_valid_after(NOW + timedelta(days=1)).serial_number(x509.random_serial_number())
@@ -158,7 +158,7 @@ def certificate(
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o666])
-def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: TlsIdentity, mode: int) -> None:
+def test_key_readable_by_others_is_rejected_unless_it_is_a_credential(shown: TlsIdentity, mode: int) -> None:
     key = paths(shown)[1]
     share_with_group(key, mode)
     (fault,) = faults(shown)
@@ -195,7 +195,7 @@ def test_a_certificate_without_alternative_names_identifies_no_node(shown: TlsId
     assert certificates.alternative_names(bare) == []
 
 
-def test_a_certificate_is_refused_outside_its_validity_period(tmp_path: Path) -> None:
+def test_certificate_is_rejected_outside_its_validity_period(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", at=now() - timedelta(days=50))
     (fault,) = faults(issue_node(ca, "node-1", days=1, at=now() - timedelta(days=2)))
     assert "'CN=node-1' expired on " in fault

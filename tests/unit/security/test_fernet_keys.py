@@ -51,14 +51,14 @@ def test_a_malformed_key_is_reported_by_line_with_a_remedy_and_not_shown(tmp_pat
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])
-def test_a_file_accessible_to_others_is_refused(tmp_path: Path, mode: int) -> None:
+def test_file_accessible_to_others_is_rejected(tmp_path: Path, mode: int) -> None:
     share_with_group(path := key_file(tmp_path, NEW), mode)
     text = refusal(path)
     assert f"mode {mode:04o}" in text
     assert f"chmod 600 {tmp_path / 'fernet.key'}" in text
 
 
-def test_an_invalid_key_file_is_refused_with_a_remedy(tmp_path: Path) -> None:
+def test_invalid_key_file_is_rejected_with_a_remedy(tmp_path: Path) -> None:
     assert f"generate-fernet --out {tmp_path / 'none'}" in refusal(tmp_path / "none")
     assert "not a regular file" in refusal(tmp_path)
     assert "contains no key" in refusal(key_file(tmp_path, "# nothing\n\n"))
@@ -93,6 +93,6 @@ def test_a_malformed_variable_is_reported_by_key_position_and_not_shown(value: s
     assert not any(part and part[:8] in str(caught.value) for part in value.split(","))
 
 
-def test_both_variables_at_once_are_refused() -> None:
+def test_setting_both_variables_is_rejected() -> None:
     with pytest.raises(KeyFileError, match="both set"):
         fernet_keys.from_environment({"FERNET_KEY": NEW, "REPLICAD_FERNET_KEY_FILE": "/x"})

@@ -17,7 +17,7 @@ def test_the_fingerprint_never_changes() -> None:
     ("content", "mode", "complaint"),
     [("", 0o600, "is not an ID key"), ("ab" * 31, 0o600, "is not an ID key"), ("ab" * 32, 0o644, "chmod 600")],
 )
-def test_a_weak_or_exposed_key_is_refused(tmp_path: Path, content: str, mode: int, complaint: str) -> None:
+def test_weak_or_exposed_key_is_rejected(tmp_path: Path, content: str, mode: int, complaint: str) -> None:
     path = tmp_path / "id.key"
     path.write_text(content)
     path.chmod(mode)

@@ -86,13 +86,13 @@ def test_hosts_become_typed_alternative_names_after_the_node_name(ca: Authority)
 
 
 @pytest.mark.parametrize("host", ["", "a b", "host:50052", "https://host", "-x", "a..b", "ö.example"])
-def test_an_invalid_host_is_refused(ca: Authority, host: str) -> None:
+def test_invalid_host_is_rejected(ca: Authority, host: str) -> None:
     with pytest.raises(OperatorError, match="not a valid host name or IP address"):
         issue(ca, hosts=(host,))
 
 
 @pytest.mark.parametrize("name", ["", "ca", "Node", "../x", "a" * 65])
-def test_an_invalid_name_is_refused(ca: Authority, name: str) -> None:
+def test_invalid_name_is_rejected(ca: Authority, name: str) -> None:
     with pytest.raises(OperatorError, match="is not a valid name"):
         issue(ca, name)
 
@@ -237,7 +237,7 @@ def test_an_interrupted_ca_renewal_is_completed(ca: Authority, directory: Path) 
     assert (directory / "ca.crt").read_bytes() == both
 
 
-def test_a_damaged_or_missing_ca_is_reported_and_never_recreated(directory: Path, ca: Authority) -> None:
+def test_corrupt_or_missing_ca_is_reported_and_never_recreated(directory: Path, ca: Authority) -> None:
     key = (directory / "ca.key").read_bytes()
     (directory / "ca.key").write_bytes(key[:100])
     with pytest.raises(OperatorError, match="is corrupt"):

@@ -87,7 +87,7 @@ def test_an_invalid_entry_is_reported_with_a_remedy(name: str) -> None:
     assert "secret" not in line
 
 
-def test_all_errors_are_reported_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     assert len(faults(entry(roles=["boss"], hash="x"), 5, entry(name="A", hash=HASHES[1]))) == 4
 
 
@@ -134,7 +134,7 @@ def test_a_node_certificate_takes_precedence_over_other_credentials() -> None:
     assert index_of(CERTIFIED).by_certificate(["other.example"]) is None
 
 
-def test_expired_and_missing_credentials_get_the_same_refusal() -> None:
+def test_expired_and_missing_credentials_get_the_same_rejection() -> None:
     with pytest.raises(LoginRejected) as caught:
         authorize(SHOP, (Role.WRITER,), now_s=1000.0, secure=False)
     assert (caught.value.message, caught.value.reason, caught.value.principal) == (
@@ -146,7 +146,7 @@ def test_expired_and_missing_credentials_get_the_same_refusal() -> None:
     assert LoginRejected("missing").message == caught.value.message
 
 
-def test_a_missing_role_is_named_and_over_tls_no_token_makes_a_node() -> None:
+def test_missing_role_is_named_and_tokens_never_grant_node_role_over_tls() -> None:
     with pytest.raises(Forbidden, match="shop does not have the reader role"):
         authorize(SHOP, (Role.READER,), now_s=0.0, secure=False)
     node = Principal("nodes", frozenset({Role.NODE}), hash=HASHES[0])

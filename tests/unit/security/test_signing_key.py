@@ -75,7 +75,7 @@ def test_a_signature_of_another_length_does_not_verify_and_does_not_raise(length
 
 
 @given(st.integers(0, len(NOTE_VKEY) - 1), st.characters(codec="utf-8"))
-def test_any_changed_character_of_a_line_is_refused(at: int, character: str) -> None:
+def test_any_changed_character_of_a_line_is_rejected(at: int, character: str) -> None:
     changed = NOTE_VKEY[:at] + character + NOTE_VKEY[at + 1 :]
     try:
         line = parse_vkey(changed).line
@@ -104,14 +104,14 @@ def test_any_changed_character_of_a_line_is_refused(at: int, character: str) -> 
         ("PRIVATE+KEY+PeterNeumann+c74f20a3+AYEK", "this is a private key"),
     ],
 )
-def test_an_invalid_key_line_is_refused_and_not_echoed(line: str, words: str) -> None:
+def test_invalid_key_line_is_rejected_and_not_echoed(line: str, words: str) -> None:
     text = refusal(lambda: parse_vkey(line))
     assert words in text
     assert "AYEK" not in text
 
 
 @pytest.mark.parametrize("name", ["", "a+b", "a b", "a\nb", "a\u00a0b"])
-def test_a_name_that_would_break_the_line_is_refused(name: str) -> None:
+def test_name_that_would_break_the_line_is_rejected(name: str) -> None:
     assert "must not be empty or contain spaces or '+'" in refusal(lambda: make_verifier(name, bytes(32)))
 
 
@@ -193,7 +193,7 @@ def test_a_missing_key_is_reported_with_the_command_to_create_it(tmp_path: Path)
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644, 0o620, 0o601, 0o440])
-def test_a_key_accessible_to_others_is_refused(mode: int, tmp_path: Path) -> None:
+def test_key_accessible_to_others_is_rejected(mode: int, tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     generate("node-1", path)
     share_with_group(path, mode)
@@ -231,7 +231,7 @@ def test_a_file_beside_the_credentials_directory_is_not_a_credential(tmp_path: P
         assert "is accessible by group or others" in refusal(lambda way=way: load_signer(way, "node-1", env=env))  # type: ignore[misc]
 
 
-def test_anything_but_an_unencrypted_ed25519_key_is_refused_with_a_remedy(tmp_path: Path) -> None:
+def test_anything_but_an_unencrypted_ed25519_key_is_rejected_with_a_remedy(tmp_path: Path) -> None:
     good = pem_of(ed25519.Ed25519PrivateKey.from_private_bytes(NOTE_SEED))
     for content, words in {
         b"": "is corrupt or not a PEM private key",
@@ -248,7 +248,7 @@ def test_anything_but_an_unencrypted_ed25519_key_is_refused_with_a_remedy(tmp_pa
         assert "replicad-cli keys generate node-1" in text
 
 
-def test_a_directory_or_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
+def test_directory_or_a_fifo_is_rejected_immediately(tmp_path: Path) -> None:
     (tmp_path / "directory").mkdir(mode=0o700)
     os.mkfifo(tmp_path / "fifo", 0o600)
     for name in ("directory", "fifo"):

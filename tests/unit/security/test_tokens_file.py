@@ -99,7 +99,7 @@ def test_removing_may_keep_the_newest(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", [0o644, 0o660, 0o604, 0o602, 0o777])
-def test_a_file_that_others_read_or_the_group_writes_is_refused(tmp_path: Path, mode: int) -> None:
+def test_world_readable_or_group_writable_file_is_rejected(tmp_path: Path, mode: int) -> None:
     path = tmp_path / "tokens.yaml"
     tokens_file.add(path, principal("a"))
     share_with_group(path, mode)
@@ -108,7 +108,7 @@ def test_a_file_that_others_read_or_the_group_writes_is_refused(tmp_path: Path, 
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-def test_a_file_of_another_user_is_refused(tmp_path: Path) -> None:
+def test_file_of_another_user_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     tokens_file.add(path, principal("a"))
     os.chown(path, 12345, -1)

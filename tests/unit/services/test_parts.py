@@ -44,7 +44,7 @@ def test_parts_have_exactly_the_records_of_their_range(
     assert received == [record._replace(committed=record.offset < 100) for record in expected]
 
 
-def test_a_malformed_block_is_damage_and_is_not_sent(log: SearchedLog) -> None:
+def test_malformed_block_is_treated_as_corrupt_and_not_sent(log: SearchedLog) -> None:
     [block] = log.store.blocks([range(64, 128)], max_bytes=1)
     malformed = replace(block, content=block.content[:-1])
     with patch.object(log.store, "blocks", return_value=[malformed]), pytest.raises(CorruptionError) as caught:

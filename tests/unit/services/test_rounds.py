@@ -22,7 +22,7 @@ SIGNATURE = Signature("n1", b"", b"")
 
 
 class LoneMaster:
-    """The only voter. Its rounds are at most an hour apart, and each takes ``cost_s`` of processor time."""
+    """A single voter whose rounds are at most an hour apart and each take ``cost_s`` of CPU time."""
 
     def __init__(self) -> None:
         self.tuning = Tuning(cosign_every_s=HOUR_S)

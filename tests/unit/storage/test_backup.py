@@ -149,7 +149,7 @@ def test_truncation_during_a_backup_fails_the_backup(
     assert names(outside) == []
 
 
-def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
+def test_truncation_and_appends_during_a_backup_are_not_reported_as_corruption(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This happens when a former master follows its successor."""
@@ -213,7 +213,7 @@ def test_a_foreign_path_at_the_temporary_name_is_not_emptied(
     assert names(outside) == [way.name]
 
 
-def test_concurrent_backups_into_one_directory_are_refused(node: Node, outside: Path) -> None:
+def test_concurrent_backups_into_one_directory_are_rejected(node: Node, outside: Path) -> None:
     running = outside / f".replicad-backup-{CLUSTER}-n2.unfinished"
     running.mkdir()
     lock = DirectoryLock(running)
@@ -223,7 +223,7 @@ def test_concurrent_backups_into_one_directory_are_refused(node: Node, outside: 
     assert names(outside) == [running.name]
 
 
-def test_a_damaged_log_gives_no_backup(node: Node, outside: Path) -> None:
+def test_backup_of_corrupt_log_fails(node: Node, outside: Path) -> None:
     node.store.close()
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
         database.execute("UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 101")
@@ -316,7 +316,7 @@ def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
     assert names(directory) == ["lock", "log.db"]
 
 
-def test_a_directory_that_a_daemon_holds_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
+def test_directory_that_a_daemon_holds_is_rejected(node: Node, outside: Path, tmp_path: Path) -> None:
     backup_of(node, outside / "one")
     with pytest.raises(DataDirectoryError, match="in use by process"):
         restored(outside / "one", node.data_dir)
@@ -360,7 +360,7 @@ def test_a_file_with_a_wrong_header_is_reported_as_not_a_backup(
 
 
 @pytest.mark.parametrize("kept", [100, 5_000, 50_000])
-def test_a_truncated_backup_is_reported_as_damaged(node: Node, outside: Path, tmp_path: Path, kept: int) -> None:
+def test_truncated_backup_is_reported_as_corrupt(node: Node, outside: Path, tmp_path: Path, kept: int) -> None:
     file = outside / "one"
     backup_of(node, file)
     os.truncate(file, kept)
@@ -376,7 +376,7 @@ def is_restored(file: Path, data_dir: Path) -> bool:
         return False
 
 
-def test_a_backup_of_another_cluster_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
+def test_backup_of_another_cluster_is_rejected(node: Node, outside: Path, tmp_path: Path) -> None:
     backup_of(node, outside / "one")
     with pytest.raises(DataDirectoryError, match="belongs to cluster 'test', not 'other'"):
         restored(outside / "one", tmp_path / "new", cluster="other")
@@ -404,7 +404,7 @@ def test_files_restored_by_root_get_the_directory_owner(node: Node, outside: Pat
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_a_refused_restore_leaves_a_lock_that_the_daemon_can_open(node: Node, outside: Path, tmp_path: Path) -> None:
+def test_rejected_restore_leaves_a_lock_that_the_daemon_can_open(node: Node, outside: Path, tmp_path: Path) -> None:
     backup_of(node, outside / "one")
     data_dir = tmp_path / "new"
     data_dir.mkdir(mode=0o700)
@@ -428,7 +428,7 @@ def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
     assert names(small_disk) == ["ballast"]
 
 
-def test_a_restore_refuses_the_log_id_of_the_original_cluster(node: Node, outside: Path) -> None:
+def test_restore_rejects_the_log_id_of_the_original_cluster(node: Node, outside: Path) -> None:
     node.store.set_promise(4, "n1", Membership(log_id=7))
     backup_of(node, outside / "one")
     with pytest.raises(DataDirectoryError, match="the backup's own log ID"):

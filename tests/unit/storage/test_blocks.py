@@ -72,7 +72,7 @@ def test_large_records_have_short_blocks_and_stored_leaf_hashes(store: SqliteSto
 
 
 @pytest.mark.parametrize("kept", [5, 100])
-def test_dropped_records_leave_the_block_in_which_the_log_begins(store: SqliteStore, tmp_path: Path, kept: int) -> None:
+def test_deleted_records_are_removed_from_block_at_start_offset(store: SqliteStore, tmp_path: Path, kept: int) -> None:
     log = LogMaker()
     dropped = log.appends(60, 7, 3)
     for append in dropped:

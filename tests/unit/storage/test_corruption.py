@@ -136,7 +136,7 @@ def test_a_corrupt_batch_is_never_returned(damaged: SqliteStore) -> None:
     assert caught.value.offset in (BAD, BAD + 7)
 
 
-def test_intact_batches_around_the_damage_are_readable(damaged: SqliteStore, data_dir: Path) -> None:
+def test_intact_batches_around_the_corruption_are_readable(damaged: SqliteStore, data_dir: Path) -> None:
     before = damaged.read(0, max_bytes=EVERYTHING)
     assert [batch.first_offset for batch in before] == [0, RECORDS]
     after = damaged.read(BAD + RECORDS, max_bytes=EVERYTHING)
@@ -147,7 +147,7 @@ def test_intact_batches_around_the_damage_are_readable(damaged: SqliteStore, dat
     assert [batch.first_offset for batch in early] == [0, RECORDS]
 
 
-def test_verify_names_the_damaged_batch(damaged: SqliteStore, data_dir: Path) -> None:
+def test_verify_names_the_corrupt_batch(damaged: SqliteStore, data_dir: Path) -> None:
     damaged.close()
     report = verify_directory(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is not None
@@ -177,7 +177,7 @@ def log_batches(data_dir: Path) -> list[Batch]:
 
 
 @pytest.mark.parametrize("version", ["1", "2", "3", "6"])
-def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, version: str) -> None:
+def test_another_schema_version_is_rejected_with_the_remedy(data_dir: Path, version: str) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
     before = (data_dir / "log.db").read_bytes()
@@ -223,7 +223,7 @@ def test_a_scrub_of_an_intact_log_finds_nothing(data_dir: Path) -> None:
     assert (look.fault, look.tree.root()) == (None, log.tree.root())
 
 
-def test_a_scrub_finds_damage_and_a_copy_from_another_node_repairs_it(damaged: SqliteStore, data_dir: Path) -> None:
+def test_scrub_finds_corruption_and_a_copy_from_another_node_repairs_it(damaged: SqliteStore, data_dir: Path) -> None:
     look = scrub_all(damaged)
     assert look.fault is not None
     assert (look.fault.offset, look.fault.append, look.tree.size) == (BAD, None, BAD)
@@ -278,7 +278,7 @@ def test_derived_data_is_rebuilt_from_the_log(data_dir: Path, statement: str) ->
     ],
     ids=["data", "empty", "another", "place", "gone"],
 )
-def test_a_damaged_block_costs_only_its_batches_and_is_repaired(data_dir: Path, statement: str) -> None:
+def test_corrupt_block_costs_only_its_batches_and_is_repaired(data_dir: Path, statement: str) -> None:
     """The block has the offsets 64 to 127, which belong to the batches at 50 and 100."""
     log = filled(data_dir)
     batches = log_batches(data_dir)
@@ -321,7 +321,7 @@ def test_a_scrub_finds_an_edit_with_a_valid_checksum_and_a_copy_repairs_it(data_
         ReadRoot("n2", 1, BAD + 2 * RECORDS),
     ],
 )
-def test_a_read_for_another_node_names_an_edited_batch_which_is_refused_until_its_repair(
+def test_read_for_another_node_names_an_edited_batch_which_is_rejected_until_its_repair(
     data_dir: Path, effect: ReadBatches | ReadRoot
 ) -> None:
     log = filled(data_dir)
@@ -349,7 +349,7 @@ def test_a_start_names_an_edited_batch_among_the_last_records(data_dir: Path) ->
     assert raised.value.offset == (BATCHES - 1) * RECORDS
 
 
-def test_batches_after_a_damaged_block_can_be_sent(data_dir: Path) -> None:
+def test_batches_after_a_corrupt_block_can_be_sent(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "UPDATE blocks SET data = x'00' WHERE first_offset = 0")
     with closing(opened(data_dir)) as store:
@@ -357,7 +357,7 @@ def test_batches_after_a_damaged_block_can_be_sent(data_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("column", ["time_ms", "epoch"])
-def test_impossible_numbers_with_a_valid_checksum_count_as_damage(data_dir: Path, column: str) -> None:
+def test_impossible_numbers_with_a_valid_checksum_count_as_corruption(data_dir: Path, column: str) -> None:
     filled(data_dir)
     batch = log_batches(data_dir)[BAD // RECORDS]
     batch = replace(batch, epoch=-1) if column == "epoch" else replace(batch, time_ms=-1)
@@ -393,7 +393,7 @@ def test_an_epoch_record_is_found_without_the_id_index(data_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("count", [-(1 << 40), -1, 0, 1 << 40])
-def test_a_damaged_count_does_not_mislead_the_search_for_an_epoch_start(data_dir: Path, count: int) -> None:
+def test_corrupt_count_does_not_mislead_the_search_for_an_epoch_start(data_dir: Path, count: int) -> None:
     log = LogMaker()
     appends = log.appends(*[10] * 8)
     log.epoch = 3
@@ -438,7 +438,7 @@ def test_a_corrupt_epoch_is_never_reported_as_the_last_epoch(data_dir: Path, epo
     assert state.epoch_record.offset == RECORDS
 
 
-def test_adjacent_damaged_batches_form_one_gap(data_dir: Path) -> None:
+def test_adjacent_corrupt_batches_form_one_gap(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "UPDATE batches SET count = count + 9 WHERE first_offset IN (?, 150, 200)", BAD)
     with closing(opened(data_dir)) as store:
@@ -482,7 +482,7 @@ def test_the_tree_after_a_missing_batch_is_restored_from_tiles(data_dir: Path) -
         assert store.tree_at(BAD + RECORDS).root() == root
 
 
-def test_damaged_tiles_yield_no_tree(data_dir: Path) -> None:
+def test_corrupt_tiles_yield_no_tree(data_dir: Path) -> None:
     filled(data_dir)
     wrong = tile_row(Tile(1, 0, bytes(32)))
     damage(data_dir, "UPDATE tiles SET hashes = ?, checksum = ?", wrong.hashes, wrong.checksum)
@@ -525,7 +525,7 @@ def test_a_scrub_finds_a_forged_block_inside_another_and_a_copy_removes_it(
     assert verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring).fault is None
 
 
-def test_a_log_that_has_lost_its_batches_cannot_begin_a_new_cluster(data_dir: Path) -> None:
+def test_log_that_has_lost_its_batches_cannot_start_a_new_cluster(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "DELETE FROM batches")
     with pytest.raises(DataDirectoryError, match="already belongs to cluster"):
@@ -563,7 +563,7 @@ def test_an_uncommitted_batch_is_replaced_only_by_an_identical_one(data_dir: Pat
             store.replace(gap, verified_batches(LogMaker(), store, gap))
 
 
-def test_an_undecodable_name_counts_as_damage_not_as_a_foreign_file(data_dir: Path) -> None:
+def test_undecodable_name_counts_as_corruption_not_as_a_foreign_file(data_dir: Path) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = CAST(x'f4657374' AS TEXT) WHERE key = 'cluster'")
     with pytest.raises(CorruptionError, match="UTF-8"):

@@ -211,7 +211,7 @@ class Trial:
         return self._original.models[self._size]
 
     async def run(self) -> str:
-        """Check all answers before and after the repair, and return which repair it took."""
+        """Check all results before and after the repair, and return the kind of repair needed."""
         shutil.rmtree(self._data_dir, ignore_errors=True)
         self._data_dir.mkdir(mode=0o700)
         (self._data_dir / "log.db").write_bytes(self._original.data)
@@ -231,7 +231,7 @@ class Trial:
         return "rebuild"
 
     async def _serve(self, store: SqliteStore) -> str:
-        """Return the repair after which the running node answers all; "" if it has none."""
+        """Return the repair that lets the running node serve all requests, or "" if there is none."""
         if self._flip.while_open:
             self._flip_the_bit()
             # Cached pages would hide the damage.
@@ -315,7 +315,7 @@ def original(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Original:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 100))])
-async def test_a_flipped_bit_gives_the_right_answer_or_an_error_and_then_a_repair(
+async def test_bit_flip_yields_correct_result_or_error_and_repair(
     original: Original, tmp_path: Path, seed: int
 ) -> None:
     with_interior_pages = {table for table, part in original.parts if part == "child pointer"}
@@ -341,7 +341,7 @@ async def test_a_running_node_repairs_a_flipped_value_without_a_rebuild(
 @pytest.mark.parametrize(
     ("table", "part", "index", "bit"), [("id_buckets", "interior key", 7, 4), ("batches", "cell pointer", 101, 1)]
 )
-async def test_rows_that_damage_hides_from_a_truncation_do_not_come_back(
+async def test_rows_that_corruption_hides_from_a_truncation_do_not_come_back(
     original: Original, tmp_path: Path, *, table: str, part: str, index: int, bit: int
 ) -> None:
     flip = Flip(table, part, original.parts[table, part][index], bit, while_open=True, then_write=True)

@@ -62,7 +62,7 @@ class Log:
         return self.store.scrub_step(Tree(), until=self.maker.size, max_bytes=MAX_INT64)
 
     def fault(self) -> str:
-        """Return why verify refuses the log; "" if it does not."""
+        """Return the reason that verification fails, or "" if it passes."""
         self.store.close()
         fault = verify_directory(self.data_dir, cluster=CLUSTER, keyring=self.maker.key.keyring).fault
         self.restart()
@@ -102,7 +102,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Log]:
         "UPDATE meta SET value = 'another' WHERE key = 'id_secret'",
     ],
 )
-def test_a_damaged_bucket_fails_its_lookups_until_it_is_rebuilt(log: Log, damage: str) -> None:
+def test_corrupt_bucket_fails_its_lookups_until_it_is_rebuilt(log: Log, damage: str) -> None:
     log.add(GENERATION + ROUND + 10)
     log.sql(damage)
     assert "of the ID index is corrupt" in log.fault()
@@ -140,7 +140,7 @@ def test_a_repair_includes_what_was_truncated_and_appended_meanwhile(log: Log) -
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM id_journal", "UPDATE id_journal SET data = substr(data, 1, 94)"])
-def test_a_start_reads_the_records_if_the_journal_is_damaged(log: Log, damage: str) -> None:
+def test_start_reads_the_records_if_the_journal_is_corrupt(log: Log, damage: str) -> None:
     log.add(3 * ROUND + 70)
     assert log.sql("SELECT count(*) FROM id_journal") == [(ROUND // 64,)]
     log.sql(damage)
@@ -148,7 +148,7 @@ def test_a_start_reads_the_records_if_the_journal_is_damaged(log: Log, damage: s
     assert log.finds_all()
 
 
-def test_the_ids_of_a_damaged_block_fail_and_all_do_if_the_journal_lacks_them_too(log: Log) -> None:
+def test_corrupt_block_fails_its_ids_or_all_ids_if_missing_from_journal(log: Log) -> None:
     log.add(260)
     log.sql("UPDATE blocks SET data = X'00' WHERE first_offset = 192")
     log.restart()
@@ -212,7 +212,7 @@ def test_lookups_miss_no_id_while_the_writer_appends_and_truncates(log: Log) -> 
         reading.result()
 
 
-def test_retention_frees_the_entries_of_dropped_records(log: Log) -> None:
+def test_retention_frees_the_entries_of_deleted_records(log: Log) -> None:
     log.add(2 * GENERATION + ROUND)
     base = log.base_here()
     log.add(ROUND)
@@ -289,7 +289,7 @@ def test_a_frequent_key_keeps_its_newest_entries(log: Log, monkeypatch: pytest.M
     assert log.store.offsets_with_key("same", limit=MAX_KEY_OFFSETS) == list(range(10_000, 10_100))
 
 
-def test_verify_refuses_a_bucket_whose_entries_are_out_of_order(log: Log) -> None:
+def test_verify_rejects_a_bucket_whose_entries_are_out_of_order(log: Log) -> None:
     log.add(GENERATION)
     with log.store.snapshot() as connection:
         buckets = Buckets(connection)
@@ -300,7 +300,7 @@ def test_verify_refuses_a_bucket_whose_entries_are_out_of_order(log: Log) -> Non
     assert log.fault() == "bucket 20 of the ID index is corrupt"
 
 
-def test_verify_refuses_an_invented_reserved_id_among_records_that_may_be_dropped(log: Log) -> None:
+def test_verify_rejects_an_invented_reserved_id_among_records_that_may_be_deleted(log: Log) -> None:
     log.add(ids=["a", "replicad:consumer:real"])
     log.store.append(
         [log.maker.append(), log.maker.append_messages(RetentionRecord(2, 1, 0, b"").message())], commit_size=0
@@ -319,7 +319,7 @@ def test_a_truncation_reads_no_records_of_a_round_ago(log: Log) -> None:
     assert log.store.find_ids(["id-000000200", "id-000000300"]) == {"id-000000200": 200}
 
 
-def test_a_greatest_id_that_is_not_text_counts_as_a_damaged_state(log: Log) -> None:
+def test_greatest_id_that_is_not_text_counts_as_a_corrupt_state(log: Log) -> None:
     log.add(3)
     log.sql("UPDATE state SET greatest_id = CAST(X'ff' AS TEXT)")
     with pytest.raises(PromiseLostError):  # only this error makes the node write its state again

@@ -55,7 +55,7 @@ def test_a_mark_by_root_gives_its_files_to_the_directory_owner(tmp_path: Path) -
     assert {(each.stat().st_uid, each.stat().st_gid) for each in tmp_path.rglob("*")} == {(1234, 5678)}
 
 
-def test_a_rebuild_keeps_the_stamps_and_a_reset_drops_them(tmp_path: Path) -> None:
+def test_rebuild_keeps_the_rollback_counters_and_a_reset_drops_them(tmp_path: Path) -> None:
     with opened(tmp_path) as store:
         store.set_stamps(STAMPS)
     with rebuilding(tmp_path, cluster=CLUSTER, node=NODE):
@@ -68,7 +68,7 @@ def test_a_rebuild_keeps_the_stamps_and_a_reset_drops_them(tmp_path: Path) -> No
         assert store.stamps() == NO_STAMPS
 
 
-def test_stamps_with_a_wrong_checksum_or_content_count_as_missing(tmp_path: Path) -> None:
+def test_rollback_counters_with_a_wrong_checksum_or_content_count_as_missing(tmp_path: Path) -> None:
     texts = ["", "[]", "[" * 100_000, '{"other":1}', '{"own":"1"}', '{"own":-1}', f'{{"own":{1 << 64}}}']
     texts += ['{"heard":[]}', '{"excused":{"node-2":1.5}}', '{"rollback":1}', r'{"rollback":"\ud800"}']
     lines = [f"{zlib.crc32(text.encode()):08x} {text}" for text in texts]

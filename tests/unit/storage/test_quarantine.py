@@ -147,7 +147,7 @@ def test_an_empty_range_creates_no_entry(tmp_path: Path) -> None:
     assert found(tmp_path) == []
 
 
-def test_batches_with_a_gap_are_refused_and_leave_nothing(tmp_path: Path, batches: list[Batch]) -> None:
+def test_batches_with_a_gap_are_rejected_and_leave_nothing(tmp_path: Path, batches: list[Batch]) -> None:
     with pytest.raises(InvariantError):
         put(tmp_path, [batches[0], batches[2]])
     assert list((tmp_path / DIRECTORY_NAME).iterdir()) == []
@@ -222,7 +222,7 @@ def test_a_manifest_signed_by_a_foreign_key_fails_verification(tmp_path: Path, b
     assert [each.state for each in entries(tmp_path, cluster=CLUSTER, keys={NODE: former})] == ["proven"]
 
 
-def test_a_manifest_without_a_signature_is_damaged_but_readable(tmp_path: Path, batches: list[Batch]) -> None:
+def test_manifest_without_a_signature_is_corrupt_but_readable(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     path = tmp_path / DIRECTORY_NAME / "3-7-310-0.json"
     old = {k: v for k, v in json.loads(path.read_text()).items() if k not in ("time_ms", "key_id", "signature")}

@@ -59,14 +59,14 @@ def test_each_key_ends_at_its_last_batch_even_if_keys_alternate(directory: Path)
 @pytest.mark.parametrize(
     "change", ["UPDATE batches SET signer = 'n3'", "UPDATE batches SET signature = zeroblob(64)", "DELETE FROM batches"]
 )
-def test_damage_does_not_make_a_key_end_earlier(directory: Path, change: str, offset: int) -> None:
+def test_corruption_does_not_make_a_key_end_earlier(directory: Path, change: str, offset: int) -> None:
     execute(database_path(directory), f"{change} WHERE first_offset = ?", offset)
     with pytest.raises(CorruptionError):
         last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1", 3)])
 
 
 @pytest.mark.parametrize("statement", ["DELETE FROM ids", "UPDATE batches SET count = 9 WHERE first_offset = 11"])
-def test_damage_does_not_move_the_end_of_an_epoch(directory: Path, statement: str) -> None:
+def test_corruption_does_not_move_the_end_of_an_epoch(directory: Path, statement: str) -> None:
     execute(database_path(directory), statement)
     ends = {batch.epoch: end for batch, end in epoch_boundary_batches(directory, cluster=CLUSTER)}
     assert ends == {1: 3, 2: 5, 3: 12}
@@ -108,7 +108,7 @@ def test_an_audit_names_the_first_batch_signed_by_an_invalid_key(
         assert report.fault.reason.startswith(reason)
 
 
-def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
+def test_row_with_wrong_types_is_reported_as_corruption(directory: Path) -> None:
     for statement in (
         "UPDATE sqlite_schema SET sql = replace(sql, ') STRICT', ') ') WHERE name = 'batches'",
         "UPDATE batches SET root = 7 WHERE first_offset = 11",
@@ -121,7 +121,7 @@ def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("column", ["epoch", "count", "time_ms"])
-def test_a_row_with_impossible_numbers_is_reported_as_damage(directory: Path, column: str) -> None:
+def test_row_with_impossible_numbers_is_reported_as_corruption(directory: Path, column: str) -> None:
     with closing(sqlite3.connect(database_path(directory))) as connection, connection:
         connection.execute(f"UPDATE batches SET {column} = -1 WHERE first_offset = 11")  # noqa: S608
     with pytest.raises(CorruptionError, match="the batch at offset 11 has out-of-range fields"):

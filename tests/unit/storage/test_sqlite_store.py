@@ -73,7 +73,7 @@ def test_the_directory_is_created_private_to_the_daemon(store: SqliteStore, data
 
 
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o722])
-def test_a_directory_that_others_may_write_to_is_refused_with_the_remedy(data_dir: Path, mode: int) -> None:
+def test_directory_that_others_may_write_to_is_rejected_with_the_remedy(data_dir: Path, mode: int) -> None:
     data_dir.mkdir()
     share_with_group(data_dir, mode)
     with pytest.raises(DataDirectoryError, match=f"chmod go-w {data_dir}"):
@@ -81,13 +81,13 @@ def test_a_directory_that_others_may_write_to_is_refused_with_the_remedy(data_di
     assert list(data_dir.iterdir()) == []
 
 
-def test_a_directory_whose_parent_is_missing_is_refused_by_name(tmp_path: Path) -> None:
+def test_directory_whose_parent_is_missing_is_rejected_by_name(tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryError, match=r"nowhere does not exist"):
         open_store(tmp_path / "nowhere" / "data")
 
 
 @pytest.mark.parametrize("exists", [True, False])
-def test_a_directory_of_another_user_is_refused_with_the_command(
+def test_directory_of_another_user_is_rejected_with_the_command(
     exists: bool, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Root can write to any directory, so the test simulates another user."""
@@ -99,13 +99,13 @@ def test_a_directory_of_another_user_is_refused_with_the_command(
         open_store(data_dir)
 
 
-def test_a_file_in_place_of_the_directory_is_refused(data_dir: Path) -> None:
+def test_file_in_place_of_the_directory_is_rejected(data_dir: Path) -> None:
     data_dir.write_text("not a directory")
     with pytest.raises(DataDirectoryError, match="not a directory"):
         open_store(data_dir)
 
 
-def test_a_second_daemon_is_refused_with_the_name_of_the_lock_holder(store: SqliteStore, data_dir: Path) -> None:
+def test_second_daemon_is_rejected_with_the_name_of_the_lock_holder(store: SqliteStore, data_dir: Path) -> None:
     with pytest.raises(DataDirectoryError, match=f"{data_dir} is in use by process {os.getpid()}"):
         open_store(data_dir)
     store.append([LogMaker().append()], commit_size=0)
@@ -136,7 +136,7 @@ def test_verify_locks_out_a_daemon_and_is_not_reported_as_the_last_daemon(data_d
     open_store(data_dir).close()
 
 
-def test_a_refused_open_releases_the_lock(data_dir: Path) -> None:
+def test_rejected_open_releases_the_lock(data_dir: Path) -> None:
     open_store(data_dir).close()
     with pytest.raises(DataDirectoryError):
         open_store(data_dir, node="node-9")
@@ -154,7 +154,7 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
 
 
 @pytest.mark.parametrize("version", ["3", "6", "0", "x"])
-def test_a_schema_of_another_version_is_refused_naming_both(data_dir: Path, version: str) -> None:
+def test_schema_of_another_version_is_rejected_naming_both(data_dir: Path, version: str) -> None:
     open_store(data_dir).close()
     change(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
     with pytest.raises(DataDirectoryError, match=f"schema version {version}, but this release supports only 5"):
@@ -164,7 +164,7 @@ def test_a_schema_of_another_version_is_refused_naming_both(data_dir: Path, vers
 @pytest.mark.parametrize(
     ("cluster", "node", "text"), [("other", NODE, "cluster 'test'"), (CLUSTER, "node-2", "node 'node-1'")]
 )
-def test_the_directory_of_another_cluster_or_node_is_refused_with_the_remedy(
+def test_directory_of_another_cluster_or_node_is_rejected_with_the_remedy(
     data_dir: Path, cluster: str, node: str, text: str
 ) -> None:
     open_store(data_dir).close()
@@ -172,7 +172,7 @@ def test_the_directory_of_another_cluster_or_node_is_refused_with_the_remedy(
         open_store(data_dir, cluster=cluster, node=node)
 
 
-def test_a_database_of_another_program_is_refused(data_dir: Path) -> None:
+def test_database_of_another_program_is_rejected(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     change(data_dir, "CREATE TABLE theirs (a)")
     with pytest.raises(DataDirectoryError, match="not a replicad log"):
@@ -180,7 +180,7 @@ def test_a_database_of_another_program_is_refused(data_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
+def test_link_in_place_of_the_log_is_rejected_with_a_remedy_and_kept(
     data_dir: Path, tmp_path: Path, there: bool
 ) -> None:
     """If the link's target disk is not mounted, an empty log must not replace it."""
@@ -192,7 +192,7 @@ def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
     assert (data_dir / "log.db").is_symlink()
 
 
-def test_a_file_that_is_not_a_database_is_reported_as_damaged(data_dir: Path) -> None:
+def test_file_that_is_not_a_database_is_reported_as_corrupt(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     (data_dir / "log.db").write_bytes(b"no database" * 1000)
     with pytest.raises(CorruptionError):
@@ -244,7 +244,7 @@ def test_a_start_reads_the_last_blocks_only(data_dir: Path, monkeypatch: pytest.
         "DELETE FROM state",
     ],
 )
-def test_a_damaged_end_of_the_log_is_found_at_the_start(data_dir: Path, statement: str) -> None:
+def test_corrupt_end_of_the_log_is_found_at_the_start(data_dir: Path, statement: str) -> None:
     log = LogMaker()
     store = open_store(data_dir)
     store.append(log.appends(*[100] * 10), commit_size=0)
@@ -305,7 +305,7 @@ def test_acknowledged_writes_survive_a_kill_and_the_log_continues(data_dir: Path
     assert report.records >= answered
 
 
-def test_every_commit_is_synced_before_it_is_answered(store: SqliteStore) -> None:
+def test_every_commit_is_synced_before_it_is_acknowledged(store: SqliteStore) -> None:
     """Only a power loss could show this, so the test checks the settings that SQLite documents for it."""
     assert store._writer.connection.execute("PRAGMA journal_mode").fetchone() == ("wal",)
     assert store._writer.connection.execute("PRAGMA synchronous").fetchone() == (2,)  # FULL
@@ -336,7 +336,7 @@ def test_the_wal_is_checkpointed_before_it_grows_large(data_dir: Path) -> None:
     store.close()
 
 
-def test_the_wal_frame_count_matches_that_of_sqlite(store: SqliteStore) -> None:
+def test_wal_frame_count_matches_sqlite(store: SqliteStore) -> None:
     log = LogMaker()
     for count in (1, 300, 5):
         store.append([log.append(count)], commit_size=0)
@@ -493,7 +493,7 @@ def test_the_wal_is_not_shrunk_repeatedly_on_a_nearly_full_disk(
     store.close()
 
 
-def test_a_damaged_free_page_does_not_keep_a_node_from_starting(data_dir: Path) -> None:
+def test_corrupt_free_page_does_not_keep_a_node_from_starting(data_dir: Path) -> None:
     log, store = LogMaker(), open_store(data_dir)
     store.append([log.append(100, payload_bytes=2000) for _ in range(40)], commit_size=0)
     store.truncate(1000)

@@ -76,7 +76,7 @@ def free_bytes(disk: Path) -> int:
 
 
 @pytest.mark.parametrize("step_bytes", [100, 5000, 60_000])
-def test_a_full_disk_refuses_appends_serves_reads_and_recovers(small_disk: Path, step_bytes: int) -> None:
+def test_full_disk_rejects_appends_serves_reads_and_recovers(small_disk: Path, step_bytes: int) -> None:
     data_dir = small_disk / "data"
     store, log = open_store(data_dir), LogMaker()
     ballast = small_disk / "ballast"
@@ -107,7 +107,7 @@ def test_a_full_disk_refuses_appends_serves_reads_and_recovers(small_disk: Path,
     assert verifies(data_dir, log)
 
 
-def test_a_write_refused_for_lack_of_wal_index_space_is_absent_after_a_kill(tmp_path: Path) -> None:
+def test_write_rejected_for_lack_of_wal_index_space_is_absent_after_a_kill(tmp_path: Path) -> None:
     """The WAL is preallocated, but each start recreates its index, so the index runs out of space."""
     log = LogMaker()
     store = open_store(tmp_path / "before")
@@ -178,7 +178,7 @@ def test_a_start_on_a_full_disk_serves_reads(small_disk: Path) -> None:
     store.close()
 
 
-def test_a_database_at_its_page_limit_refuses_an_append_and_changes_nothing(tmp_path: Path) -> None:
+def test_database_at_its_page_limit_rejects_an_append_and_changes_nothing(tmp_path: Path) -> None:
     store, log = open_store(tmp_path / "data"), LogMaker()
     store.append(log.appends(3, 300), commit_size=3)
     pages = store._writer.connection.execute("PRAGMA page_count").fetchone()[0]
@@ -221,7 +221,7 @@ def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_pa
     assert report.fault is None
 
 
-def test_after_a_disk_failure_writes_are_refused_and_reads_continue(tmp_path: Path) -> None:
+def test_after_a_disk_failure_writes_are_rejected_and_reads_continue(tmp_path: Path) -> None:
     store, log = open_store(tmp_path / "data"), LogMaker()
     store.append([log.append(3)], commit_size=0)
     other = sqlite3.connect(tmp_path / "data" / "log.db", isolation_level=None)
@@ -250,7 +250,7 @@ def open_and_close(data_dir: Path) -> int:
         return store.load().size
 
 
-def test_a_damaged_page_is_reported_as_damage(tmp_path: Path) -> None:
+def test_corrupt_page_is_reported_as_corruption(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     store, log = open_store(data_dir), LogMaker()
     for _ in range(5):

@@ -196,7 +196,7 @@ def unchanged(store: Store, log: LogMaker, appends: list[Append]) -> bool:
 
 
 @pytest.mark.parametrize("gap", [-1, 1])
-def test_a_non_contiguous_batch_is_refused_and_changes_nothing(store: Store, log: LogMaker, gap: int) -> None:
+def test_non_contiguous_batch_is_rejected_and_changes_nothing(store: Store, log: LogMaker, gap: int) -> None:
     appends = log.appends(3)
     store.append(appends, commit_size=0)
     kept = log.tree.copy()
@@ -215,7 +215,7 @@ def test_ids_and_count_must_match(store: Store, log: LogMaker) -> None:
     assert store.load().size == 0
 
 
-def test_a_commit_size_beyond_the_log_is_refused(store: Store, log: LogMaker) -> None:
+def test_commit_size_beyond_the_log_is_rejected(store: Store, log: LogMaker) -> None:
     store.append([log.append(2)], commit_size=0)
     with pytest.raises(InvariantError):
         store.set_commit_size(3)
@@ -254,7 +254,7 @@ def test_the_membership_changes_only_with_a_promise_that_names_one(opened: Opene
     assert opened.store.load().membership == opened.restart().load().membership == whole
 
 
-def test_a_closed_store_refuses_calls(store: Store, log: LogMaker) -> None:
+def test_closed_store_rejects_calls(store: Store, log: LogMaker) -> None:
     store.close()
     store.close()
     with pytest.raises(InvariantError):
@@ -266,7 +266,7 @@ def test_a_closed_store_refuses_calls(store: Store, log: LogMaker) -> None:
 # --- reading ----------------------------------------------------------------------------------------------------
 
 
-def test_a_read_begins_with_the_batch_that_holds_the_offset(store: Store, log: LogMaker) -> None:
+def test_read_starts_with_the_batch_that_holds_the_offset(store: Store, log: LogMaker) -> None:
     batches = batches_of(appends := log.appends(3, 3, 3))
     store.append(appends, commit_size=0)
     assert store.read(2, max_bytes=EVERYTHING) == batches
@@ -277,7 +277,7 @@ def test_a_read_begins_with_the_batch_that_holds_the_offset(store: Store, log: L
     assert store.read(10, max_bytes=EVERYTHING) == []
 
 
-def test_a_read_returns_the_batches_that_begin_before_its_end(store: Store, log: LogMaker) -> None:
+def test_read_returns_the_batches_that_start_before_its_end(store: Store, log: LogMaker) -> None:
     batches = batches_of(appends := log.appends(3, 3, 3))
     store.append(appends, commit_size=0)
     assert store.read(0, max_bytes=EVERYTHING, until_offset=0) == []
@@ -507,7 +507,7 @@ def test_a_truncation_at_the_end_changes_nothing(store: Store, log: LogMaker) ->
 
 
 @pytest.mark.parametrize("size", [2, 4, 6, 10, -1])
-def test_a_truncation_below_the_commit_size_within_a_batch_or_beyond_is_refused(
+def test_truncation_below_the_commit_size_within_a_batch_or_beyond_is_rejected(
     store: Store, log: LogMaker, size: int
 ) -> None:
     appends = log.appends(3, 2, 4)

@@ -28,7 +28,7 @@ def compare(store: SqliteStore, model: MemoryStore, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM times", "UPDATE times SET data = zeroblob(20)"])
-def test_damaged_rows_change_no_answer_and_are_written_again(
+def test_corrupt_rows_are_rewritten_without_affecting_results(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str
 ) -> None:
     monkeypatch.setattr(times, "WIDTHS", (4, 16, 64))

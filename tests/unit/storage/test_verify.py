@@ -215,7 +215,7 @@ def test_any_flipped_bit_in_any_value_is_found(directory: Path, seed: int) -> No
     rng = random.Random(seed)
     connection = sqlite3.connect(directory / "log.db", isolation_level=None)
     tables = [name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
-    tables.remove("id_journal")  # only a cache: a start reads the records instead of a damaged row
+    tables.remove("id_journal")  # only a cache: startup falls back to the records if a row is corrupt
     flips = [
         (table, row[1])
         for table in tables
@@ -265,7 +265,7 @@ def _verifies(data_dir: Path) -> bool:
         return False
 
 
-def test_any_damaged_page_of_the_file_is_found(directory: Path, tmp_path: Path) -> None:
+def test_any_corrupt_page_of_the_file_is_found(directory: Path, tmp_path: Path) -> None:
     content = (directory / "log.db").read_bytes()
     for page in range(len(content) // 4096):
         damaged = bytearray(content)
@@ -409,7 +409,7 @@ def test_a_payload_digest_is_salted() -> None:
     assert payload_digest(bytes(16), b"x") != payload_digest(b"\x01" * 16, b"x")
 
 
-def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(directory: Path, tmp_path: Path) -> None:
+def test_wrong_cluster_missing_directory_or_running_daemon_is_not_corruption(directory: Path, tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryError, match="cluster 'test', not 'other'"):
         verify(directory, cluster="other")
     with pytest.raises(DataDirectoryError, match="contains no log"):
@@ -420,13 +420,13 @@ def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(direc
     store.close()
 
 
-def test_a_file_that_is_not_a_database_is_reported_as_damaged(directory: Path) -> None:
+def test_file_that_is_not_a_database_is_reported_as_corrupt(directory: Path) -> None:
     (directory / "log.db").write_bytes(b"x" * 10_000)
     with pytest.raises(CorruptionError):
         verify(directory)
 
 
-def test_another_schema_version_is_refused_and_an_altered_schema_fails(directory: Path) -> None:
+def test_another_schema_version_is_rejected_and_an_altered_schema_fails(directory: Path) -> None:
     change(directory, "UPDATE meta SET value = value || '.1' WHERE key = 'node'")
     assert verify(directory).node == f"{NODE}.1"
     connection = sqlite3.connect(directory / "log.db")

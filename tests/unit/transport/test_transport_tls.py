@@ -171,14 +171,14 @@ async def test_mismatched_files_are_logged_only_if_they_persist_and_are_not_load
     assert stage.tls.identity.key_pem == key
 
 
-async def test_a_reload_reports_a_half_finished_change_at_once(stage: Stage) -> None:
+async def test_reload_reports_a_half_finished_change_immediately(stage: Stage) -> None:
     assert stage.shown.key
     stage.shown.key.write_bytes(b"half a k")
     await stage.reload(stage.config())
     assert stage.log.count("error certificate_refused") == 1
 
 
-async def test_a_file_check_that_began_before_a_reload_does_not_undo_it(
+async def test_file_check_that_started_before_a_reload_does_not_undo_it(
     stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The disk is slow: the periodic check has read the old files when the reload selects others."""
@@ -215,7 +215,7 @@ async def test_a_reload_takes_other_paths_and_a_config_without_tls_changes_nothi
     assert stage.log.events[-1][0] == "info certificate_reloaded"
 
 
-async def test_a_call_whose_ca_was_removed_is_refused(stage: Stage, tmp_path: Path) -> None:
+async def test_call_whose_ca_was_removed_is_rejected(stage: Stage, tmp_path: Path) -> None:
     strange = new_ca(tmp_path / "strange")
     mine, theirs = issue_client(stage.ca, "mine"), issue_client(strange, "theirs")
     bundle = stage.shown.ca.read_bytes()
@@ -233,7 +233,7 @@ async def test_a_call_whose_ca_was_removed_is_refused(stage: Stage, tmp_path: Pa
     stage.tls.admit(Call(mine))
 
 
-def test_a_call_is_refused_if_its_certificate_expired_after_connecting(stage: Stage) -> None:
+def test_call_is_rejected_if_its_certificate_expired_after_connecting(stage: Stage) -> None:
     shown = issue_client(stage.ca, "mine", days=1)
     stage.tls.admit(Call(shown))
     stage.now_s += 2 * DAY_S

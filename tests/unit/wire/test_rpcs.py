@@ -43,5 +43,5 @@ def test_only_the_standard_services_need_no_token() -> None:
     assert {rpc for rpc in rpcs.ALL if rpc.needs_no_token} == {rpcs.HEALTH_CHECK, rpcs.HEALTH_WATCH, rpcs.REFLECTION}
 
 
-def test_no_method_is_forwarded_in_a_shape_that_the_forwarder_lacks() -> None:
+def test_forwarder_supports_shape_of_every_forwarded_method() -> None:
     assert [rpc.path for rpc in rpcs.ALL if rpc.is_forwarded and rpc.shape is Shape.SERVER_STREAM] == []

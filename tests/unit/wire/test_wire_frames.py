@@ -124,7 +124,7 @@ def _append(**changes: object) -> bytes:
         encode_master_frame(AppendBatch(BATCH, 99))[:-1],
     ],
 )
-def test_a_malformed_master_frame_is_refused(data: bytes) -> None:
+def test_malformed_master_frame_is_rejected(data: bytes) -> None:
     with pytest.raises(PeerError) as caught:
         decode_master_frame(data)
     assert caught.value.reason == "malformed"
@@ -141,7 +141,7 @@ def test_a_malformed_master_frame_is_refused(data: bytes) -> None:
         pb.WorkerFrame(supply=pb.Supply(batches=[pb.Batch(root=ROOT)])).SerializeToString(),
     ],
 )
-def test_a_malformed_worker_frame_is_refused(data: bytes) -> None:
+def test_malformed_worker_frame_is_rejected(data: bytes) -> None:
     with pytest.raises(PeerError) as caught:
         decode_worker_frame(data)
     assert caught.value.reason == "malformed"

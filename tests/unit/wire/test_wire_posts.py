@@ -70,7 +70,7 @@ def test_all_empty_headers_decode_as_no_headers() -> None:
         (frame(["a"], None, [encode_headers({"replicad:encrypted": "yes"})]), "has an invalid value"),
     ],
 )
-def test_an_invalid_frame_is_refused_with_its_sequence_and_message_index(data: bytes, words: str) -> None:
+def test_invalid_frame_is_rejected_with_its_sequence_and_message_index(data: bytes, words: str) -> None:
     error = refusal(data).error
     assert isinstance(error, BadRequest)
     assert words in str(error)
@@ -84,7 +84,7 @@ def test_the_encryption_header_and_a_reserved_prefix_elsewhere_are_accepted() ->
     assert decode(frame(["a", "b"], None, good)).messages.headers == good
 
 
-def test_a_reserved_header_in_a_single_post_is_refused_with_a_remedy() -> None:
+def test_reserved_header_in_a_single_post_is_rejected_with_a_remedy() -> None:
     request = PostRequest(id="a", headers={"replicad:mine": "1"}).SerializeToString()
     with pytest.raises(BadRequest, match=r"'replicad:mine' starts with 'replicad:', .*; rename it"):
         decode_post(request, payload_bytes=10, frame_bytes=1 << 20)
@@ -94,7 +94,7 @@ def test_the_reserved_prefix_inside_or_across_ids_is_accepted() -> None:
     assert decode(frame(["my-replicad:1", "repli", "cad:2"])).messages.ids == ["my-replicad:1", "repli", "cad:2"]
 
 
-def test_a_payload_over_the_limit_is_refused_by_index_with_the_limit_named() -> None:
+def test_payload_over_the_limit_is_rejected_by_index_with_the_limit_named() -> None:
     error = refusal(frame(["a", "b"], [b"x" * 100, b"x" * 101])).error
     assert isinstance(error, TooLarge)
     assert "message 1" in str(error)
@@ -147,7 +147,7 @@ def test_a_bad_single_post_is_a_bad_request(request_message: PostRequest) -> Non
         decode_post(request_message.SerializeToString(), payload_bytes=2, frame_bytes=1 << 20)
 
 
-def test_an_oversized_or_undecodable_single_post_is_refused() -> None:
+def test_oversized_or_undecodable_single_post_is_rejected() -> None:
     with pytest.raises(TooLarge):
         decode_post(PostRequest(id="a", payload=b"xyz").SerializeToString(), payload_bytes=2, frame_bytes=1 << 20)
     with pytest.raises(BadRequest):
@@ -178,7 +178,7 @@ def test_a_result_with_both_a_frame_error_and_runs_is_malformed() -> None:
         decode_post_results(message.SerializeToString())
 
 
-def test_a_frame_with_too_many_headers_is_refused_even_if_they_are_equal() -> None:
+def test_frame_with_too_many_headers_is_rejected_even_if_they_are_equal() -> None:
     headers = encode_headers({f"{n:02}": "" for n in range(MAX_HEADERS)})
     count = FRAME_HEADERS // MAX_HEADERS
     assert decode(frame(["a"] * count, headers=[headers] * count), frame_bytes=1 << 20).messages
@@ -187,7 +187,7 @@ def test_a_frame_with_too_many_headers_is_refused_even_if_they_are_equal() -> No
 
 
 def test_the_fields_of_a_large_request_are_counted_before_it_is_parsed() -> None:
-    """Each request ends with a byte that a parser would refuse."""
+    """Each request ends with a byte that a parser would reject."""
     assert isinstance(refusal(frame(["a"]) + b"\x12\x00" * (1 << 20) + b"\x07").error, TooLarge)
     with pytest.raises(TooLarge, match="more than 256 fields"):
         decode_post(b"\x1a\x00" * 2000 + b"\x07", payload_bytes=100, frame_bytes=100)

@@ -59,6 +59,6 @@ def test_times_between_two_milliseconds_keep_their_meaning() -> None:
 
 
 @pytest.mark.parametrize("level", [pb.LEVEL_LINEARIZABLE, 99])
-def test_a_tail_refuses_other_levels(level: pb.Level) -> None:
+def test_tail_rejects_other_levels(level: pb.Level) -> None:
     with pytest.raises(BadRequest, match="level: "):
         decode_tail(pb.TailRequest(level=level).SerializeToString())

@@ -71,7 +71,7 @@ def ask(address: tuple[str, int], request: bytes = GET, source: str = "") -> byt
     return b""
 
 
-def test_get_and_head_are_answered_and_nothing_is_logged(serve: Serve, capfd: pytest.CaptureFixture[str]) -> None:
+def test_get_and_head_are_served_without_logging(serve: Serve, capfd: pytest.CaptureFixture[str]) -> None:
     address = serve()
     head, _, body = ask(address).partition(b"\r\n\r\n")
     assert (head.split()[1], body) == (b"200", b"/path ipv4:127.0.0.1:0")

@@ -49,7 +49,7 @@ def test_each_message_of_a_frame_counts_once_by_its_code() -> None:
 
 def test_every_post_result_counter_exists_from_the_start() -> None:
     of_posts = {error.code for error in SERVICE_ERRORS.values() if error.applied is not Applied.NOT_A_POST}
-    assert set(CODES) == {200} | of_posts - {401, 403}  # these are refused before a message is read
+    assert set(CODES) == {200} | of_posts - {401, 403}  # these are rejected before any message is read
 
 
 def test_the_backup_time_file_replaces_a_link_and_gets_the_directory_owner(tmp_path: Path) -> None:

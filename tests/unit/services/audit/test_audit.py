@@ -112,7 +112,7 @@ GOOD = AuditEvent("0" * 32, "promote", "{}")
         [GOOD._replace(payload="{" + " " * (32 << 10) + "}")],
     ],
 )
-def test_an_invalid_request_is_refused(events: list[AuditEvent]) -> None:
+def test_invalid_request_is_rejected(events: list[AuditEvent]) -> None:
     with pytest.raises(BadRequest):
         decode_audit_request(encode_audit_request(AuditRequest("cluster", "node-1", events)))
 
@@ -133,13 +133,13 @@ async def test_a_restart_keeps_ids_and_the_number_of_dropped_events(tmp_path: Pa
     assert not again.events
 
 
-def test_an_event_that_the_master_would_refuse_is_dropped(tmp_path: Path) -> None:
+def test_event_that_the_master_would_reject_is_dropped(tmp_path: Path) -> None:
     queue = AuditQueue(tmp_path, log=LOG)
     queue.add("large", {"text": "x" * (32 << 10)})
     assert (queue.events, queue.dropped) == ([], 1)
 
 
-async def test_a_damaged_file_becomes_a_record_and_an_unwritable_one_stops_nothing(tmp_path: Path) -> None:
+async def test_corrupt_file_becomes_a_record_and_an_unwritable_one_stops_nothing(tmp_path: Path) -> None:
     queue, file = AuditQueue(tmp_path, log=LOG), tmp_path / FILE_NAME
     queue.add("first", {})
     await queue.save()

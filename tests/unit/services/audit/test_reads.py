@@ -140,13 +140,13 @@ def test_each_token_of_a_name_has_its_own_record(host: Host) -> None:
     assert [record.get("streams") for record in host.next_round()] == [None, ["billing"]]
 
 
-def test_no_record_has_a_part_of_the_hash_of_the_shared_token(host: Host) -> None:
+def test_records_do_not_leak_shared_token_hash(host: Host) -> None:
     host.read(by=replace(ANNA, name=SHARED_NAME))
     [record] = host.next_round()
     assert "token" not in record
 
 
-def test_a_known_entry_waits_ten_minutes_unless_it_is_refused_for_the_first_time(host: Host) -> None:
+def test_known_entry_waits_ten_minutes_unless_it_is_rejected_for_the_first_time(host: Host) -> None:
     host.read(1)
     assert host.next_entries()
     host.read(2)
@@ -190,7 +190,7 @@ def test_metadata_gives_only_a_claim(host: Host) -> None:
     assert origins == [("2001:db8::7", "192.0.2.1"), ("2001:db8::7", "invalid")]
 
 
-async def test_a_refusal_on_the_metrics_port_is_counted(host: Host) -> None:
+async def test_rejection_on_the_metrics_port_is_counted(host: Host) -> None:
     with pytest.raises(Forbidden):
         await host.gate.authenticate(Context(), (Role.MONITOR,), method="metrics")
     [entry] = host.next_entries()
@@ -202,7 +202,7 @@ def test_a_new_method_counts_as_a_read() -> None:
 
 
 @pytest.mark.parametrize("padding", ["", '"' * 2000, "\N{GRINNING FACE}" * 300], ids=["none", "quotes", "emoji"])
-def test_a_flood_makes_one_record_that_has_every_call_and_offset(host: Host, padding: str) -> None:
+def test_flood_produces_one_record_covering_all_requests_and_offsets(host: Host, padding: str) -> None:
     offsets = [MAX_INT64 - 1 - number**2 for number in range(MAX_ENTRIES + 50)]
     for number, offset in enumerate(offsets):
         host.read(offset, query=f"{number}{padding}", id=f"{number}{padding}")
@@ -272,7 +272,7 @@ def test_each_id_of_a_search_without_a_match_is_recorded(host: Host) -> None:
     ],
     ids=str,
 )
-def test_a_known_search_that_covers_more_is_recorded_without_a_match(host: Host, change: dict[str, Any]) -> None:
+def test_repeated_search_over_wider_range_is_recorded_without_a_match(host: Host, change: dict[str, Any]) -> None:
     search: dict[str, Any] = {"offsets": range(50, 60), "since_ms": 5, "until_ms": 9}
     host.search(**search)
     assert host.next_entries()

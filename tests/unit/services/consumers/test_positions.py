@@ -49,7 +49,7 @@ ARCHIVER = READER._replace(released=30, released_ms=1000)
         (ARCHIVER._replace(origin="former").moved(COMMIT, 90, origin="ours"), None, 0),
     ],
 )
-def test_only_a_release_or_an_admin_lets_retention_drop(state: Position, now_ms: int | None, allowed: int) -> None:
+def test_retention_requires_deletion_approval_or_admin(state: Position, now_ms: int | None, allowed: int) -> None:
     log = LogBuilder()
     log.add_messages(state.message())
     store = MemoryStore(decode_records)

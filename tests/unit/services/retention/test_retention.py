@@ -61,7 +61,7 @@ def catch_up(store: Store, log: LogBuilder) -> None:
 
 
 def retain(store: Store, log: LogBuilder, allowed: int) -> Base:
-    """Commit the retain record for this size, and return its base."""
+    """Commit the retention record for ``allowed`` and return its log base."""
     catch_up(store, log)
     record = retention.next_retain(store, allowed, size=log.size)
     assert record
@@ -92,7 +92,7 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
 
 
 def check_is_as_whole(store: Store, log: LogBuilder, begin: int) -> None:
-    """From its begin on, the store has the records, the roots and the proofs of the whole log."""
+    """Check that records, roots and proofs from the start offset onward match the full log."""
     state, kept = store.load(), [each.batch for each in log.appends if each.batch.first_offset >= begin]
     size, root = log.size, log.tree.root()
     assert (state.begin, state.tree.root(), state.epoch_record) == (begin, root, EpochRecord(0, LISTS.encode()))
@@ -114,7 +114,7 @@ SHAPES = [((5,), (3,)), ((255,), (2, 300)), ((300, 300), (1, 200, 400)), ((4000,
 
 
 @pytest.mark.parametrize(("dropped", "kept"), SHAPES[:3])
-def test_reads_ignore_dropped_records_before_and_after_the_sweep(
+def test_reads_ignore_deleted_records_before_and_after_the_sweep(
     store: Store, dropped: tuple[int, ...], kept: tuple[int, ...]
 ) -> None:
     log, begin = log_of(*dropped, *kept), 1 + sum(dropped)
@@ -127,7 +127,7 @@ def test_reads_ignore_dropped_records_before_and_after_the_sweep(
 
 
 @pytest.mark.parametrize(("dropped", "kept"), [*SHAPES[:3], pytest.param(*SHAPES[3], marks=pytest.mark.slow)])
-def test_a_node_with_an_old_log_takes_a_base_and_verifies_when_it_has_the_retain_record(
+def test_outdated_node_installs_log_base_and_verifies_with_retention_record(
     tmp_path: Path, dropped: tuple[int, ...], kept: tuple[int, ...]
 ) -> None:
     log, begin = log_of(*dropped, *kept), 1 + sum(dropped)
@@ -155,7 +155,7 @@ def test_a_node_with_an_old_log_takes_a_base_and_verifies_when_it_has_the_retain
     assert last_signed(data, cluster=CLUSTER, node="n1", keys=[key := node_key("n1", 2)]) == {key.key_id: begin}
 
 
-def test_a_wrong_edge_or_epoch_is_refused() -> None:
+def test_wrong_edge_or_epoch_is_rejected() -> None:
     log = log_of(5, 3)
     base, first = retain(MemoryStore(decode_records), log, 6), log.appends[2].batch
     for wrong in (base._replace(edge=(bytes(6 * 32),)), base._replace(retain=base.retain._replace(epoch=2))):
@@ -165,7 +165,7 @@ def test_a_wrong_edge_or_epoch_is_refused() -> None:
 
 
 @pytest.mark.parametrize(("begin", "duplicates"), [(1, [6, 7]), (3, [7]), (4, [])])
-def test_an_id_can_be_used_again_only_after_a_retain_record_above_it(
+def test_id_can_be_used_again_only_after_a_retention_record_above_it(
     tmp_path: Path, begin: int, duplicates: list[int]
 ) -> None:
     log = log_of(2, 2)
@@ -188,7 +188,7 @@ def test_the_newer_record_of_an_id_is_found(store: Store) -> None:
 
 
 def log_with_a_reserved_id_twice() -> LogBuilder:
-    """Return a log with replicad:a at the offsets 1 and 6, replicad:b at 2, and a retain record for offset 3."""
+    """Return a log with replicad:a at offsets 1 and 6, replicad:b at 2, and a retention record for offset 3."""
     log = log_of()
     log.add_messages(messages("replicad:a", "replicad:b"))
     log.add(2)
@@ -200,7 +200,7 @@ def log_with_a_reserved_id_twice() -> LogBuilder:
 @pytest.mark.parametrize("tables", [("ids",), ("ids_copy",), ("ids", "ids_copy")])
 @pytest.mark.parametrize("record_id", ["replicad:a", "replicad:b"])
 @pytest.mark.parametrize("statement", ["DELETE FROM {}", 'UPDATE {} SET "offset" = 0'])
-def test_a_lost_reserved_id_below_a_retain_record_is_found_and_repaired(
+def test_lost_reserved_id_below_a_retention_record_is_found_and_repaired(
     tmp_path: Path, statement: str, record_id: str, tables: tuple[str, ...]
 ) -> None:
     log = log_with_a_reserved_id_twice()
@@ -248,7 +248,7 @@ def test_a_log_that_was_cut_off_does_not_verify(tmp_path: Path) -> None:
     assert "without a matching retention record" in str(verified(data).fault)
 
 
-def test_a_retain_record_that_no_checkpoint_covers_proves_no_begin(tmp_path: Path) -> None:
+def test_start_offset_requires_checkpointed_retention_record(tmp_path: Path) -> None:
     """Whoever has one key can append it. With a policy alone, no key is needed."""
     pytest.importorskip("pyarrow", reason="the helpers for checkpoints need it")
     from tests.support.archives import checkpoint_of, trusting  # noqa: PLC0415
@@ -272,7 +272,7 @@ def test_a_retain_record_that_no_checkpoint_covers_proves_no_begin(tmp_path: Pat
         assert (fault and fault.check) == check
 
 
-def test_dropped_payloads_and_ids_leave_the_file_and_their_space_is_free(tmp_path: Path) -> None:
+def test_deleted_payloads_and_ids_leave_the_file_and_their_space_is_free(tmp_path: Path) -> None:
     log = log_of(600, 600, 3)
     with closing(open_store(data := tmp_path / "data")) as store:
         store.drop(retain(store, log, 1201))
@@ -297,7 +297,7 @@ def test_a_step_of_the_sweep_deletes_few_large_records(tmp_path: Path) -> None:
         assert 0 < store.reusable_bytes < 2 * STEP_BYTES
 
 
-def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
+def test_corrupt_metadata_deletes_nothing(tmp_path: Path) -> None:
     """nats-io/nats-server#7556 and #4410."""
     log = log_of(5, 3, 3)
     with closing(open_store(data := tmp_path / "data")) as store:

@@ -45,7 +45,7 @@ def store_of_31_records() -> MemoryStore:
     return store
 
 
-async def test_marks_begin_in_sync_and_a_restart_marks_the_last_write(tmp_path: Path) -> None:
+async def test_marks_start_in_sync_and_a_restart_marks_the_last_write(tmp_path: Path) -> None:
     store = store_of_31_records()
     keeper = MarkKeeper(tmp_path, store, Tuning(), read=read, last_write=Mark(0, 0))
     await keeper.update(Mark(WALL_MS, 1), None, is_in_sync=False)
@@ -89,7 +89,7 @@ async def test_the_master_proposes_what_a_majority_and_the_consumers_allow() -> 
     assert proposer.start_poll_if_due("changed again", now_s=time.monotonic())
 
 
-async def test_a_node_drops_only_what_its_current_settings_and_consumers_allow(tmp_path: Path) -> None:
+async def test_node_deletes_only_what_its_current_settings_and_consumers_allow(tmp_path: Path) -> None:
     store = MemoryStore(decode_records)
     log = log_of(10, 10, 10)
     base = retain(store, log, 11)

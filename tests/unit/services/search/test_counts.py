@@ -83,7 +83,7 @@ def test_a_count_reads_no_record_that_the_columns_decide(log: SearchedLog) -> No
         "UPDATE columns SET content = (SELECT content FROM columns WHERE number = 0)",
     ],
 )
-def test_a_damaged_column_changes_no_answer_and_is_built_again(log: SearchedLog, damage: str) -> None:
+def test_corrupt_column_is_rebuilt_without_affecting_results(log: SearchedLog, damage: str) -> None:
     rng = random.Random(1)
 
     def flip(content: bytes) -> bytes:
@@ -125,7 +125,7 @@ def test_a_message_that_journalctl_has_written_as_bytes_is_its_text(log: Searche
     assert log.search(Filter(query="_CMDLINE:rm* CODE:2")) == [SIZE + 1]
 
 
-def test_only_questions_on_the_time_of_events_are_refused_while_the_nodes_differ(log: SearchedLog) -> None:
+def test_only_event_time_queries_are_rejected_while_nodes_differ(log: SearchedLog) -> None:
     with patch.object(log, "nodes_that_differ", {"search.event_time": ["n3"]}.get):
         for match in (
             Filter(clock="event"),
@@ -169,13 +169,13 @@ def test_a_record_with_too_many_pairs_of_values_is_named(log: SearchedLog) -> No
     assert log.count(Filter(query=f"NOT @id:id-{SIZE}"), by=["a", "b"]) == (SIZE, {(0, None, None): SIZE})
 
 
-def test_a_count_by_what_has_no_values_is_refused(log: SearchedLog) -> None:
+def test_count_by_field_without_values_is_rejected(log: SearchedLog) -> None:
     for by in (["a", "b", "c"], [""], ["@time"], ["x" * 300]):
         with pytest.raises(BadRequest, match="by "):
             log.count(Filter(), by=by)
 
 
-def test_the_deepest_query_does_not_count_as_damage(log: SearchedLog) -> None:
+def test_deepest_query_does_not_count_as_corruption(log: SearchedLog) -> None:
     query = "n:5"
     for _ in range(15):
         query = f"n:7 OR (ts) AND ({query})"
@@ -183,7 +183,7 @@ def test_the_deepest_query_does_not_count_as_damage(log: SearchedLog) -> None:
     assert log.index.records == SIZE
 
 
-def test_an_answer_names_the_fields_that_no_recent_record_has(log: SearchedLog) -> None:
+def test_response_lists_fields_absent_from_recent_records(log: SearchedLog) -> None:
     def unknown() -> dict[str, list[str]]:
         match = Filter(query="n:1 NOT Code:200 user:* NOT user:u1 @author:shop")
         last = explanations(log, match, by=("user.nmae",))[-1]
@@ -204,7 +204,7 @@ def notes_of(log: SearchedLog, query: str, by: tuple[str, ...] = ()) -> tuple[st
     return explanation.notes
 
 
-def test_notes_say_why_a_condition_cannot_hold(log: SearchedLog) -> None:
+def test_hints_say_why_a_condition_cannot_hold(log: SearchedLog) -> None:
     add(log, {"at": "2023-07-10T12:00:00Z", "net": "0.0.0.0/0", "ip": "10.1.2.3:22", "rare": {"a": 1, "b": 2}})
     for query, part in {
         "NOT at:<2024": "'at' contains no number",
@@ -221,7 +221,7 @@ def test_notes_say_why_a_condition_cannot_hold(log: SearchedLog) -> None:
     assert len(notes_of(log, " ".join(f'n:"{number}*"' for number in range(20)))) == 4
 
 
-def test_no_note_doubts_what_the_answer_shows(log: SearchedLog) -> None:
+def test_hints_do_not_contradict_results(log: SearchedLog) -> None:
     add(log, {"old": 1, "size": 5}, *[{"size": "large"}] * 130)
     log.limits = SearchLimits(call_work=1, pause_s=0)
     with patch.object(recent_fields, "RECENT_RECORDS", 5):
@@ -232,7 +232,7 @@ def test_no_note_doubts_what_the_answer_shows(log: SearchedLog) -> None:
     assert "no number" in kind_note
 
 
-def test_a_filter_that_looks_like_a_query_gets_a_note(log: SearchedLog) -> None:
+def test_filter_that_looks_like_a_query_gets_a_hint(log: SearchedLog) -> None:
     def has_note(match: Filter) -> bool:
         return any("is not an operator here" in note for note in explanations(log, match)[0].notes)
 
@@ -243,7 +243,7 @@ def test_a_filter_that_looks_like_a_query_gets_a_note(log: SearchedLog) -> None:
     assert has_note(Filter(headers={"ip": "10.0.0.0/8"}))
 
 
-def test_an_answer_by_the_time_of_events_says_if_some_have_none(log: SearchedLog) -> None:
+def test_event_time_response_reports_records_without_event_time(log: SearchedLog) -> None:
     def has_undated(match: Filter, every_ms: int = 0) -> bool:
         return any(explanation.has_undated for explanation in explanations(log, match, every_ms=every_ms))
 

@@ -63,7 +63,7 @@ async def let_tasks_run() -> None:
     ],
     ids=["values", "words", "prefilter", "headers"],
 )
-async def test_the_work_on_a_large_record_ends_with_its_call(
+async def test_work_on_large_record_is_canceled_with_its_request(
     log: SearchedLog, query: str, payload: bytes, headers: dict[str, str]
 ) -> None:
     log.add([(payload, headers), (b'{"a": 1}', {})])
@@ -83,9 +83,7 @@ async def test_the_work_on_a_large_record_ends_with_its_call(
 
 
 @pytest.mark.parametrize("sizes", [[70_000], [17_000] * 2], ids=["ends its block", "within a block"])
-def test_a_search_does_not_test_the_large_records_that_another_author_puts_beside_its_matches(
-    log: SearchedLog, sizes: list[int]
-) -> None:
+def test_search_skips_adjacent_large_records_of_other_authors(log: SearchedLog, sizes: list[int]) -> None:
     for _ in range(3):
         log.add([(b"rare", {})])
         log.add([(b"%41".ljust(size), {}) for size in sizes], author="hostile")
@@ -140,7 +138,7 @@ async def test_a_count_from_columns_waits_while_unsent_responses_exceed_the_quot
 
 
 @pytest.mark.parametrize("file_records", [128, 256], ids=["closed", "open"])
-def test_a_slow_statement_is_given_up_and_is_no_damage(tmp_path: Path, file_records: int) -> None:
+def test_slow_statement_is_aborted_and_not_treated_as_corruption(tmp_path: Path, file_records: int) -> None:
     match = Filter(query="rar*")
     limits = IndexLimits(file_records=file_records, statement_s=0)
     with closing(SearchedLog(tmp_path, limits)) as log, patch.object(tables, "CHECK_INSTRUCTIONS", 1):

@@ -52,7 +52,7 @@ def test_under_a_steady_load_the_lag_returns_to_its_target_and_stays_there() -> 
     assert all(80_000 < records < 125_000 for records in lags[90:])
 
 
-def test_each_burst_keeps_the_processor() -> None:
+def test_each_burst_keeps_the_cpu() -> None:
     burst_and_pause = [45_000] * 25 + [0] * 20
     shares, _ = shares_and_lags(burst_and_pause * 3)
     assert HURRIED_SHARE not in shares
@@ -69,7 +69,7 @@ def test_the_problem_ends_when_the_lag_falls() -> None:
 
 
 @pytest.mark.parametrize("before", [[], [0], [0, MILLION]], ids=["at the start", "later", "file by file"])
-def test_an_index_that_is_built_again_is_no_problem(before: list[int]) -> None:
+def test_index_rebuild_is_not_a_problem(before: list[int]) -> None:
     assert minutes_with_problem([*before, *range(100 * MILLION, 0, -MILLION)]) == []
 
 
@@ -83,17 +83,17 @@ def test_the_indexer_hurries_for_few_records_if_they_are_costly(records_per_s: i
     assert lag.must_hurry == must_hurry
 
 
-def test_a_growing_lag_is_no_problem_while_the_node_copies_the_log() -> None:
+def test_growing_lag_is_not_a_problem_while_the_node_copies_the_log() -> None:
     assert minutes_with_problem(range(0, 100 * MILLION, MILLION), is_in_sync=False) == []
 
 
-def test_a_nearly_full_disk_is_no_problem_of_the_index_while_searches_are_fast() -> None:
+def test_nearly_full_disk_is_not_an_index_problem_while_searches_are_fast() -> None:
     lag = IndexLag(Tuning())
     lag.observe(1000, now=0, is_in_sync=True)
     assert lag.problem(node="n1", lacks_space=True) is None
 
 
-def test_the_indexer_gives_way_to_posts_and_to_a_node_that_catches_up_but_not_to_searches(
+def test_indexer_yields_to_posts_and_catch_up_but_not_to_searches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     at_full_load = Mock(monotonic=itertools.count().__next__, process_time=itertools.count().__next__)

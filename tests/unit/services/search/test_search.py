@@ -77,7 +77,7 @@ async def one_call(log: SearchedLog, page: pb.ListResponse, match: Filter) -> ra
 
 
 @pytest.mark.parametrize("text", ["", "*", '"()"', "a " * 33, "a" * 1025, ["a"] * 17])
-def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str]) -> None:
+def test_text_without_words_or_with_too_many_is_rejected(text: str | list[str]) -> None:
     with pytest.raises(BadRequest, match=r"text.*; (specify|use|include) "):
         check_texts(Filter.of(text=text).texts)
 
@@ -135,7 +135,7 @@ def test_a_stop_keeps_all_files_and_a_crash_the_finished_ones(log: SearchedLog) 
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_flipped_bit_or_a_cut_file_is_found_and_built_again(log: SearchedLog, seed: int) -> None:
+def test_bit_flip_or_truncation_triggers_index_rebuild(log: SearchedLog, seed: int) -> None:
     log.index.close_open_file()
     rng = random.Random(seed)
     content = bytearray((file := rng.choice(files_of(log))).read_bytes())
@@ -147,7 +147,7 @@ def test_a_flipped_bit_or_a_cut_file_is_found_and_built_again(log: SearchedLog, 
 
 
 @pytest.mark.parametrize("more", [0, 200], ids=["stopped", "finished"])
-def test_damage_of_the_open_file_does_not_last(log: SearchedLog, more: int) -> None:
+def test_corruption_of_open_file_does_not_persist(log: SearchedLog, more: int) -> None:
     content = (file := files_of(log)[-1]).read_bytes()
     assert b"rare" in content
     with file.open("r+b") as changed:
@@ -265,7 +265,7 @@ def test_large_records_are_indexed_within_their_stored_blocks_and_found_newest_f
 @pytest.mark.parametrize(
     ("old", "new"), [(b"rare", b""), (b"\x01n\x00\x017", b"\x09n\x00\x017")], ids=["cut", "header"]
 )
-def test_a_malformed_block_is_damage(log: SearchedLog, old: bytes, new: bytes) -> None:
+def test_malformed_block_is_reported_as_corruption(log: SearchedLog, old: bytes, new: bytes) -> None:
     [block] = log.store.blocks([range(64)], max_bytes=1)
     with patch.object(log.store, "blocks", return_value=[replace(block, content=block.content.replace(old, new))]):
         with pytest.raises(Unavailable):

@@ -64,12 +64,12 @@ def test_the_canonical_query_has_the_streams_and_can_be_asked_again() -> None:
     "filters",
     [{"stream": "hr"}, {"id": "hr:1"}, {"query": "@id:7"}, {"query": "@stream:(billing OR replicad)"}],
 )
-def test_another_stream_or_its_id_is_refused(filters: dict[str, Any]) -> None:
+def test_another_stream_or_its_id_is_rejected(filters: dict[str, Any]) -> None:
     with pytest.raises(Forbidden, match="anna is limited to the streams billing, tenant"):
         ask(**filters)
 
 
-def test_a_question_that_may_reach_beyond_the_streams_gets_a_note() -> None:
+def test_query_that_may_exceed_allowed_streams_gets_hint() -> None:
     beyond = ["@stream:h*", "@id:inv*", "NOT @stream:*", "@system:true", "NOT @system:false", "@author:node:*"]
     within = ["@stream:tenant.a*", "@id:billing:*", "@id:billing:1", "NOT @id:hr:1", "NOT @system:true", "paid"]
     assert [query for query in beyond + within if ask(query).hints] == beyond
@@ -159,7 +159,7 @@ def test_page_boundaries_do_not_depend_on_foreign_lengths(tmp_path: Path, is_ind
         assert responses_beside(tmp_path / str(foreign_bytes), foreign_bytes, is_indexed=is_indexed) == expected
 
 
-def test_a_slow_call_ends_after_an_own_record_or_at_a_fixed_offset(log: SearchedLog) -> None:
+def test_slow_request_stops_at_visible_record_or_fixed_offset(log: SearchedLog) -> None:
     log.limits = SearchLimits(limited_s=0, pause_s=0)
     ids = [f"{'billing' if offset == 70 else 'hr'}:{offset}" for offset in range(140)]
     log.add([(b" " * 5000, {})] * len(ids), ids=ids)
@@ -182,7 +182,7 @@ def test_large_streams_are_counted_without_a_read(log: SearchedLog) -> None:
     assert counted == (12, {(0, "shop"): 12})
 
 
-def test_the_section_of_another_stream_is_noticed_as_damage(log: SearchedLog) -> None:
+def test_section_of_another_stream_is_detected_as_corruption(log: SearchedLog) -> None:
     add(log, [("billing", {}), *[("hr", {})] * 7] * 2 + [("billing", {}), *[("hr", {})] * 3] * 4)
     assert log.index._open is not None
     log.index._open.connection.execute("UPDATE OR REPLACE sections SET pattern = 'billing' WHERE pattern = 'hr'")
