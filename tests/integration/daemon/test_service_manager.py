@@ -254,7 +254,7 @@ def test_a_busy_port_is_the_status_of_the_failed_start(idle: DevCluster) -> None
         status, last = daemon.wait_for_exit()
     assert status == ExitCode.TRY_AGAIN
     why = "the port is already in use, or the address does not belong to this host"
-    assert last == f"not started: cannot listen on {host}:{port}: {why}; change listen or PORT"
+    assert last == f"not started: cannot listen on {host}:{port}: {why}; set listen or PORT to a different address"
     assert daemon.log.splitlines()[-1].endswith(last.removeprefix("not started: "))
 
 
