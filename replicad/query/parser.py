@@ -115,7 +115,7 @@ class _Walk:
         self._leaves += 1
         if self._leaves > MAX_CONDITIONS:
             raise invalid_query(token.start, f"the query has more than {MAX_CONDITIONS} conditions; split the query")
-        if field and (hint := quoted_value_hint(token, prefix=excerpt(field.source))):
+        if field and (hint := quoted_value_hint(token, prefix=field.source)):
             self.hints.append(hint)
         return _leaf(node, field)
 

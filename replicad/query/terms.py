@@ -83,10 +83,18 @@ def quoted_value_hint(term: Token, *, prefix: str) -> Hint | None:
         exact = term.source.replace("/", r"\/")
     else:
         return None
-    unquoted = printable(prefix + excerpt(unquoted))
-    escaped = printable(prefix + excerpt(exact))
-    text = f"quoted values match literally; write {unquoted} for the {meaning}, or {escaped} to suppress this hint"
-    return HintCode.QUOTED_VALUE.hint(text, kind=meaning, unquoted=unquoted, escaped=escaped)
+    shown_unquoted = term_excerpt(prefix, unquoted)
+    shown_escaped = term_excerpt(prefix, exact)
+    text = (
+        f"quoted values match literally; write {shown_unquoted} for the {meaning},"
+        f" or {shown_escaped} to suppress this hint"
+    )
+    return HintCode.QUOTED_VALUE.hint(text, kind=meaning, prefix=prefix, unquoted=unquoted, escaped=exact)
+
+
+def term_excerpt(prefix: str, value: str) -> str:
+    """Shorten and escape a query term for display. The result may no longer be an equivalent query."""
+    return printable(excerpt(prefix) + excerpt(value))
 
 
 def field_condition(field: str, token: Token) -> Condition:

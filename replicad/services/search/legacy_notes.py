@@ -8,6 +8,7 @@ delete this module and send ``Hint.text`` instead.
 from __future__ import annotations
 
 from replicad.log.streams import Streams
+from replicad.query.terms import term_excerpt
 from replicad.query.tokens import excerpt
 from replicad.wire.hints import Hint, HintCode
 
@@ -33,9 +34,12 @@ def legacy_note(hint: Hint) -> str:
             noun = "stream" if streams.only_name else "streams"
             return f"the filter may ask for other records, but the answer covers only the {noun} {streams}"
         case HintCode.QUOTED_VALUE:
+            prefix = values["prefix"]
+            unquoted = term_excerpt(prefix, values["unquoted"])
+            escaped = term_excerpt(prefix, values["escaped"])
             return (
-                f"a value in quotes is exact; write {values['unquoted']} for the {values['kind']},"
-                f" or {values['escaped']} for this text without a note"
+                f"a value in quotes is exact; write {unquoted} for the {values['kind']},"
+                f" or {escaped} for this text without a note"
             )
         case HintCode.WRONG_TYPE:
             noun, remedy = _TYPES[values["type"]]

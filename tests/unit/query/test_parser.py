@@ -258,3 +258,12 @@ def test_documented_grammar_and_errors_match_parser() -> None:
         for query in re.findall("`(.+?)`", accepted):
             checked_parse(query)
     assert refusal_of("verb:get,list").message in section
+
+
+@pytest.mark.parametrize(("field", "value"), [("f", "a" * 100), ("f" * 100, "a"), ("f", "a\u00a0b")])
+def test_quoted_value_hint_suggests_complete_queries(field: str, value: str) -> None:
+    query = f'{field}:"{value}*"'
+    [hint] = query_hints(query)
+    prefix = hint.values["prefix"]
+    assert parse_query(prefix + hint.values["escaped"]) == parse_query(query)
+    assert hint.values["unquoted"].replace("\\", "") == f"{value}*"
