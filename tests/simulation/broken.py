@@ -843,4 +843,4 @@ def a_stale_row_of_the_index_is_returned() -> list[Replacement]:
 
 @breakage(within_seeds=100, retention=True)
 def a_stale_row_of_the_index_blocks_a_reused_id() -> list[Replacement]:
-    return [(MemoryStore, "_id_bound", lambda *_: 0)]
+    return [(MemoryStore, "_deduplication_start", lambda *_: 0)]
