@@ -84,8 +84,12 @@ class Tuning:
     consumer_pace_s: float = 0.1
 
     # --- search ---
-    #: Number of offsets covered by each index file. Read only at startup.
-    index_file_records: int = 1 << 20
+    #: Maximum number of records in a split of the search index. Read only at startup.
+    index_split_records: int = 1 << 17
+    #: A query process is killed if it sends no heartbeat for this long. Read only at startup.
+    search_hang_s: float = 15.0
+    #: How long the failure of a search process is reported as a problem.
+    search_failed_s: float = 90.0
     #: Polling interval for new records to index.
     index_idle_s: float = 1.0
     #: Retry delay after a failed index write.

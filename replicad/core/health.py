@@ -60,6 +60,7 @@ class Reason(StrEnum):
     NEEDS_RESTART = "needs_restart"
     RETENTION_WAITS = "retention_waits"
     INDEX_BEHIND = "index_behind"
+    SEARCH_FAILED = "search_failed"
 
 
 _RANKS = {reason.value: rank for rank, reason in enumerate(Reason)}

@@ -31,7 +31,7 @@ GROUP_BYTES = 8 << 20  # batch bytes per transaction; beyond this, the cost of a
 
 T = TypeVar("T")
 
-COMPUTE_THREADS = 4  # how many principals can run slow searches concurrently; each thread competes for the GIL
+COMPUTE_THREADS = 4  # how many principals can search concurrently; each thread drives one search process
 
 
 @dataclass(frozen=True, slots=True)

@@ -117,6 +117,9 @@ EVENTS: dict[str, EventKind] = {
     "index_behind": EventKind(
         "6219ce3955704c2b8132a7a0cde0bd08", "The search index is far behind the log and is not catching up."
     ),
+    "search_failed": EventKind(
+        "6da1252c57a340c1bfbce9786776e7cb", "A search process crashed, hung or could not be started."
+    ),
     "problem_ended": EventKind(
         "089c1b4827c9443d929c620cfba9430c",
         "A problem has been resolved. REASON is the name of the event that reported it.",
@@ -385,7 +388,7 @@ EVENTS: dict[str, EventKind] = {
     ),
     "index_failed": EventKind(
         "b3f47d20c9a1468e8e05d6a27c51f9b4",
-        "A search index file is corrupt or cannot be written. Searches are slower until it is rebuilt.",
+        "The search index is corrupt, unwritable or out of disk space. Searches are slower until it is rebuilt.",
         repeats=True,
     ),
     "gateway_connected": EventKind(

@@ -21,6 +21,8 @@ _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 _ZONE = re.compile(r"%[\w.-]{1,32}\Z")  # the interface in fe80::1%eth0
 _RUN_ADDRESSES = 4096  # the number of addresses sorted at a time
 
+#: Locates candidates for _IPV4. It is several times faster, because it starts with a literal.
+_IPV4_DOTS = re.compile(rb"\.(?<=[0-9]\.)[0-9]{1,3}\.[0-9]{1,3}\.[0-9]")
 _IPV4 = re.compile(
     rb"""
     [0-9] (?<![0-9a-z%].) (?<![0-9]\..)     # not inside a word, an escape or a dotted number
@@ -72,7 +74,7 @@ class AddressSet:
     """The set of IPv4 or IPv6 addresses that occur in a payload, either as written or after unescaping."""
 
     def __init__(self, readings: Iterable[bytes], version: int) -> None:
-        addresses = chain.from_iterable(map(_ipv4_in if version == 4 else _ipv6_in, readings))
+        addresses = chain.from_iterable(map(ipv4_in if version == 4 else _ipv6_in, readings))
         # Store sorted, packed runs, because millions of addresses may have to be checked against hundreds of networks.
         self._runs: list[bytes] = []
         while run := set(islice(addresses, _RUN_ADDRESSES)):
@@ -95,9 +97,12 @@ def _least_from(address: bytes, run: bytes) -> bytes:
     return run[start : start + size]
 
 
-def _ipv4_in(reading: bytes) -> Iterator[bytes]:
-    for match in matches_in(_IPV4, reading):
-        if packed := _packed(AF_INET, match[0].decode()):
+def ipv4_in(reading: bytes) -> Iterator[bytes]:
+    """Yield the packed IPv4 addresses in case-folded text."""
+    for dots in matches_in(_IPV4_DOTS, reading):
+        # The window covers the first octet, and everything that _IPV4 looks ahead at.
+        match = _IPV4.search(reading, max(0, dots.start() - 3), dots.end() + 16)
+        if match and match.start() < dots.start() and (packed := _packed(AF_INET, match[0].decode())):
             yield packed
 
 

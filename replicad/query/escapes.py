@@ -8,7 +8,7 @@ examines all of these readings:
    payload need not be valid JSON, since it may be a fragment of a large entry.
 3. Up to ESCAPE_LEVELS further readings, each of which decodes one more level of all escape types.
 
-A reading is never longer than the payload. If you change the decoding, increment FORMAT in services/search/index.py.
+A reading is never longer than the payload. If you change the decoding, increment FORMAT in services/search/splits.py.
 """
 
 from __future__ import annotations

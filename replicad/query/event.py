@@ -6,7 +6,7 @@ booleans keep their source text, and ``null`` is treated as absent.
 
 Built-in fields start with "@" and are set by the node. Payloads and headers cannot override them.
 
-If you change these rules, increment FORMAT in services/search/index.py, because the search index stores the extracted
+If you change these rules, increment FORMAT in services/search/splits.py, because the search index stores the extracted
 values. Also update gateway/static/payload-fields.js, which the web UI uses to check the values.
 """
 

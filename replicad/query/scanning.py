@@ -9,12 +9,12 @@ from contextvars import ContextVar
 STEP_BYTES = 64 << 10
 MAX_MATCH_BYTES = 24 << 10  # how far a pattern may look ahead from the start of its match
 
-#: The callback invoked by :func:`end_step`. A node sets it when it runs a search in a thread.
+#: The callback invoked by :func:`end_step`. Searches use it for heartbeats and cancellation.
 AFTER_STEP = ContextVar[Callable[[], None] | None]("after_step", default=None)
 
 
 def end_step() -> None:
-    """Give the node a chance to pause a long-running search. May raise an exception if the search was canceled."""
+    """Signal that a long-running search is making progress. Raises an exception if the search was canceled."""
     if after_step := AFTER_STEP.get():
         after_step()
 

@@ -84,7 +84,7 @@ class Payload:
 
 
 class Term(NamedTuple):
-    """A word, as produced by :func:`replicad.query.words.words_of`, or a word prefix."""
+    """A word, as produced by :func:`replicad.query.words.word_line`, or a word prefix."""
 
     word: bytes
     is_prefix: bool = False
@@ -142,6 +142,11 @@ class Words(TextTest):
     def terms(self) -> list[Term]:
         *words, last_word = self.phrase.split()
         return _best_terms([*map(Term, words), Term(last_word, self.is_prefix)])
+
+    @property
+    def ignores_punctuation(self) -> bool:
+        """Whether every payload that contains the phrase matches."""
+        return not self._exact_parts
 
     @cached_property
     def phrase(self) -> bytes:

@@ -7,7 +7,7 @@ Search strings and each reading of a payload (:mod:`replicad.query.escapes`) go 
 
 A word is a run of letters and digits, including their combining marks. Everything else is a separator, including
 invalid UTF-8. In scripts written without spaces, each character is a word. If you change these rules, increment FORMAT
-in services/search/index.py.
+in services/search/splits.py.
 
 Payloads are untrusted, so this module avoids running Python code per character or per word. The tables and patterns
 that make this possible take milliseconds to build, and are built lazily because most commands do not need them.
@@ -22,7 +22,7 @@ from functools import cache
 from itertools import chain, groupby
 
 from replicad.errors import BadRequest
-from replicad.query.escapes import may_have_escapes, readings_of
+from replicad.query.escapes import may_have_escapes
 from replicad.query.scanning import STEP_BYTES, end_step
 
 # Limits on text filters. Each word costs an index lookup and adds to the time spent per record.
@@ -57,17 +57,6 @@ _MAX_LIGATURE_CHARS = 3  # a few characters expand to entire phrases, which woul
 # Split points in order of preference: an ASCII, Han or Hangul character (never a combining mark), then any character.
 _PIECE_STARTS = (re.compile(rb"[\x00-\x7f\xe4-\xe9\xeb-\xed]"), re.compile(rb"[^\x80-\xbf]"))
 _PIECE_SLACK_BYTES = 4096
-
-
-def words_of(payload: bytes) -> bytes:
-    r"""Return the words of the raw and unescaped payload, separated by spaces.
-
-    For example, ``a\nb`` yields the words a, nb and b.
-    """
-    if is_plain(payload):
-        return b" %b " % payload.translate(_ASCII)
-    lines = (word_line(fold(reading)) for reading in readings_of(payload))
-    return b"".join(dict.fromkeys(lines))  # decoding often leaves the words unchanged
 
 
 def is_plain(payload: bytes) -> bool:
@@ -127,6 +116,11 @@ def word_line(folded: bytes) -> bytes:
     if not line.endswith(b" "):
         line += b" "
     return bytes(line)
+
+
+def spaced_words(folded: bytes) -> bytes:
+    """Return the same words as :func:`word_line`, but separated by any number of spaces, which is faster."""
+    return b"".join(map(_separate_words, _pieces(folded)))
 
 
 def _pieces(content: bytes) -> Iterator[bytes]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -24,10 +25,11 @@ from replicad.query.event import Event
 from replicad.query.filters import condition_of
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals
-from replicad.query.words import words_in, words_of
-from replicad.services.search.blocks import IndexLimits
+from replicad.query.words import words_in
+from replicad.security.roles import ANONYMOUS
+from replicad.services.search.execution import SearchLimits
 from replicad.services.search.prefilter import BlockBytes, sieve_of
-from replicad.services.search.searching import SearchLimits
+from replicad.services.search.splits import IndexLimits
 from replicad.wire.filters import Filter
 from replicad.wire.records import block_records
 from tests.support.query_model import (
@@ -42,6 +44,7 @@ from tests.support.query_model import (
     random_query,
 )
 from tests.support.searching import SearchedLog
+from tests.support.texts import words_of
 
 QUERIES = 6  # for each log
 
@@ -55,16 +58,12 @@ def new_log(index_limits: IndexLimits, limits: SearchLimits | None = None) -> It
 def small_limits(random: Random) -> IndexLimits:
     """Return limits that a few records reach."""
     return IndexLimits(
-        file_records=random.randint(3, 40),
-        block_records=random.randint(1, 5),
+        split_records=random.randint(3, 40),
+        split_bytes=random.choice([2000, 1 << 20]),
+        batch_records=random.choice([5, 1000]),
+        min_records=random.randint(1, 5),
         words_bytes=random.choice([60, 1 << 20]),
         step_bytes=random.choice([300, 1 << 20]),
-        look_up_blocks=random.choice([1, 2, 5, 128]),
-        group_records=random.randint(2, 12),
-        group_bytes=random.choice([500, 1 << 20]),
-        group_fields=random.choice([1, 4, 256]),
-        section_share=random.choice([0, 0.3, 0.6]),
-        entry_values=random.choice([1, 2, 16]),
         value_chars=random.choice([4, 256]),
     )
 
@@ -84,12 +83,11 @@ def fill(log: SearchedLog, random: Random) -> list[KnownRecord]:
         ids = [record.id for record in batch]
         log.add([(record.payload, record.headers) for record in batch], author=author, time_ms=arrival_ms, ids=ids)
         records += batch
-        steps = [log.build, log.build, log.build, log.index.close_open_file, log.index.discard_open_file]
+        steps = [log.build, log.build, log.build, lambda: log.builder.extend(len(log.records)), log.builder.abort]
         for step in random.choices(steps, k=random.randint(0, 2)):
             step()
-    files = sorted((log.data_dir / "search").glob("*.db"))
-    if files and random.random() < 0.3:
-        random.choice(files).unlink()
+    if log.index.splits and random.random() < 0.3:
+        shutil.rmtree(random.choice(log.index.splits).path)
     return records
 
 
@@ -131,6 +129,9 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
     candidates = [offset for offset in offsets if meets_options[offset]]
     expected = [offset for offset in candidates if query.matches(records[offset])]
 
+    # A stream-limited token uses different lookups, and may not name IDs or streams outside its own.
+    is_allowed = not match.id and "@id" not in query.text and "@stream" not in query.text
+    log.principal = replace(ANONYMOUS, streams=match.streams) if is_allowed and random.random() < 0.6 else ANONYMOUS
     step = random.choice([1, -1])
     limit = random.choice([1, 3, 1000])
     by = random.choices([*FIELDS, "@id", "@unparsed"], k=random.randint(0, 2))
@@ -145,6 +146,7 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
         )
     others, _ = log.count(replace(match, query=f"NOT {query.text}"), offsets)
     assert len(expected) + others == len(candidates), match
+    log.principal = ANONYMOUS
 
 
 def check_a_stored_value(log: SearchedLog, records: list[KnownRecord], random: Random) -> None:
@@ -167,6 +169,8 @@ def test_the_index_and_a_scan_agree(seed: int) -> None:
         step_work=0,
         call_work=random.choice([1, 5000, 1 << 20, 1 << 20]),
         pause_s=random.choice([0, 1]),
+        lookup_records=random.choice([1, 3, 1000]),
+        plan_budget=random.choice([0, 150, 1000, 1000]),
         limited_offsets=random.choice([7, 1000]),
         limited_s=random.choice([0, 60]),
     )
@@ -177,6 +181,8 @@ def test_the_index_and_a_scan_agree(seed: int) -> None:
         for _ in range(QUERIES):
             check_a_query(log, records, random)
             check_a_stored_value(log, records, random)
+        # A failing lookup falls back to a scan, which would hide a bug.
+        assert not [split for split in log.index.suspects if Path(split.path).exists()]
 
 
 # The model cannot tokenize these texts, so the following tests compare against the conditions directly. Conditions are
@@ -206,7 +212,7 @@ def words_to_find(payload: bytes) -> tuple[str, ...]:
 @example([b'{"a":"%b"}' % text.encode() for text in DISGUISED])
 @example([rb'{"a":"\u002541nn\u0061"}', rb'{"a":"x%20\u0062#011\u0063"}'])  # an escape that JSON has escaped in part
 def test_the_index_finds_each_word_and_value_of_any_payload(log_payloads: list[bytes]) -> None:
-    with new_log(IndexLimits(block_records=1, group_records=2)) as log:
+    with new_log(IndexLimits(min_records=1)) as log:
         log.add([(payload, {}) for payload in log_payloads])
         log.build()
         events = list(map(Event, log.records))

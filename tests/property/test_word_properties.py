@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from replicad.query.escapes import readings_of
 from replicad.query.text import pattern_test
-from replicad.query.words import fold, is_plain, word_line, words_in, words_of
-from tests.support.texts import checked_accepts
+from replicad.query.words import fold, is_plain, word_line, words_in
+from tests.support.texts import checked_accepts, words_of
 
 ASCII_PARTS = ["Anna", "7", "41", "011", "cmd", "=", "6C73202F", "&", "lt;", "%", "%41", "#", *' ./:-"_@']
 ASCII_PARTS += ["10.1.2.3", "10.0.0.0/8", "2001:0DB8::1", "::ffff:", "li", "@example.org", '"MESSAGE":', "[65"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -10,18 +11,23 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from replicad.config.model import SearchSettings
+from replicad.config.principals import Principal
 from replicad.config.tuning import Tuning
 from replicad.errors import CorruptionError, Unavailable
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.net.quota import Quota
+from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader
+from replicad.services.search import lookup, writer
 from replicad.services.search.answers import Answers, question_of
-from replicad.services.search.blocks import IndexLimits
+from replicad.services.search.builder import IndexBuilder
+from replicad.services.search.execution import SearchLimits
 from replicad.services.search.index import SearchIndex
-from replicad.services.search.searching import SearchLimits
+from replicad.services.search.process import ProcessPool
+from replicad.services.search.splits import IndexLimits
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -32,11 +38,36 @@ T = TypeVar("T")
 ResponseT = TypeVar("ResponseT", pb.ListResponse, pb.CountResponse, pb.FieldsResponse)
 
 
+class InlinePool(ProcessPool):
+    """Runs tasks in the test's own process, which is faster and lets tests observe them. Tasks are still pickled."""
+
+    def __init__(self) -> None:
+        super().__init__(hang_s=0, on_failure=lambda _: None)
+
+    def run(self, task: Callable[[], T]) -> T:
+        return _copied(_copied(task)())
+
+    def stop_idle(self, *, idle_s: float = 0.0) -> None:
+        """Drop the state that would be lost with a process."""
+        writer._writers.clear()
+        lookup._searchers.clear()
+        lookup._lookup_for.cache_clear()
+
+
+def _copied(value: T) -> T:
+    return cast(T, pickle.loads(pickle.dumps(value)))  # noqa: S301 - our own
+
+
 class SearchedLog:
     """A searchable log that also stubs the parts of the node runtime that searches use."""
 
     def __init__(
-        self, data_dir: Path, index_limits: IndexLimits | None = None, limits: SearchLimits | None = None
+        self,
+        data_dir: Path,
+        index_limits: IndexLimits | None = None,
+        limits: SearchLimits | None = None,
+        *,
+        new_pool: Callable[[], ProcessPool] = InlinePool,
     ) -> None:
         self.index_limits = index_limits or IndexLimits()
         self.limits = limits or SearchLimits()
@@ -44,6 +75,10 @@ class SearchedLog:
         self.store = SqliteStore(data_dir, cluster="test", node="n1")
         self.disk = self  # read() and compute() stand in for the runtime's disk threads
         self.index = SearchIndex(data_dir, self.store, self.index_limits, SearchSettings())
+        self.query_pool = new_pool()
+        self.indexing_pool = new_pool()
+        self.builder = IndexBuilder(self.index, self.store, self.indexing_pool)
+        self.principal: Principal = ANONYMOUS  # who searches
         self.records = list[Record]()
         self.tuning = Tuning()
         self.corruption_errors = list[CorruptionError]()  # reported by searches
@@ -78,19 +113,23 @@ class SearchedLog:
         self.store.append([append], commit_size=len(self.records))
 
     def build(self) -> None:
-        while self.index.extend(len(self.records)):
+        while self.builder.extend(len(self.records)):
             pass
 
-    def restart(
-        self, *, words: bool = True, fields: bool = True, event_time: tuple[str, ...] = (), max_age_s: float = 3600
-    ) -> list[str]:
+    def restart(self, *, words: bool = True, fields: bool = True, event_time: tuple[str, ...] = ()) -> list[str]:
         """Reopen the index from the existing files and return any corruption that it detects."""
         self.index = SearchIndex(
             self.data_dir, self.store, self.index_limits, SearchSettings(words, fields, event_time)
         )
+        self.builder = IndexBuilder(self.index, self.store, self.indexing_pool)
+        self.builder.abort()
+        return self.scrub()
+
+    def scrub(self) -> list[str]:
+        """Verify all splits and return any corruption."""
         problems = []
-        for path in self.index.begin_check():
-            if problem := self.index.check(path, commit_size=len(self.records), max_age_s=max_age_s):
+        for path in self.index.paths():
+            if problem := self.index.check(path, commit_size=len(self.records)):
                 problems.append(problem)
         return problems
 
@@ -130,7 +169,7 @@ class SearchedLog:
     def pages(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None) -> list[tuple[ResponseT, int]]:
         """Return each response along with the offset at which the next page starts."""
         answers = self.answers
-        question = question_of(request)
+        question = question_of(request, self.principal)
         pages: list[tuple[ResponseT, int]] = []
 
         async def fetch_pages(remaining: range) -> None:
@@ -149,7 +188,7 @@ class SearchedLog:
         """The search executor. It is reused, and so keeps its caches, until the index, limits or tuning is replaced."""
         live = SimpleNamespace(config=SimpleNamespace(retention=None, nodes=["n1"]), tuning=self.tuning)
         node = NodeContext(cast(Any, live), cast(Any, self), None, cast(Any, None))
-        answers = Answers(node.runtime, LogReader(node), self.index, self.limits)
+        answers = Answers(node.runtime, LogReader(node), self.index, self.query_pool, self.limits)
         key = (self.index, self.limits, id(self.tuning))
         return self._answers.setdefault(key, answers)
 
@@ -177,5 +216,6 @@ class SearchedLog:
         pass
 
     def close(self) -> None:
-        self.index.discard_open_file()
+        self.query_pool.close()
+        self.indexing_pool.close()
         self.store.close()

@@ -5,10 +5,16 @@ from __future__ import annotations
 import re
 
 from replicad.query.text import Payload, TextTest
-from replicad.query.words import is_plain, words_of
+from replicad.query.words import is_plain, spaced_words
 
-#: A token as defined by FTS5's "ascii" tokenizer, excluding "§", which is reserved for the index's internal terms.
-_TOKEN = re.compile(r"(?:[a-z0-9]|[^\x00-\x7f§])+")
+#: A term that tantivy's whitespace tokenizer leaves intact.
+_TOKEN = re.compile(r"(?:[a-z0-9]|[^\x00-\x7f])+")
+
+
+def words_of(payload: bytes) -> bytes:
+    """Return the words that the index stores for a payload, separated by spaces."""
+    lines = (b" %b " % b" ".join(spaced_words(reading).split()) for reading in Payload(payload).readings())
+    return b"".join(dict.fromkeys(lines))
 
 
 def checked_accepts(test: TextTest, content: bytes) -> bool:

@@ -1,15 +1,16 @@
-"""Answer queries: List, Tail, Count and Fields of the public API.
+"""The List, Tail, Count and Fields RPCs, and the index behind them. See docs/design/search.md.
 
-:mod:`replicad.query` decides whether a record matches. Three steps save most of that work, and each can be missing:
+:mod:`replicad.query` alone defines whether a record matches. The index only saves work: any record that it does not
+cover, or cannot decide, is read from the log and evaluated.
 
-1. ``blocks``: the terms of the index name the blocks that have the words of the query.
-2. ``columns``: the values of fields name single records, and count them without reading them.
-3. ``prefilter``: the bytes of a block rule out records before they are decoded.
+The node authorizes requests, reads the log and tracks which splits are usable. Everything that parses payloads or calls
+tantivy runs in child processes (``process``, ``child``), where it can neither hold the node's GIL nor crash the node.
 
-``index`` keeps the files with terms and columns, ``indexer`` builds them, and ``lookup`` asks them. ``searching`` takes
-a call through the steps, and hands its matches to one of the ``collectors``. ``answers`` makes the responses.
+- Queries: ``service``, ``answers`` and ``searching`` run in the node. They send an ``execution.Search`` to a child for
+  each step, which is either an index lookup (``lookup``, ``planner``, ``terms``) or the evaluation of some records
+  (``prefilter``, ``collectors``).
+- Indexing: ``indexer``, ``builder`` and ``index`` run in the node, and ``writer`` and ``documents`` in a child.
 
-A search that is limited to streams must not tell what other streams contain, not even by its time or by where its page
-ends. So streams are no condition, but come before all conditions in each step: a block has a row of terms for each
-stream, a group has separate columns for each large one, and the prefilter first empties the records of the others.
+A stream-limited search must not reveal what other streams contain, even through its timing or page boundaries. Streams
+are therefore not an ordinary condition: every step restricts itself to them before it looks at any content.
 """

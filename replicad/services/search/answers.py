@@ -39,11 +39,13 @@ from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
 from replicad.services.reading.reader import LogReader
-from replicad.services.search.collectors import Collector, FieldSummary, FirstMatch, Grouping, PageFiller, Tally
+from replicad.services.search.collectors import FieldSummary, FirstMatch, Grouping, PageFiller, Tally
+from replicad.services.search.execution import CollectorT, SearchLimits
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.legacy_notes import legacy_note
+from replicad.services.search.process import ProcessPool
 from replicad.services.search.recent_fields import RecentFields, Unmet
-from replicad.services.search.searching import Searching, SearchLimits
+from replicad.services.search.searching import Searching
 from replicad.services.search.threads import in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCK_NUMBERS
@@ -69,6 +71,7 @@ class Question:
     #: Finds the records that might match if their events had a time. None if the answer does not depend on that time.
     undated: Condition | None
     query_leaves: list[Leaf]  # without those of the other filters
+    may_read_all: bool  # the principal is not limited to streams
 
     @property
     def inspects_log(self) -> bool:
@@ -102,7 +105,8 @@ def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Quest
         others = [part for part in required_parts(condition) if not _has_event_range(part)]
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
-    return Question(request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves)
+    may_read_all = not principal.streams.is_limited
+    return Question(request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all)
 
 
 def _authorize_condition(principal: Principal, condition: Condition) -> None:
@@ -178,17 +182,19 @@ def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, 
 class Answers:
     """Answers questions from this node's log."""
 
-    def __init__(self, runtime: Runtime, reader: LogReader, index: SearchIndex, limits: SearchLimits) -> None:
+    def __init__(
+        self, runtime: Runtime, reader: LogReader, index: SearchIndex, pool: ProcessPool, limits: SearchLimits
+    ) -> None:
         self._runtime = runtime
         self._event_time_fields = index.settings.event_time
-        self._searching = Searching(runtime, reader, index, limits)
+        self._searching = Searching(runtime, reader, index, pool, limits)
         # A page may need only a few of the offsets that the search for undated records passes, so that one is short.
         brief = replace(
             limits,
             call_work=limits.call_work // 4,
             limited_offsets=max(1, limits.limited_offsets // 4),
         )
-        self._brief_searching = Searching(runtime, reader, index, brief)
+        self._brief_searching = Searching(runtime, reader, index, pool, brief)
         # The records of a small stream can be far back, and one call can need a dozen of these searches.
         far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
         self._recent_fields = RecentFields(runtime, self._searching.with_limits(far))
@@ -215,7 +221,7 @@ class Answers:
         _write_hints(response.explanation, question, unmet, shown=set())  # a page must leave room for them
         explained = await self._explain(response.explanation, question, offsets, share)
 
-        async def collect(collector: Collector) -> range:
+        async def collect(collector: CollectorT) -> tuple[CollectorT, range]:
             has_id = bool(request.filter.id)
             return await self._searching.collect(
                 collector,
@@ -223,25 +229,25 @@ class Answers:
                 explained,
                 share,
                 streams=question.streams,
+                may_read_all=question.may_read_all,
                 scan=request.scan,
                 prefers_exact_id=has_id,
             )
 
         if isinstance(response, pb.CountResponse):
-            tally = Tally(question.grouping)
-            left = await collect(tally)
+            tally, left = await collect(Tally(question.grouping))
             if question.streams.is_limited:
                 tally.sort()
             tally.write(response)
         elif isinstance(response, pb.FieldsResponse):
-            summary = FieldSummary(request.limit)
-            left = await collect(summary)
+            summary, left = await collect(FieldSummary(request.limit))
             summary.write(response)
         else:
-            page = PageFiller(
+            filler = PageFiller(
                 response, limit=request.limit, first_offset=offsets.start, is_limited=question.streams.is_limited
             )
-            left = await collect(page)
+            filler, left = await collect(filler)
+            filler.write(response)
         if unmet.needs:  # the answer may have older records than those that were checked
             _write_hints(response.explanation, question, unmet, shown=_needs_shown(response, question))
         share.give(-response.ByteSize())  # a negative size takes from the quota without waiting
@@ -293,9 +299,14 @@ class Answers:
         explanation.fields.extend(dict.fromkeys(need.field for need in question.needs))
         if question.undated is None:
             return offsets
-        first = FirstMatch()
-        left = await self._brief_searching.collect(
-            first, question.undated, offsets, share, streams=question.streams, scan=question.request.scan
+        first, left = await self._brief_searching.collect(
+            FirstMatch(),
+            question.undated,
+            offsets,
+            share,
+            streams=question.streams,
+            may_read_all=question.may_read_all,
+            scan=question.request.scan,
         )
         explanation.has_undated = first.has_enough
         return offsets if first.has_enough else range(offsets.start, left.start, offsets.step)

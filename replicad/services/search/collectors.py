@@ -8,8 +8,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Sequence
+from copy import copy
 from dataclasses import dataclass
 from itertools import product
+
+from google.protobuf.message import Message
 
 from replicad.errors import BadRequest
 from replicad.log.splice import field_bytes
@@ -50,26 +53,32 @@ class PageFiller(Collector):
 
     def __init__(self, page: Page, *, limit: int, first_offset: int, is_limited: bool = False) -> None:
         self._enough_bytes = LIMITED_PAGE_BYTES if is_limited else ENOUGH_BYTES
-        self._records = page.records
+        self._page = page
         self._limit = limit
         self._first_offset = first_offset
         self._room_bytes = PAGE_BYTES - page.ByteSize()
         self._size_bytes = 0
 
     def add(self, event: Event) -> bool:
-        if len(self._records) >= self._limit:
+        records = self._page.records
+        if len(records) >= self._limit:
             return False
-        added = self._records.add()
+        added = records.add()
         set_record(added, event.record)
         self._size_bytes += field_bytes(added.ByteSize())
         if self._size_bytes > self._room_bytes and event.record.offset != self._first_offset:
-            del self._records[-1]
+            del records[-1]
             return False
         return True
 
     @property
     def has_enough(self) -> bool:
-        return len(self._records) >= self._limit or self._size_bytes >= self._enough_bytes
+        return len(self._page.records) >= self._limit or self._size_bytes >= self._enough_bytes
+
+    def write(self, page: Message) -> None:
+        """Update the original page, in case this collector is a copy that was filled in another process."""
+        if page is not self._page:
+            page.CopyFrom(self._page)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +99,11 @@ class Grouping:
                 raise BadRequest(f"a field name in by has {len(field)} characters; the limit is {MAX_NAME_CHARS}")
             if field in TIME_FIELDS:
                 raise BadRequest(f"cannot count by {field}, which is a time; set every to an interval such as 1h")
+
+    @property
+    def fields(self) -> tuple[str, ...]:
+        """All fields that determine a record's row."""
+        return (*self.by, self.time_field) if self.every_ms else self.by
 
     def bucket_of(self, time_ms: int) -> int:
         """Return when the bucket with this time begins."""
@@ -123,8 +137,10 @@ class Tally(Collector):
             return False
         grouping = self.grouping
         bucket_ms = grouping.bucket_of(event.time_ms(grouping.time_field)) if grouping.every_ms else 0
+        self.total += 1
         try:
-            self.add_records(bucket_ms, [event.values(field) for field in grouping.by], 1)
+            for values in product(*[event.values(field) or (None,) for field in grouping.by]):
+                self.add_row(bucket_ms, values, 1)
         except TooManyRows:
             record = event.record
             raise BadRequest(
@@ -133,21 +149,24 @@ class Tally(Collector):
             ) from None
         return True
 
-    def add_records(self, bucket_ms: int, values: Sequence[Sequence[str]], count: int) -> None:
-        """Count records that have the same bucket, and the same values of each field. Raises TooManyRows."""
-        self.total += count
-        for combination in product(*[of_field or (None,) for of_field in values]):
-            self._add_row((bucket_ms, combination), count)
-            if self.size_bytes > MAX_TALLY_BYTES:
-                raise TooManyRows
+    def add_row(self, bucket_ms: int, values: tuple[str | None, ...], count: int) -> None:
+        """Add to the count of one row, but not to the total. Raises TooManyRows."""
+        self._increment((bucket_ms, values), count)
+        if self.size_bytes > MAX_TALLY_BYTES:
+            raise TooManyRows
+
+    def copy(self) -> Tally:
+        other = copy(self)
+        other._counts = dict(self._counts)
+        return other
 
     def merge(self, other: Tally) -> None:
         """Add the counts of other records. Call it only until this tally has enough."""
         self.total += other.total
         for key, count in other._counts.items():
-            self._add_row(key, count)
+            self._increment(key, count)
 
-    def _add_row(self, key: _RowKey, count: int) -> None:
+    def _increment(self, key: _RowKey, count: int) -> None:
         if key in self._counts:
             self._counts[key] += count
             return

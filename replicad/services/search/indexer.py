@@ -1,8 +1,6 @@
-"""Keep the search index up to date, in a thread of its own and in steps with pauses. No failure here stops the node.
+"""Schedule the maintenance of the search index: verification, indexing, retention and eviction.
 
-The index has one file for each range of offsets. Only the *open* file grows; the others have a checksum. The *scrub* is
-the regular check of all stored records. The *begin* is the oldest offset that a node keeps. The *lag* is the number
-of committed records that the index lacks.
+No failure here stops the node.
 """
 
 from __future__ import annotations
@@ -11,139 +9,95 @@ import asyncio
 import math
 import shutil
 import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from pathlib import Path
 
 from replicad.config.live import LiveConfig
-from replicad.config.tuning import Tuning
 from replicad.config.units import DAY_S
 from replicad.core.health import Problem
 from replicad.errors import CorruptionError, OffsetExpired
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
+from replicad.services.search.builder import MAX_FAILURES, IndexBuilder
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.lag import IndexLag
+from replicad.services.search.pacing import PacedThread
+from replicad.services.search.process import ProcessFailed, ProcessPool
 
-T = TypeVar("T")
-
-BUSY_SHARE = 1 / 30  # the part of a core for the index while posts keep the node busy
-HURRIED_SHARE = 1 / 2  # the same while the lag is too high; posts need the rest, because all threads share the GIL
-REST = 0.1  # the least seconds of rest for each second of work
-#: After one piece of work. Else a payload that takes seconds would stop the index for minutes.
-MAX_REST_S = 10.0
-BUSY_LOAD = 0.1  # the part of a core from which a node that replicates is busy
-SAMPLE_S = 0.25  # over which that is measured
-FREE_BYTES = 128 << 20  # with less than this and twice limits.disk_reserve, the index does not grow
-RETRY_S = 5.0  # after damaged records, which the scrub repairs
-CLOSE_S = 1.5  # for the open file at a stop; otherwise it is built again after the start
-
-
-class _Sample(NamedTuple):
-    at: float  # by the monotonic clock
-    used_s: float  # the processor time of the node, without indexing
-    size: int  # of the log
-    batches_read: int  # for nodes that catch up
-
-
-class _PacedThread:
-    """A thread that rests after each piece of work: briefly on an idle node, and long while posts keep it busy."""
-
-    def __init__(self, runtime: Runtime, tuning: Tuning, busy_share: Callable[[], float]) -> None:
-        """``busy_share`` returns the part of a core that the thread may use now if the node is busy."""
-        self._runtime = runtime
-        self._tuning = tuning
-        self._busy_share = busy_share
-        self._executor = ThreadPoolExecutor(1, "replicad-index")
-        self._used_s = 0.0  # the processor time of all work so far
-        self._sample = self._take_sample()
-        self._was_busy = False  # between the last two samples
-
-    async def run(self, work: Callable[[], T]) -> T:
-        """Run ``work`` in the thread, rest in proportion to its processor time, and return its result."""
-
-        def timed() -> tuple[T, float]:
-            before_s = time.thread_time()
-            return work(), time.thread_time() - before_s
-
-        began = time.monotonic()
-        result, used_s = await asyncio.wrap_future(self._executor.submit(timed))
-        self._used_s += used_s
-        await asyncio.sleep(REST * used_s)
-        while self._is_node_busy():  # the long rest ends early if the posts end, or the share grows
-            # The time in which the work has waited for the processor counts as rest.
-            rest_until = began + min(used_s / self._busy_share(), used_s + MAX_REST_S)
-            wait_s = min(self._tuning.index_idle_s, rest_until - time.monotonic())
-            if wait_s <= 0:
-                break
-            await asyncio.sleep(wait_s)
-        return result
-
-    async def close(self, last_work: Callable[[], None]) -> None:
-        """Give ``last_work`` at most CLOSE_S, ignore its failure, and end the thread."""
-        with suppress(Exception):
-            await asyncio.wait_for(asyncio.wrap_future(self._executor.submit(last_work)), CLOSE_S)
-        self._executor.shutdown(wait=False)
-
-    def _is_node_busy(self) -> bool:
-        """Return whether the log grows or a node copies it, and the rest of this one uses more than BUSY_LOAD."""
-        sample = self._take_sample()
-        passed_s = sample.at - self._sample.at
-        if passed_s >= SAMPLE_S:
-            load = (sample.used_s - self._sample.used_s) / passed_s
-            replicates = sample.size > self._sample.size or sample.batches_read > self._sample.batches_read
-            self._was_busy = replicates and load > BUSY_LOAD
-            self._sample = sample
-        return self._was_busy
-
-    def _take_sample(self) -> _Sample:
-        used_s = time.process_time() - self._used_s
-        return _Sample(time.monotonic(), used_s, self._runtime.machine.log.stored_size, self._runtime.batches_read)
-
-
-class _IndexProgress(NamedTuple):
-    commit_size: int
-    indexed_records: int
+BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts
+HURRIED_SHARE = 1 / 2  # the same while the lag is too high
+RETRY_S = 5.0  # the delay after encountering corrupt records, which the scrub repairs
+#: While the log keeps growing, wait for this many records or for IndexLimits.batch_s, because commits are expensive.
+MIN_BACKLOG = 1024
+IDLE_PROCESS_S = 120.0  # an idle indexing process exits after this time
+#: The indexing process is replaced after this much CPU time, because heap fragmentation makes its memory use grow.
+RECYCLE_CPU_S = 20.0
+# Thresholds of free disk space, in addition to twice limits.disk_reserve. The difference leaves room for a batch and a
+# merge, so that the index does not alternate between growing and shrinking.
+GROW_ABOVE_BYTES = 384 << 20
+EVICT_BELOW_BYTES = 128 << 20
 
 
 class Indexer:
-    """Checks the files after the start and as often as the log is scrubbed, and adds the committed records."""
+    """Indexes committed records, and verifies the splits at startup and as often as the log is scrubbed."""
 
-    def __init__(self, live: LiveConfig, runtime: Runtime, index: SearchIndex, *, log: Logger) -> None:
+    def __init__(
+        self, live: LiveConfig, runtime: Runtime, index: SearchIndex, pool: ProcessPool, *, log: Logger
+    ) -> None:
         self._live = live
         self._runtime = runtime
         self._index = index
+        self._pool = pool
         self._log = log
-        self._thread = _PacedThread(runtime, live.tuning, self._busy_share)
+        self._builder = IndexBuilder(index, runtime.store, pool)
+        self._thread = PacedThread(runtime, live.tuning, pool, self._busy_share)
         self._lag = IndexLag(live.tuning)
-        self._lacks_space = False  # at the last attempt to add records
-        self._was_checked = False  # since the start
-        # When the index had caught up after the last check; None until then. The interval to the next check begins
-        # only then, because a check discards the open file.
-        self._caught_up_at: float | None = None
-        self._idle_at: _IndexProgress | None = None  # in this state there was nothing to add
-        self._forgotten_to = 0  # the begin of the log when the files of dropped records were last deleted
-        self._partly_forgotten_to = 0  # the same for the file that has both dropped and kept records
-        self._partly_forgotten_at_s = -math.inf  # when that was, by the wall clock
+        self._is_out_of_space = False
+        self._failures = 0  # since the last commit
+        self._recycle_at_cpu_s = RECYCLE_CPU_S
+        self._seen_size = 0  # the commit size at the previous step
+        self._idle_state: object = None  # the state in which there was last nothing to index
+        # Monotonic times.
+        self._checked_at: float | None = None
+        self._extended_at = time.monotonic()
+        # The start offset when fully and partly expired splits were last deleted, and when the latter happened.
+        self._expired_to = 0
+        self._partly_expired_to = 0
+        self._partly_expired_at = -math.inf
 
     async def run(self) -> None:
-        """Index until cancelled."""
+        """Maintain the index until canceled."""
         try:
             while True:
                 wait_s = await self._attempt()
                 self._observe_lag()
                 await asyncio.sleep(wait_s)
         finally:
-            await self._thread.close(self._index.close_open_file)
+            self._pool.close()
+            await self._thread.close(self._builder.abort)
 
     def problem(self) -> Problem | None:
-        """Return the problem of an index that stays far behind the log; otherwise None."""
-        return self._lag.problem(node=self._live.config.node, lacks_space=self._lacks_space)
+        """Return a problem if the index stays far behind the log."""
+        return self._lag.problem(node=self._live.config.node, lacks_space=self._is_out_of_space)
+
+    def evict(self) -> int:
+        """Delete splits if the log is about to run out of space, and return the bytes freed.
+
+        This blocks. Call it from a separate thread, so that it is not delayed by throttled or hung indexing.
+        """
+        with suppress(OSError):
+            needed_bytes = EVICT_BELOW_BYTES - self._spare_bytes()
+            if needed_bytes > 0:
+                return self._index.evict(needed_bytes)
+        return 0
+
+    def _spare_bytes(self) -> int:
+        config = self._live.config
+        return shutil.disk_usage(config.data_dir).free - 2 * config.limits.disk_reserve
 
     def _observe_lag(self) -> None:
-        """Note the lag. Call it only between two pieces of work: a file does not count while it is being closed."""
         records = self._runtime.commit_on_disk - self._index.records
         self._lag.observe(records, now=time.monotonic(), is_in_sync=self._runtime.is_in_sync)
 
@@ -152,86 +106,93 @@ class Indexer:
         return HURRIED_SHARE if self._lag.must_hurry else BUSY_SHARE
 
     async def _attempt(self) -> float:
-        """Do what is due. Return the seconds until the next attempt."""
+        """Do whatever is due, and return the delay in seconds until the next attempt."""
+        tuning = self._live.tuning
         try:
-            if self._is_check_due():
-                await self._check()
-            await self._delete_dropped()
-            await self._catch_up()
+            await self._check_if_due()
+            await self._delete_expired()
+            if records := await self._thread.run(partial(self._extend, self._runtime.commit_on_disk)):
+                self._lag.note_indexed(records, used_s=self._thread.last_cpu_s)
+                return 0.0
         except CorruptionError as exc:
             self._runtime.report_corruption(exc)
             return RETRY_S
-        except OffsetExpired:  # retention has dropped records while they were indexed
-            await self._thread.run(self._index.discard_open_file)
+        except OffsetExpired:  # retention deleted records while they were being indexed
+            pass
         except Exception as exc:
-            text = f"the search index cannot be written: {exc}; searches will scan the unindexed records"
-            self._log.warning("index_failed", text)
-            await self._thread.run(self._index.discard_open_file)
-            return self._live.tuning.index_failed_s
-        return self._live.tuning.index_idle_s
+            if not isinstance(exc, ProcessFailed):  # the pool has already reported that
+                text = f"the search index cannot be written: {exc}; searches will scan the unindexed records"
+                self._log.warning("index_failed", text)
+            self._failures += 1
+            if self._failures > MAX_FAILURES:
+                return tuning.index_failed_s
+        return tuning.index_idle_s
 
-    @property
-    def _interval_s(self) -> float:
-        """The time between two checks. They read the log again, so ``limits.scrub_rate: 0`` turns them off, too."""
+    async def _check_if_due(self) -> None:
         config = self._live.config
-        return config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
+        interval_s = config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
+        if self._checked_at is None:
+            await self._thread.run(self._builder.abort)
+        if self._checked_at is None or time.monotonic() >= self._checked_at + interval_s:
+            await self._check(await self._thread.run(self._index.paths))
+            self._checked_at = time.monotonic()
+        if self._index.suspects:
+            await self._check([Path(self._index.suspects.pop().path)])
 
-    def _is_check_due(self) -> bool:
-        if not self._was_checked:
-            return True
-        return self._caught_up_at is not None and time.monotonic() >= self._caught_up_at + self._interval_s
+    async def _check(self, paths: Iterable[Path]) -> None:
+        for path in paths:
+            check = partial(self._index.check, path, commit_size=self._runtime.commit_on_disk)
+            if corruption := await self._thread.run(check):
+                self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {corruption}")
 
-    async def _check(self) -> None:
-        """Let the index use its intact files, and delete the others."""
-        for path in await self._thread.run(self._index.begin_check):
-            commit_size = self._runtime.commit_on_disk
-            check = partial(self._index.check, path, commit_size=commit_size, max_age_s=self._interval_s)
-            if damage := await self._thread.run(check):
-                self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {damage}")
-        self._was_checked = True
-        self._caught_up_at = None
+    async def _delete_expired(self) -> None:
+        """Delete the terms of records that retention has deleted.
 
-    async def _delete_dropped(self) -> None:
-        """Delete the words of the records that retention has dropped.
-
-        The words reveal their content, and docs/operate/retention.md promises that they are gone within a day. A file
-        that also has kept records must be built again, which is costly, so it is deleted only twice a day. The wall
-        clock counts, as for retention itself; a jump in either direction makes it due.
+        Terms reveal a record's content, and docs/operate/retention.md promises that they are gone within a day. A split
+        that also covers retained records has to be rebuilt, so it is deleted only twice a day. Like retention itself,
+        this uses the wall clock; a jump in either direction makes it due.
         """
         begin = self._runtime.store.begin
-        partly = begin > self._partly_forgotten_to and abs(time.time() - self._partly_forgotten_at_s) >= DAY_S / 2
-        if partly or begin > self._forgotten_to:
-            await self._thread.run(partial(self._index.forget, partly=partly))
-            self._forgotten_to = begin
-            self._idle_at = None
+        partly = begin > self._partly_expired_to and abs(time.time() - self._partly_expired_at) >= DAY_S / 2
+        draft_start = self._builder.draft_start
+        if partly and draft_start is not None and draft_start < begin:
+            await self._thread.run(self._builder.abort)
+        if partly or begin > self._expired_to:
+            await self._thread.run(partial(self._index.delete_expired, partly=partly))
+            self._expired_to = begin
         if partly:
-            self._partly_forgotten_to = begin
-            self._partly_forgotten_at_s = time.time()
+            self._partly_expired_to = begin
+            self._partly_expired_at = time.time()
 
-    async def _catch_up(self) -> None:
-        """Add committed records to the index for as long as it grows."""
-        has_grown = True
-        while has_grown:
-            commit_size = self._runtime.commit_on_disk
-            if _IndexProgress(commit_size, self._index.records) == self._idle_at:
-                break
-            await self._delete_dropped()  # on a busy node, this loop may not end for a long time
-            has_grown = await self._thread.run(partial(self._extend, commit_size))
-            self._observe_lag()
-        if self._caught_up_at is None:
-            self._caught_up_at = time.monotonic()
+    def _extend(self, commit_size: int) -> int:
+        """Index some records, if that is due and the disk has room, and return their number. This blocks."""
+        builder = self._builder
+        is_between_batches = builder.draft_start is None
+        self._is_out_of_space = self._spare_bytes() < (GROW_ABOVE_BYTES if is_between_batches else EVICT_BELOW_BYTES)
+        if self._is_out_of_space:
+            builder.abort()
+            return 0
+        if is_between_batches:
+            self._release_process()
 
-    def _extend(self, commit_size: int) -> bool:
-        """Index some records unless the disk is nearly full. Return whether the index has grown. This blocks."""
-        config = self._live.config
-        self._lacks_space = shutil.disk_usage(config.data_dir).free < FREE_BYTES + 2 * config.limits.disk_reserve
-        if self._lacks_space:
-            return False
-        records_before = self._index.records
-        began_s = time.thread_time()
-        has_grown = self._index.extend(commit_size)
-        if has_grown:
-            self._lag.note_indexed(max(1, self._index.records - records_before), used_s=time.thread_time() - began_s)
+        waited_s = time.monotonic() - self._extended_at
+        is_log_quiet = commit_size == self._seen_size and waited_s >= self._live.tuning.index_idle_s
+        self._seen_size = commit_size
+        min_backlog = 0 if is_log_quiet or waited_s >= self._index.limits.batch_s else MIN_BACKLOG
+        state = (commit_size, self._index.records, min_backlog)
+        if state == self._idle_state:
+            return 0
+        records = builder.extend(commit_size, min_backlog=min_backlog)
+        self._idle_state = None if records else state
+        if records:
+            self._extended_at = time.monotonic()
+            if builder.draft_start is None:
+                self._failures = 0
+        return records
+
+    def _release_process(self) -> None:
+        if self._pool.cpu_s >= self._recycle_at_cpu_s:
+            self._recycle_at_cpu_s = self._pool.cpu_s + RECYCLE_CPU_S
+            self._pool.stop_idle()
         else:
-            self._idle_at = _IndexProgress(commit_size, self._index.records)
-        return has_grown
+            self._pool.stop_idle(idle_s=IDLE_PROCESS_S)

@@ -1,260 +1,179 @@
-"""Ask a file of the search index which records may match: first its terms, then its columns. This blocks.
-
-A search for records reads all that may match, and tests them again. A count takes the sure matches from the columns. It
-reads only the blocks in which they leave a record undecided.
-"""
+"""Find and count records in a split. This runs in a search process."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterator
-from functools import partial
-from itertools import compress, groupby
-from typing import NamedTuple
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import contextmanager
+from functools import lru_cache
+from pathlib import Path
 
-from replicad.config.model import SearchSettings
-from replicad.log.limits import MAX_INT64
-from replicad.log.streams import Streams, patterns_for
-from replicad.query.conditions import (
-    EVERYTHING,
-    Condition,
-    During,
-    HasField,
-    HasText,
-    HasValue,
-    Leaf,
-    all_of,
-    leaves_of,
-    required_parts,
-)
+from tantivy import Index, Order, Query, Searcher
+
+from replicad.query.conditions import During, required_parts
 from replicad.query.event import TIME
-from replicad.query.filters import NOT_SYSTEM
-from replicad.query.values import Equals
-from replicad.services.search.blocks import IndexLimits, expression_of
-from replicad.services.search.collectors import ENOUGH_BYTES, Grouping, Tally, TooManyRows
-from replicad.services.search.columns import ALL_RECORDS, Group, Section
-from replicad.services.search.masks import Bounds, Mask, bounds_of, flags_of
-from replicad.services.search.offsets import cut_at_multiples, join_adjacent, part_within
-from replicad.services.search.tables import ALL_TIMES, Tables
+from replicad.query.scanning import end_step
+from replicad.services.search.collectors import Grouping, Tally, TooManyRows
+from replicad.services.search.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
+from replicad.services.search.planner import IndexQuery, Planner
+from replicad.services.search.queries import NONE, TooExpensive, any_term, difference, in_range, intersection
+from replicad.services.search.splits import BrokenSplit, Split
+from replicad.services.search.terms import SplitTerms, value_of
+from replicad.wire.periods import Periods
 
-#: A look-up cannot end while it tests records. With more tests than these, it takes a part of a group at a time.
-SLOW_TESTS = 8
+MAX_OPEN_SPLITS = 128  # each costs a thread, and six memory mappings per segment
+#: Grouping by several dimensions takes a query per value. It is abandoned once reading the matches would have been
+#: faster, at RECORD_S each, but always gets between MIN_GROUPING_S and MAX_GROUPING_S of CPU time.
+RECORD_S = 50e-6
+MIN_GROUPING_S = 0.05
+MAX_GROUPING_S = 1.0
+
+_searchers = OrderedDict[str, Searcher]()  # by path, least recently used first
+
+_Row = tuple[int, tuple[str | None, ...], int]  # time bucket, field values and count
 
 
-class Candidates(NamedTuple):
-    """Consecutive records, in the order of the search, of which some may match."""
+def close_deleted_splits() -> None:
+    """Unmap the splits that the node has deleted, which releases their disk space."""
+    for path in list(_searchers):
+        if not Path(path).exists():
+            del _searchers[path]
+            _lookup_for.cache_clear()
 
-    offsets: range
-    only: Container[int] | None = None  # of these offsets, no others can match
-    counted: Tally | None = None  # all their matches; the records need not be read then
+
+def _searcher_for(split: Split) -> Searcher:
+    if split.path not in _searchers:
+        if len(_searchers) >= MAX_OPEN_SPLITS:
+            _searchers.popitem(last=False)
+        index = Index.open(split.path)
+        index.config_reader("manual")
+        _searchers[split.path] = index.searcher()
+    _searchers.move_to_end(split.path)
+    return _searchers[split.path]
 
 
-class LookUp:
-    """The questions of one search to the index, for one thread at a time."""
+def is_outside_time_range(split: Split, query: IndexQuery) -> bool:
+    """Return whether the split can be skipped without opening it."""
+    for part in required_parts(query.condition):
+        # A split's event times depend on the content of all streams.
+        if isinstance(part, During) and (part.field == TIME or not query.is_isolated):
+            times = split.arrival_times if part.field == TIME else split.event_times
+            if part.until_ms <= times.start or times.stop <= part.since_ms:
+                return True
+    return False
 
-    def __init__(
-        self,
-        condition: Condition,
-        grouping: Grouping | None,
-        streams: Streams,
-        settings: SearchSettings,
-        limits: IndexLimits,
-    ) -> None:
-        """With a ``grouping``, the search is a count."""
-        # Times come first: they decide for most groups without a column.
-        self._required = sorted(required_parts(condition), key=lambda part: not isinstance(part, During))
-        self._condition = all_of(self._required)
-        self._grouping = grouping
-        self._patterns = _outermost(streams.patterns) or [ALL_RECORDS]  # of the sections to use
-        # A look-up for each group would multiply the time that depends on other streams; see MAX_LIMITED_TERMS.
-        self._asks_words_by_group = settings.words and not streams.is_limited
-        self._limits = limits
-        # A limited search reads the records of the tally that fills its response, so each must cover few.
-        self._merges_tallies = not streams.is_limited
-        self.times = _arrival_times(self._required)
 
-        counts_by_columns = settings.fields and grouping is not None
-        # A count takes values only from columns, which have checksums. Damage of the terms can stay unnoticed.
-        self._expression = expression_of(
-            condition, with_words=settings.words, with_values=not counts_by_columns, streams=streams
-        )
-        self._uses_columns = counts_by_columns or (settings.fields and not all(map(_needs_no_column, self._required)))
-        self._uses_blocks = bool(self._expression) or (self.times != ALL_TIMES and not self._uses_columns)
+@contextmanager
+def looking_up(split: Split, query: IndexQuery) -> Iterator[Lookup]:
+    """Provide a Lookup, and convert tantivy's errors within the block to BrokenSplit."""
+    try:
+        yield _lookup_for(split, query)
+    except (CancelledError, MemoryError):
+        raise
+    except BaseException as exc:  # corrupt data can cause a Rust panic, which is not an Exception
+        _searchers.pop(split.path, None)
+        _lookup_for.cache_clear()
+        raise BrokenSplit(f"the lookup raised {type(exc).__name__}") from exc
 
-        slow_tests = sum(
-            isinstance(leaf, HasValue) and not isinstance(leaf.test, Equals) for leaf in leaves_of(condition)
-        )
-        self._step_records = max(limits.block_records, limits.group_records // (1 + slow_tests // SLOW_TESTS))
+
+@lru_cache(maxsize=2)  # consecutive steps and pages usually need the same plan
+def _lookup_for(split: Split, query: IndexQuery) -> Lookup:
+    return Lookup(split, query)
+
+
+class Lookup:
+    """A query that has been planned for one split. Offset ranges may be ascending or descending."""
+
+    def __init__(self, split: Split, query: IndexQuery) -> None:
+        self._split = split
+        self._searcher = _searcher_for(split)
+        self._terms = SplitTerms(self._searcher, query.streams)
+        self._grouping = query.grouping or Grouping()
+        self._with_value = {field: self._terms.marked(Kind.HAS_VALUE, field) for field in self._grouping.by}
+        self._bounds = Planner(query, split, self._terms).plan()
 
     @property
-    def can_save_work(self) -> bool:
-        return self._uses_blocks or self._uses_columns
+    def can_count(self) -> bool:
+        """Whether the index may contain sure matches."""
+        return self._bounds.sure is not NONE
 
-    def find(self, tables: Tables, offsets: range, *, max_s: float) -> tuple[list[Candidates], int]:
-        """Return the candidates among the first of these offsets, and the first offset that is left.
+    def candidates(self, offsets: range, *, limit: int, only_undecided: bool) -> list[int]:
+        """Return the first offsets that may match, optionally without those that :meth:`count` includes."""
+        query = difference(self._bounds.maybe, self._bounds.sure if only_undecided else NONE)
+        if query is NONE:
+            return []
+        order = Order.Asc if offsets.step > 0 else Order.Desc
+        query = self._within(query, offsets)
+        hits = self._searcher.search(query, limit, count=False, order_by_field=OFFSET, order=order).hits
+        candidates = [offset for offset, _ in hits]
+        if len(set(filter(offsets.__contains__, candidates))) < len(candidates):
+            raise ValueError("the split contains invalid offsets")
+        return candidates
 
-        The columns get about ``max_s`` seconds, but this always advances. Raises as :class:`Tables` does.
-        """
-        limits = self._limits
-        ranges = [offsets]
-        stop = offsets.stop
-        if self._uses_blocks:
-            blocks = tables.blocks(self._expression, offsets, times=self.times, limit=limits.look_up_blocks)
-            if len(blocks) == limits.look_up_blocks:  # the file may have more
-                stop = blocks[-1].stop
-            ranges = join_adjacent(blocks)
-        if not self._uses_columns:
-            return list(map(Candidates, ranges)), stop
-
-        deadline = time.monotonic() + max_s
-        candidates: list[Candidates] = []
-        records_to_read = 0
-        for piece, group in self._pieces(tables, ranges):
-            in_piece = self._in_group(tables, group, piece) if group else [Candidates(piece)]
-            for found in in_piece:
-                if self._merges_tallies:
-                    _append(candidates, found)
-                else:
-                    candidates.append(found)
-                if found.counted is None:
-                    records_to_read += len(found.offsets)
-            counted_bytes = sum(found.counted.size_bytes for found in candidates if found.counted)
-            has_enough = (
-                records_to_read >= limits.look_up_blocks * limits.block_records or counted_bytes >= ENOUGH_BYTES
-            )
-            if has_enough or time.monotonic() >= deadline:
-                return candidates, piece.stop
-        return candidates, stop
-
-    def _pieces(self, tables: Tables, ranges: list[range]) -> Iterator[tuple[range, Group | None]]:
-        """Yield the ranges in pieces, each with its group, or with None if columns do not help there."""
-        group = None
-        for offsets in ranges:
-            if self._uses_blocks and len(offsets) <= self._limits.block_records:
-                yield offsets, None  # one block costs less than the column of a rare value
-                continue
-            rest = offsets
-            while rest:
-                if rest.start >= tables.grouped_to:
-                    piece, rest = part_within(rest, tables.grouped_to, MAX_INT64)
-                    yield piece, None
-                    continue
-                if group is None or rest.start not in group.offsets:
-                    group = tables.group_at(rest.start, self._patterns)
-                in_group, rest = part_within(rest, group.offsets.start, group.offsets.stop)
-                for piece in cut_at_multiples(in_group, self._step_records):
-                    yield piece, group if group.sections else None
-
-    def _in_group(self, tables: Tables, group: Group, offsets: range) -> Iterator[Candidates]:
-        """Yield the candidates among these offsets of the group."""
-        step = offsets.step
-        countable, maybe = self._bounds(tables, group, group.mask(offsets[::step]))
-        if not maybe:
-            return
-        may_match: frozenset[int] = frozenset()
-        for run, must_read in self._runs(group, offsets, to_read=maybe & ~countable):
-            if not must_read:
-                matches = maybe if run == offsets else maybe & group.mask(run[::step])
-                if not matches:
-                    continue
-                if tally := self._count(group, matches):
-                    yield Candidates(run, counted=tally)
-                    continue
-            may_match = may_match or frozenset(compress(group.offsets, flags_of(maybe, group.offsets)))
-            yield Candidates(run, only=may_match)
-
-    def _bounds(self, tables: Tables, group: Group, within: Mask) -> Bounds:
-        """Return the bounds of the matches. Only those are sure that the columns can count."""
-        countable = 0
-        maybe = 0
-        for section in group.sections.values():
-            leaf_bounds = partial(self._leaf_bounds, tables, group, section)
-            bounds = bounds_of(self._condition, within & section.members, leaf_bounds)
-            within &= ~section.members
-            maybe |= bounds.maybe
-            if self._grouping is not None and bounds.sure:
-                countable |= bounds.sure
-                for field in self._grouping.by:
-                    countable &= ~section.unknown(field, bounds.sure)
-        if without_section := [pattern for pattern in self._patterns if pattern not in group.sections]:
-            streams = Streams.of(without_section)
-            expression = expression_of(EVERYTHING, with_words=False, with_values=False, streams=streams)
-            maybe |= within & _in_blocks_with(expression, tables, group)
-        return Bounds(countable, maybe)
-
-    def _runs(self, group: Group, offsets: range, *, to_read: Mask) -> Iterator[tuple[range, bool]]:
-        """Yield the offsets in runs of blocks, and whether each block of the run has a record to read."""
-        if not to_read:
-            yield offsets, False
-            return
-        flags = flags_of(to_read, group.offsets)
-
-        def has_record_to_read(block: range) -> bool:
-            first = min(block[0], block[-1]) - group.offsets.start
-            return 1 in flags[first : first + len(block)]
-
-        for must_read, blocks in groupby(cut_at_multiples(offsets, self._limits.block_records), has_record_to_read):
-            [run] = join_adjacent(blocks)
-            yield run, must_read
-
-    def _count(self, group: Group, records: Mask) -> Tally | None:
-        """Return the tally of these records; None if they have too many rows for one call."""
-        assert self._grouping is not None
+    def count(self, offsets: range) -> Tally | None:
+        """Count the sure matches, or return None if they form too many groups."""
         tally = Tally(self._grouping)
+        query = self._within(self._bounds.sure, offsets)
+        tally.total = self._total(query)
+        deadline = time.thread_time() + min(MIN_GROUPING_S + RECORD_S * tally.total, MAX_GROUPING_S)
         try:
-            for section in group.sections.values():
-                section.count(records & section.members, tally)
-        except TooManyRows:
+            for bucket_ms, values, count in self._rows(query, tally.total, self._grouping.by, deadline):
+                tally.add_row(bucket_ms, values, count)
+        except (TooManyRows, TooExpensive):
             return None
         return tally
 
-    def _leaf_bounds(self, tables: Tables, group: Group, section: Section, leaf: Leaf, within: Mask) -> Bounds:
-        match leaf:
-            case HasValue():
-                return section.with_value(leaf, within)
-            case HasField():
-                return section.with_field(leaf, within)
-            case During():
-                return section.during(leaf, within)
-            # The terms of a required text have chosen the blocks already. A prefix is too slow to ask for each group.
-            case HasText(test) if leaf not in self._required and not any(term.is_prefix for term in test.terms()):
-                if expression := expression_of(leaf, with_words=self._asks_words_by_group, with_values=False):
-                    return Bounds(sure=0, maybe=_in_blocks_with(expression, tables, group))
-        return Bounds(sure=0, maybe=within)
+    def _within(self, query: Query, offsets: range) -> Query:
+        return intersection(query, in_range(OFFSET, offsets[:: offsets.step], present=self._split.offsets))
 
+    def _total(self, query: Query) -> int:
+        if query is NONE:
+            return 0
+        end_step()
+        # Unlike search(), an aggregation does not compute relevance scores.
+        return int(self._searcher.aggregate(query, {"total": {"value_count": {"field": OFFSET}}})["total"]["value"])
 
-def _outermost(patterns: tuple[str, ...]) -> list[str]:
-    """Return the patterns that no other one includes. No record is in two of them, so none is counted twice."""
-    return [pattern for pattern in patterns if set(patterns_for(pattern)).intersection(patterns) == {pattern}]
+    def _rows(self, query: Query, total: int, fields: Sequence[str], deadline: float) -> Iterator[_Row]:
+        """Group the ``total`` records that match the query by these fields, and then by time."""
+        if not total:
+            return
+        if not fields:
+            yield from self._histogram(query) if self._grouping.every_ms else [(0, (), total)]
+            return
+        field, *inner_fields = fields
+        is_nested = bool(inner_fields or self._grouping.every_ms)
+        counts = Counter[str | None]()
+        terms = defaultdict[str, list[str]](list)  # a value has a separate term in each stream
+        for term, count in self._terms.values(key_of(Kind.VALUE, field), query):
+            value = value_of(term)
+            counts[value] += count
+            terms[value].append(term)
+        without_value = difference(query, self._with_value[field])
+        if count := self._total(without_value):
+            counts[None] = count
 
+        for group, group_total in counts.items():
+            if not is_nested:
+                yield 0, (group,), group_total
+                continue
+            if time.thread_time() > deadline:
+                raise TooExpensive
+            members = without_value if group is None else intersection(query, any_term(VALUES, terms[group]))
+            for bucket_ms, inner_values, count in self._rows(members, group_total, inner_fields, deadline):
+                yield bucket_ms, (group, *inner_values), count
 
-def _in_blocks_with(expression: str, tables: Tables, group: Group) -> Mask:
-    """Return the records of the group whose blocks have these terms."""
-    blocks = tables.blocks(expression, group.offsets, times=ALL_TIMES, limit=len(group.offsets))
-    return sum(map(group.mask, join_adjacent(blocks)))
-
-
-def _append(candidates: list[Candidates], found: Candidates) -> None:
-    """Add the next candidates. Tallies in a row become one, because they mostly have the same rows."""
-    last = candidates[-1] if candidates else None
-    if last and last.counted and found.counted and not last.counted.has_enough:
-        last.counted.merge(found.counted)
-        candidates[-1] = last._replace(offsets=range(last.offsets.start, found.offsets.stop, found.offsets.step))
-    else:
-        candidates.append(found)
-
-
-def _arrival_times(required: list[Condition]) -> range:
-    """Return the times at which a record that meets all these conditions can have arrived."""
-    times = ALL_TIMES
-    for part in required:
-        if isinstance(part, During) and part.field == TIME:
-            times = range(max(times.start, part.since_ms), min(times.stop, part.until_ms))
-    return times
-
-
-def _needs_no_column(required: Condition) -> bool:
-    """Return whether the blocks say about as much about a required condition as columns would."""
-    if isinstance(required, During):
-        return required.field == TIME
-    return required == NOT_SYSTEM or all(isinstance(leaf, HasText) for leaf in leaves_of(required))
+    def _histogram(self, query: Query) -> list[_Row]:
+        end_step()
+        grouping = self._grouping
+        histogram = {
+            "field": TIME_COLUMNS[grouping.time_field],
+            "interval": Periods(grouping.every_ms).bucket_ms,
+            "min_doc_count": 1,
+        }
+        try:
+            buckets = self._searcher.aggregate(query, {"times": {"histogram": histogram}})["times"]["buckets"]
+        except ValueError as exc:  # tantivy limits the number of buckets
+            raise TooManyRows from exc
+        return [(grouping.bucket_of(int(bucket["key"])), (), bucket["doc_count"]) for bucket in buckets]

@@ -1,11 +1,14 @@
-"""Cut and join ranges of offsets. A range has the step 1 (oldest first) or -1 (newest first).
+"""Helpers for offset ranges, whose step is 1 (oldest first) or -1 (newest first).
 
-So ``offsets[::offsets.step]`` ascends, and the same slice turns an ascending range to the order of ``offsets``.
+``offsets[::offsets.step]`` is always ascending, and the same slice puts an ascending range in the order of ``offsets``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+
+from replicad.log.block import BLOCK_RECORDS
 
 
 def cut_at_multiples(offsets: range, count: int) -> Iterator[range]:
@@ -28,12 +31,12 @@ def part_within(offsets: range, start: int, stop: int) -> tuple[range, range]:
     return offsets[:count], offsets[count:]
 
 
-def join_adjacent(ranges: Iterable[range]) -> list[range]:
-    """Merge adjacent ranges, so that their records are read together."""
-    joined: list[range] = []
-    for part in ranges:
-        if joined and joined[-1].stop == part.start:
-            joined[-1] = range(joined[-1].start, part.stop, part.step)
-        else:
-            joined.append(part)
-    return joined
+def covering_ranges(offsets: Sequence[int], *, step: int) -> list[range]:
+    """Return ranges that include all of these ordered offsets, such that no stored block has to be read twice."""
+    if isinstance(offsets, range):
+        return [offsets]
+    ranges = []
+    for _, group in groupby(offsets, key=lambda offset: offset // BLOCK_RECORDS):
+        in_block = list(group)
+        ranges.append(range(in_block[0], in_block[-1] + step, step))
+    return ranges

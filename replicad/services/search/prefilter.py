@@ -12,7 +12,6 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from operator import sub
 from os.path import commonprefix
 
 from replicad.log.block import EncodedBlock
@@ -40,9 +39,11 @@ class BlockBytes:
         included: The indexes of the records that are left.
     """
 
-    def __init__(self, block: EncodedBlock, streams: Streams = ALL_STREAMS, offsets: range | None = None) -> None:
+    def __init__(
+        self, block: EncodedBlock, streams: Streams = ALL_STREAMS, offsets: Sequence[int] | None = None
+    ) -> None:
         self.included = _in_streams(block, streams)
-        if offsets is not None and not (block.first_offset in offsets and block.end - 1 in offsets):
+        if offsets is not None and len(offsets) < block.count:
             self.included = [index for index in self.included if block.first_offset + index in offsets]
         if len(self.included) < block.count:
             block = block.only(self.included)
@@ -54,11 +55,6 @@ class BlockBytes:
         self.headers = borders[count : 2 * count + 1]
         self.payloads = borders[2 * count :]
         self._for_words: tuple[bytes, set[int]] | None = None
-
-    @property
-    def largest_record_bytes(self) -> int:
-        """No record has more bytes of headers and payload."""
-        return sum(max(map(sub, borders[1:], borders)) for borders in (self.headers, self.payloads))
 
     def for_words(self) -> tuple[bytes, set[int]]:
         """Return the content in lower case, and the payloads that can have words which are not among their bytes."""

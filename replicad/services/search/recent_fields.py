@@ -107,8 +107,7 @@ class _FieldsOfStreams:
         if self._begin_with_records == begin:
             return True
         size = await self._runtime.visible_size("committed")
-        matches = AnyMatch()
-        left = await self._collect(matches, EVERYTHING, range(max(begin, self._empty_below), size), share)
+        matches, left = await self._collect(AnyMatch(), EVERYTHING, range(max(begin, self._empty_below), size), share)
         if matches.total:
             self._begin_with_records = begin
             return True
@@ -158,15 +157,13 @@ class _FieldsOfStreams:
         offset = self._seen_at.get(parent)
         if offset is None:  # no record has it
             return []
-        summary = FieldSummary(1)
-        await self._collect(summary, EVERYTHING, range(offset, offset + 1), share)
+        summary, _ = await self._collect(FieldSummary(1), EVERYTHING, range(offset, offset + 1), share)
         return list(filter(parent.covers, summary.counts))[:MAX_SIMILAR]
 
     async def _search(self, needs: list[Need], offsets: range, share: Share) -> tuple[list[Need], range]:
         """Remember the needs that the first records at these offsets meet. Return the others, and the offsets left."""
         while needs and offsets:
-            first = FirstMatch(needs)
-            offsets = await self._collect(first, Or(tuple(needs)), offsets, share)
+            first, offsets = await self._collect(FirstMatch(needs), Or(tuple(needs)), offsets, share)
             if not first.has_enough:
                 break
             self._seen_at |= dict.fromkeys([need for need in needs if need in first.met], offsets.start)
@@ -180,8 +177,8 @@ class _FieldsOfStreams:
         distance = max(BLOCK_RECORDS, len(recent) // SAMPLES)
         length = distance if self._is_limited else BLOCK_RECORDS  # the records of a stream can be far apart
         for skipped in range(0, len(recent), distance):
-            summary = FieldSummary(BLOCK_RECORDS)
-            await self._collect(summary, EVERYTHING, newest_first[skipped : skipped + length], share)
+            sample = newest_first[skipped : skipped + length]
+            summary, _ = await self._collect(FieldSummary(BLOCK_RECORDS), EVERYTHING, sample, share)
             counts.update(summary.counts)
         return [name for name, _ in counts.most_common(COMPARED_NAMES) if len(name) <= COMPARED_CHARS]
 

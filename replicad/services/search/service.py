@@ -1,17 +1,15 @@
-"""List, Tail, Count and Fields of the public API, and the task that keeps their index up to date.
-
-The *begin* is the oldest offset that a node keeps. A read's *level* says which records it may see: all on this disk,
-the committed ones, or (*linearizable*) all that were committed before the call. A page is *stale* if this node may lack
-newer records. A call's *share* is its part of the memory quota.
-"""
+"""The List, Tail, Count and Fields RPCs, and the background tasks that support them."""
 
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import AsyncGenerator, Iterator
+from contextlib import suppress
 from pathlib import Path
 
-from replicad.core.health import Problem
+from replicad.core.health import Problem, Reason
 from replicad.errors import NotMaster
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.process.metric import Metric, Values
@@ -19,15 +17,19 @@ from replicad.query.words import check_texts
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
 from replicad.services.search.answers import Answers
-from replicad.services.search.blocks import IndexLimits
+from replicad.services.search.execution import SearchLimits
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.indexer import Indexer
-from replicad.services.search.searching import SearchLimits
-from replicad.services.service import Service
+from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.services.search.splits import IndexLimits
+from replicad.services.service import Service, run_together
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public, rpcs
 from replicad.wire.v1.log_pb2 import StatusResponse
+
+IDLE_PROCESS_S = 600.0  # an idle query process exits after this time
+INDEXING_PATIENCE = 10  # multiplies the hang timeout, because tantivy sends no heartbeats while it merges and syncs
 
 
 class SearchService(Service):
@@ -35,28 +37,63 @@ class SearchService(Service):
 
     METRICS = (
         Metric("indexed_records", "Records in this node's search index. Searches scan any other committed records."),
+        Metric("search_process_failures_total", "Search processes that crashed, hung or could not be started."),
     )
 
     def __init__(self, node: NodeContext) -> None:
         self._runtime = node.runtime
         self._reader = LogReader(node)
-        limits = IndexLimits(file_records=node.tuning.index_file_records)
+        self._node = node
+        self._failures = 0
+        self._last_failure = ""
+        self._failed_at = -math.inf  # monotonic time
+        limits = IndexLimits(split_records=node.tuning.index_split_records)
         self._index = SearchIndex(Path(node.config.data_dir), node.runtime.store, limits, node.config.search)
-        self._indexer = Indexer(node.live, node.runtime, self._index, log=node.logger)
-        self._answers = Answers(node.runtime, self._reader, self._index, SearchLimits())
+        hang_s = node.tuning.search_hang_s
+        self._query_pool = ProcessPool(hang_s=hang_s, on_failure=self._record_failure)
+        indexing_pool = ProcessPool(hang_s=INDEXING_PATIENCE * hang_s, on_failure=self._record_failure)
+        self._indexer = Indexer(node.live, node.runtime, self._index, indexing_pool, log=node.logger)
+        self._answers = Answers(node.runtime, self._reader, self._index, self._query_pool, SearchLimits())
 
     def methods(self) -> Methods:
         return {rpcs.LIST: self._list, rpcs.TAIL: self._tail, rpcs.COUNT: self._count, rpcs.FIELDS: self._fields}
 
     async def run(self) -> None:
-        await self._indexer.run()
+        await run_together(self._indexer.run(), self._release_resources())
+
+    async def close(self) -> None:
+        self._query_pool.close()
+
+    async def _release_resources(self) -> None:
+        """Free disk space when the log needs it, and the memory of idle query processes."""
+        while True:
+            with suppress(RuntimeError):  # the system's thread limit was reached
+                freed_bytes = await asyncio.to_thread(self._indexer.evict)
+                # A deleted split occupies disk space for as long as a process has it mapped.
+                await asyncio.to_thread(self._query_pool.stop_idle, idle_s=0 if freed_bytes else IDLE_PROCESS_S)
+                if freed_bytes:
+                    text = (
+                        "the disk is nearly full, so part of the search index was deleted to make room for the log;"
+                        " searches will be slower until you free space"
+                    )
+                    self._node.logger.warning("index_failed", text)
+            await asyncio.sleep(self._node.tuning.index_idle_s)
+
+    def _record_failure(self, failure: ProcessFailed) -> None:
+        """Called from any thread."""
+        self._failures += 1
+        self._last_failure = str(failure)
+        self._failed_at = time.monotonic()
 
     def problems(self) -> Iterator[Problem]:
         if problem := self._indexer.problem():
             yield problem
+        if time.monotonic() < self._failed_at + self._node.tuning.search_failed_s:
+            remedy = f"it is replaced automatically; if this recurs, check the free memory on {self._node.config.node}"
+            yield Problem(Reason.SEARCH_FAILED.value, self._last_failure, remedy)
 
     def metrics(self) -> Values:
-        return {"indexed_records": self._index.records}
+        return {"indexed_records": self._index.records, "search_process_failures_total": self._failures}
 
     def add_status(self, status: StatusResponse) -> None:
         status.indexed = self._index.records

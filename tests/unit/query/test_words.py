@@ -13,7 +13,8 @@ import pytest
 from replicad.query.escapes import ESCAPE_LEVELS, readings_of
 from replicad.query.scanning import STEP_BYTES, matches_in, position_of
 from replicad.query.text import Payload, pattern_test
-from replicad.query.words import fold, is_plain, words_of
+from replicad.query.words import fold, is_plain
+from tests.support.texts import words_of
 
 
 def test_ordinary_events_are_plain() -> None:

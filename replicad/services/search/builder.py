@@ -1,0 +1,146 @@
+"""Feed unindexed records to the indexing process, one step at a time.
+
+Steps accumulate in a batch, which becomes searchable when it is committed. If the process fails, only the current batch
+is lost. Its records are then indexed again with a commit after every step, which isolates a step that keeps failing.
+The records of such a step are added as opaque: the index knows nothing about their content, so searches read them.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+from replicad.errors import CorruptionError
+from replicad.log.block import BLOCK_BYTES, EncodedBlock
+from replicad.services.reading.reader import contents_bytes
+from replicad.services.search import writer
+from replicad.services.search.index import SearchIndex
+from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.services.search.splits import Split, delete
+from replicad.storage.store import Store
+
+MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque
+
+
+@dataclass(slots=True)
+class _Batch:
+    base: Split | None  # the split that it extends
+    offsets: range  # to be added, unless the batch is committed early
+    next_offset: int
+    commit_at: float  # monotonic time
+
+    @property
+    def split_offsets(self) -> range:
+        return range((self.base or self).offsets.start, self.next_offset)
+
+
+class IndexBuilder:
+    """Extends a SearchIndex. All methods block, and must be called from the same thread."""
+
+    def __init__(self, index: SearchIndex, store: Store, pool: ProcessPool) -> None:
+        self._index = index
+        self._store = store
+        self._pool = pool
+        self._limits = index.limits
+        self._batch: _Batch | None = None
+        self._lost = range(0)  # offsets of failed batches, which are now committed after every step
+        self._failures: dict[int, int] = {}  # by the first offset of the batch
+
+    @property
+    def draft_start(self) -> int | None:
+        """The first offset of the split that is being written, if any."""
+        return self._batch.split_offsets.start if self._batch else None
+
+    def extend(self, commit_size: int, *, min_backlog: int = 0) -> int:
+        """Index some records and return their number, which is 0 if there is nothing to do.
+
+        Args:
+            commit_size: The number of committed records.
+            min_backlog: Do not start a batch for fewer records than this at the end of the log.
+
+        Raises:
+            CorruptionError: The next record is corrupt. The records before it have been committed.
+            ProcessFailed, BrokenSplit, OSError, OffsetExpired: The batch has been discarded.
+        """
+        batch = self._batch or self._next_batch(commit_size, min_backlog)
+        if batch is None:
+            return 0
+        try:
+            return self._step(batch)
+        except Exception as exc:
+            start = batch.offsets.start
+            if isinstance(exc, ProcessFailed):
+                self._failures[start] = self._failures.get(start, 0) + 1
+                if start not in self._lost:
+                    self._lost = range(start, batch.next_offset + 1)
+            if batch.base is not None and not isinstance(exc, CorruptionError):
+                self._index.suspects.add(batch.base)
+            self.abort()
+            raise
+
+    def abort(self) -> None:
+        """Discard the current batch, or what a crash has left of one. Never raises."""
+        self._batch = None
+        self._pool.stop_idle()
+        with suppress(OSError):
+            delete(self._index.draft)
+
+    def _next_batch(self, commit_size: int, min_backlog: int) -> _Batch | None:
+        limits = self._limits
+        gaps = self._index.gaps(commit_size)
+        if gaps and gaps[-1].stop == commit_size and not self._is_worth_a_commit(gaps[-1], min_backlog):
+            gaps.pop()
+        if not gaps:
+            return None
+        gap = gaps[-1]  # recent records are searched most often
+        base = next((split for split in self._index.splits if split.offsets.stop == gap.start), None)
+        if base is not None and self._is_full(base):
+            base = None
+        room = limits.split_records - (len(base.offsets) if base else 0)
+        return _Batch(base, gap[: min(room, limits.batch_records)], gap.start, time.monotonic() + limits.batch_s)
+
+    def _is_worth_a_commit(self, backlog: range, min_backlog: int) -> bool:
+        if len(backlog) < min_backlog:
+            return False
+        return len(backlog) >= self._limits.min_records or contents_bytes(self._read(backlog)) >= BLOCK_BYTES
+
+    def _is_full(self, split: Split) -> bool:
+        return len(split.offsets) >= self._limits.split_records or split.size_bytes >= self._limits.split_bytes
+
+    def _read(self, offsets: range) -> list[EncodedBlock]:
+        blocks = self._store.blocks([offsets], max_bytes=self._limits.step_bytes)
+        if not blocks:
+            raise CorruptionError(f"the record at offset {offsets.start} is missing", offset=offsets.start)
+        return blocks
+
+    def _step(self, batch: _Batch) -> int:
+        index = self._index
+        start = batch.next_offset
+        is_opaque = self._failures.get(start, 0) >= MAX_FAILURES
+        try:
+            blocks = self._read(range(start, batch.offsets.stop))
+            if self._batch is None:
+                delete(index.draft)
+                self._pool.run(partial(writer.begin, index.draft, batch.base, index.settings, self._limits))
+                self._batch = batch
+            size_bytes = self._pool.run(partial(writer.add, index.draft, blocks, is_opaque=is_opaque))
+        except CorruptionError:
+            if start > batch.offsets.start:
+                self._commit(batch)
+            raise
+        batch.next_offset = blocks[-1].end
+        is_complete = batch.next_offset == batch.offsets.stop or size_bytes >= self._limits.split_bytes
+        if is_complete or start in self._lost or time.monotonic() >= batch.commit_at:
+            self._commit(batch)
+        return batch.next_offset - start
+
+    def _commit(self, batch: _Batch) -> None:
+        root = self._store.root_at(batch.next_offset)
+        split = self._pool.run(partial(writer.commit, self._index.draft, batch.split_offsets, root))
+        self._batch = None
+        self._failures.pop(batch.offsets.start, None)
+        if batch.offsets.start in self._lost:
+            self._lost = range(batch.next_offset, self._lost.stop)
+        self._index.add(split, base=batch.base)

@@ -1,0 +1,302 @@
+"""The state of one search request, and the steps that advance it.
+
+A search moves through an ascending or descending range of offsets. It alternates between asking the index for
+candidates and evaluating those records. The state is picklable and contains no open resources, so any search process
+can run the next step, and a failed step can be repeated.
+
+A count reads only the candidates that the index cannot decide. Because the request may end at any of them, they are
+evaluated first, and the sure matches are counted afterward, up to the offset that was reached. If those do not fit in
+the response, the search rolls back and tries a smaller range.
+
+Each request performs a bounded amount of work and reports where to continue. However, work depends on the sizes of all
+records, as do the boundaries of reads, blocks and splits. A stream-limited search must not reveal any of these, so it
+ignores work: it ends right after the match that fills its collector, or after a fixed number of offsets. To avoid
+client timeouts, a slow request ends earlier, but only after one of its own records or at a multiple of BLOCK_RECORDS,
+which reveals no more than the response time does.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from bisect import bisect_left
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Generic, NamedTuple, Self, TypeVar, cast
+
+from replicad.errors import BadRequest
+from replicad.log.block import BLOCK_RECORDS, EncodedBlock
+from replicad.log.limits import MAX_INT64
+from replicad.log.source_ids import KEY_CHARS, has_key, is_cut
+from replicad.log.streams import without_stream
+from replicad.query.conditions import HasId, leaves_of
+from replicad.query.event import Event, time_fields_with
+from replicad.services.search.channel import REPORT_OFFSET
+from replicad.services.search.collectors import Collector, Tally
+from replicad.services.search.lookup import is_outside_time_range, looking_up
+from replicad.services.search.offsets import cut_at_multiples, part_within
+from replicad.services.search.planner import IndexQuery
+from replicad.services.search.prefilter import BlockBytes, Sieve, sieve_of
+from replicad.services.search.splits import BrokenSplit, Split
+from replicad.storage.store import parsing_block
+from replicad.wire.records import Record, block_records
+
+CollectorT = TypeVar("CollectorT", bound=Collector)
+
+# The unit of work is the cost of reading one byte of a block.
+CALL_WORK = 48 << 20  # about 0.1 s
+BLOCK_WORK = 16 << 10  # the fixed cost of reading and prefiltering a block
+RECORD_WORK = 3 << 10  # the cost of decoding a record
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SearchLimits:
+    """How much a search does at a time. This affects the number of requests, but never the matches."""
+
+    call_work: int = CALL_WORK  # a request ends after this much work
+    limited_offsets: int = 1 << 18  # a stream-limited request ends after this many offsets instead
+    limited_s: float = 2.0  # or after this time
+    step_work: int = 256 << 10  # the fixed cost of a step
+    second_work: int = 5 * CALL_WORK  # the cost of one second of CPU time
+    pause_s: float = 0.1  # a step ends after this time, so that other searches get their turn
+    key_records: int = 4096  # the maximum number of records that a request takes from the ID index
+    lookup_records: int = 1024  # the maximum number of candidates from one index lookup
+    plan_budget: float = 1000  # per split; see the costs in terms.py
+    #: Concurrent searches per principal. Each can hold megabytes of results, which the memory quota does not cover.
+    principal_searches: int = 16
+
+
+class _Uncounted(NamedTuple):
+    """The point from which a count still has to add the sure matches."""
+
+    split: Split
+    start: int
+    tally: Tally  # as of ``start``
+
+
+class Search(Generic[CollectorT]):
+    """The progress of one request.
+
+    Attributes:
+        remaining: The offsets that have not been searched yet.
+        candidates: The next offsets to evaluate, in search order.
+        broken_split: A split that the last lookup could not read. The caller must reset it.
+        reports_offsets: Whether to tell the node about each record, in order to identify one that causes a crash.
+    """
+
+    def __init__(
+        self, collector: CollectorT, query: IndexQuery, offsets: range, limits: SearchLimits, *, commit_size: int
+    ) -> None:
+        self.collector = collector
+        self.query = query
+        self.remaining = offsets
+        self.candidates: Sequence[int] = ()
+        self.broken_split: Split | None = None
+        self.reports_offsets = False
+        self.work = 0.0
+        self.deadline = math.inf  # monotonic time; set only for stream-limited searches
+        self._limits = limits
+        self._commit_size = commit_size
+        self._time_fields = time_fields_with(query.settings.event_time)
+        self._cut_keys = [leaf.id for leaf in leaves_of(query.condition) if isinstance(leaf, HasId) and is_cut(leaf.id)]
+        self._first_offset = offsets.start
+        self._after_candidates = offsets.start  # where to continue once they are evaluated
+        self._is_full = False  # the collector accepts no more matches
+        self._uncounted: _Uncounted | None = None
+        self._count_offsets = MAX_INT64 if query.grouping else 0  # how many the index may count at a time
+
+    @property
+    def is_done(self) -> bool:
+        return self._must_end and self._uncounted is None
+
+    @property
+    def needs_records(self) -> bool:
+        """Whether the next step is :meth:`evaluate` rather than :meth:`look_up`."""
+        return bool(self.candidates) and not self._must_end
+
+    @property
+    def counting_split(self) -> Split | None:
+        """The split in which the next lookup has to finish a count, if any."""
+        return self._uncounted.split if self._uncounted else None
+
+    @property
+    def is_late(self) -> bool:
+        return time.monotonic() >= self.deadline
+
+    @property
+    def _must_end(self) -> bool:
+        has_advanced = self.remaining.start != self._first_offset
+        if self.work >= self._limits.call_work and has_advanced and not self.query.streams.is_limited:
+            return True
+        return self._is_full or not self.remaining or self.collector.has_enough
+
+    def set_candidates(self, candidates: Sequence[int], *, within: range) -> None:
+        """Declare that only these candidates can match in ``within``, which is a prefix of the remaining offsets."""
+        self.candidates = candidates
+        self._after_candidates = within.stop
+        self._skip_to(within.start)
+
+    def end_at_block_boundary(self) -> None:
+        """Leave the offsets beyond the next multiple of BLOCK_RECORDS to the next request."""
+        if self._must_end:
+            return
+        self.remaining = next(cut_at_multiples(self.remaining, BLOCK_RECORDS))
+        self.candidates = self.candidates[: self._candidates_before(self.remaining.stop)]
+        if self._after_candidates not in self.remaining:
+            self._after_candidates = self.remaining.stop
+
+    def _candidates_before(self, offset: int) -> int:
+        step = self.remaining.step
+        return bisect_left(self.candidates, offset * step, key=lambda candidate: candidate * step)
+
+    def _skip_to(self, offset: int) -> None:
+        """Continue with the first candidate at or beyond this offset."""
+        self.candidates = self.candidates[self._candidates_before(offset) :]
+        self._move_to(self.candidates[0] if self.candidates else self._after_candidates)
+
+    def _move_to(self, offset: int) -> None:
+        self.remaining = range(offset, self.remaining.stop, self.remaining.step)
+
+    # --- index lookups ---
+
+    def look_up(self, splits: Sequence[Split]) -> Self:
+        """Advance through consecutive splits until there are candidates to evaluate, or it is time to pause."""
+        pause_at = time.monotonic() + self._limits.pause_s
+        started_cpu = time.thread_time()
+        for split in splits:
+            try:
+                if self._uncounted is None:
+                    self._find_candidates(split)
+                if self._uncounted is not None and not self.needs_records:
+                    self._count_sure_matches(self._uncounted)
+            except BrokenSplit:
+                self.broken_split = split
+                break
+            if self.remaining.start in split.offsets or self._must_end or time.monotonic() >= pause_at:
+                break
+        # A slow lookup must leave time for its candidates, because the next request would have to repeat it.
+        self.work += min(self._limits.second_work * (time.thread_time() - started_cpu), self._limits.call_work / 4)
+        return self
+
+    def _find_candidates(self, split: Split) -> None:
+        offsets, _ = part_within(self.remaining, split.offsets.start, split.offsets.stop)
+        if is_outside_time_range(split, self.query):
+            self.set_candidates((), within=offsets)
+            return
+        limit = self._limits.lookup_records
+        with looking_up(split, self.query) as lookup:
+            counts = lookup.can_count and self._count_offsets > 0
+            if counts:
+                offsets = offsets[: self._count_offsets]
+            candidates = lookup.candidates(offsets, limit=limit, only_undecided=counts)
+        if len(candidates) == limit:  # there may be more
+            offsets = offsets[: offsets.index(candidates[-1]) + 1]
+        if counts:
+            self._uncounted = _Uncounted(split, offsets.start, cast(Tally, self.collector).copy())
+        self.set_candidates(candidates, within=offsets)
+
+    def _count_sure_matches(self, uncounted: _Uncounted) -> None:
+        tally = cast(Tally, self.collector)
+        offsets = range(uncounted.start, self.remaining.start, self.remaining.step)
+        with looking_up(uncounted.split, self.query) as lookup:
+            sure = lookup.count(offsets)
+        # A stream-limited search has to find the exact record that fills its response.
+        if sure is None or (self.query.streams.is_limited and tally.is_filled_by(sure)):
+            self.roll_back()
+            self._count_offsets = len(offsets) // 8 if len(offsets) > self._limits.lookup_records else 0
+        else:
+            tally.merge(sure)
+            self._uncounted = None
+
+    def roll_back(self) -> None:
+        """Abandon an unfinished count in the index, and return to where it began."""
+        if self._uncounted is None:
+            return
+        self.collector = cast(CollectorT, self._uncounted.tally)
+        self._move_to(self._uncounted.start)
+        self.candidates = ()
+        self._is_full = False
+        self._uncounted = None
+        if self.remaining.start == self._first_offset:  # otherwise every request would advance by a single step
+            self.work = 0.0
+
+    # --- evaluating records ---
+
+    def evaluate(self, blocks: Sequence[EncodedBlock], *, max_s: float) -> Self:
+        """Collect the matches among the next candidates, as far as the blocks contain them.
+
+        At least one record is evaluated, even if that takes longer than ``max_s``.
+
+        Raises:
+            CorruptionError: A block is malformed.
+            BadRequest: The collector cannot accept a record.
+        """
+        pause_at = time.monotonic() + max_s
+        started_cpu = time.thread_time()
+        sieve = sieve_of(self.query.condition)
+        for block in blocks:
+            self.work += BLOCK_WORK + len(block.content)
+            if block.first_offset <= self.candidates[0] < block.end:
+                self._evaluate_block(block, sieve, pause_at)
+                if self._is_full or not self.candidates or time.monotonic() >= pause_at:
+                    break
+        self.work += self._limits.second_work * (time.thread_time() - started_cpu)
+        return self
+
+    def _evaluate_block(self, block: EncodedBlock, sieve: Sieve, pause_at: float) -> None:
+        step = self.remaining.step
+        after_block = block.end if step > 0 else block.first_offset - 1
+        offsets = self.candidates[: self._candidates_before(after_block)]
+        records = self._decode(block, offsets[::step], sieve)[::step]
+        is_limited = self.query.streams.is_limited
+        for record in records:
+            must_pause = record is not records[0] and time.monotonic() >= pause_at
+            if must_pause or not self._offer(record):
+                self._skip_to(record.offset)
+                return
+            if is_limited and (self.collector.has_enough or self.is_late):
+                self._move_to(record.offset + step)  # even the next candidate's offset can depend on other streams
+                self._is_full = True
+                return
+        self._skip_to(after_block)
+
+    def _decode(self, block: EncodedBlock, offsets: Sequence[int], sieve: Sieve) -> list[Record]:
+        """Return the records at these ascending offsets that pass the prefilter."""
+        if self.reports_offsets:
+            REPORT_OFFSET.get()(offsets[0])
+        with parsing_block(block.first_offset):
+            block_bytes = BlockBytes(block, self.query.streams, offsets)
+            indexes = sieve(block_bytes, block_bytes.included)
+            if not indexes:
+                return []
+            # Blocks are decoded by column, so including the records in between is cheaper than decoding each one.
+            span = range(block.first_offset + indexes[0], block.first_offset + indexes[-1] + 1)
+            records = block_records(block_bytes.block.decode(span), self._commit_size)
+        self.work += RECORD_WORK * len(records)
+        return [records[index - indexes[0]] for index in indexes]
+
+    def _offer(self, record: Record) -> bool:
+        """Pass the record to the collector if it matches. Return False if it must be left for the next request."""
+        if self.reports_offsets:
+            REPORT_OFFSET.get()(record.offset)
+        event = Event(record, self._time_fields)
+        if self.query.condition.matches(event):
+            for key in self._cut_keys:
+                _check_whole_key(record, key)
+            self._is_full = not self.collector.add(event)
+        return not self._is_full
+
+
+def _check_whole_key(record: Record, key: str) -> None:
+    """Raise BadRequest if the record may be a different event whose key has the same prefix.
+
+    A record ID contains only a prefix of a long key. The record is accepted if its payload contains the entire key.
+    """
+    if record.id == key or not has_key(record.id, key=key):
+        return
+    sent_key = without_stream(key) if record.stream else key
+    if is_cut(sent_key) and sent_key.encode() not in record.payload:
+        raise BadRequest(
+            f"record {record.id} may be another event, because its ID contains only the first {KEY_CHARS} characters"
+            " of the sender's ID; also search for the end of the ID as text, or specify the record's own ID"
+        )

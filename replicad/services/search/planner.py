@@ -1,0 +1,273 @@
+"""Translate a condition into tantivy queries for one split.
+
+The index cannot decide every condition, so each one becomes a pair of queries (:class:`Bounds`). AND and OR combine
+both sides separately, and NOT swaps them. The search reads the records that lie between the two bounds.
+
+A native query cannot be interrupted, so each plan has a cost budget, and conditions beyond it stay undecided. Costs do
+not depend on the clock, because the steps of a count may run in different processes and must arrive at the same plan.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from ipaddress import IPv4Network
+from typing import cast
+
+from tantivy import Query
+
+from replicad.config.model import SearchSettings
+from replicad.log.streams import Streams
+from replicad.query.conditions import And, Condition, During, HasField, HasText, HasValue, Leaf, Not, Or, flag
+from replicad.query.event import FLAGS, HEADER_PREFIX, ID, TIME, is_builtin_field
+from replicad.query.preconditions import need_of_value
+from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
+from replicad.query.values import Equals, Pattern, ValueTest
+from replicad.query.words import words_in
+from replicad.services.search.collectors import Grouping
+from replicad.services.search.documents import (
+    OFFSET,
+    SCHEMA,
+    TIME_COLUMNS,
+    VALUES,
+    WORDS,
+    Kind,
+    is_metadata_field,
+    key_of,
+)
+from replicad.services.search.queries import (
+    ALL,
+    NONE,
+    UNDECIDED,
+    Bounds,
+    TooExpensive,
+    any_term,
+    difference,
+    escape,
+    exactly,
+    in_range,
+    intersection,
+    regex,
+    union,
+)
+from replicad.services.search.splits import Split
+from replicad.services.search.terms import PHRASE_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
+
+#: Looking up a word takes longer if other streams contain it. To keep a stream-limited token from amplifying that
+#: difference, it may look up only this many words, each once. It may not look up prefixes, which would reveal a word
+#: letter by letter.
+MAX_ISOLATED_WORDS = 16
+
+_WORD_FRAGMENT = re.compile(rb"[a-z0-9]{1,48}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IndexQuery:
+    """Everything other than the split that determines a plan."""
+
+    condition: Condition
+    grouping: Grouping | None  # None unless the search is a count
+    streams: Streams
+    is_isolated: bool  # the caller is not allowed to read other streams
+    settings: SearchSettings
+    value_chars: int  # see IndexLimits
+    budget: float  # see SearchLimits.plan_budget
+
+    def is_indexed(self, field: str) -> bool:
+        return field == TIME or is_metadata_field(field) or (self.settings.fields and field != ID)
+
+
+class Planner:
+    """Plans one query for one split."""
+
+    def __init__(self, query: IndexQuery, split: Split, terms: SplitTerms) -> None:
+        self._query = query
+        self._split = split
+        self._terms = terms
+        self._visible = terms.marked(Kind.RECORD) if query.streams.is_limited else ALL
+        self._words_used: set[bytes] = set()
+
+    def plan(self) -> Bounds:
+        """Return the bounds of the matches. Only records that the index can also group are considered sure."""
+        if self._visible is NONE:
+            return exactly(NONE)
+        opaque = self._terms.marked(Kind.OPAQUE)
+        ungroupable = self._ungroupable()
+        self._terms.budget = self._query.budget
+        bounds = self._bounds(self._query.condition)
+        bounds = Bounds(difference(bounds.sure, union(opaque, ungroupable)), union(bounds.maybe, opaque))
+        sure = intersection(self._visible, bounds.sure)
+        return exactly(sure) if bounds.is_exact else Bounds(sure, intersection(self._visible, bounds.maybe))
+
+    def _ungroupable(self) -> Query:
+        grouping = self._query.grouping or Grouping()
+        if not all(map(self._query.is_indexed, grouping.fields)):
+            return ALL
+        return union(*(self._terms.marked(Kind.LONG_VALUE, field) for field in grouping.by))
+
+    def _bounds(self, condition: Condition) -> Bounds:
+        match condition:
+            case And(parts) | Or(parts):
+                combine = intersection if isinstance(condition, And) else union
+                operands = list(map(self._bounds, parts))
+                sure = combine(*(operand.sure for operand in operands))
+                if all(operand.is_exact for operand in operands):
+                    return exactly(sure)
+                return Bounds(sure, combine(*(operand.maybe for operand in operands)))
+            case Not(part):
+                operand = self._bounds(part)
+                sure = difference(ALL, operand.maybe)
+                return exactly(sure) if operand.is_exact else Bounds(sure, difference(ALL, operand.sure))
+            case HasValue(field, Equals("false")) if field in FLAGS:
+                return self._bounds(Not(flag(field, True)))  # far fewer postings to read
+        try:
+            return self._leaf(condition)
+        except TooExpensive:
+            return UNDECIDED
+
+    def _leaf(self, leaf: Leaf) -> Bounds:
+        terms = self._terms
+        is_indexed = self._query.is_indexed
+        match leaf:
+            case HasText(test) if self._query.settings.words:
+                unindexed = terms.marked(Kind.NO_WORDS)
+                return self._text(test).or_maybe(unindexed)
+            case HasValue(field) if is_indexed(field):
+                return self._value(leaf)
+            case HasValue(field, Equals(value)) if not is_builtin_field(field):
+                return self._value_by_words(field, value)
+            case HasField(field) if self._query.settings.fields and field != ID:
+                return exactly(union(terms.marked(Kind.HAS_VALUE, field), terms.marked(Kind.HAS_CHILD, field)))
+            case During(field, since_ms, until_ms) if is_indexed(field):
+                return exactly(self._during(field, range(since_ms, until_ms)))
+        return UNDECIDED
+
+    # --- fields ---
+
+    def _value(self, leaf: HasValue) -> Bounds:
+        terms = self._terms
+        key = key_of(Kind.VALUE, leaf.field)
+        if isinstance(leaf.test, Equals):
+            if len(leaf.test.value) > self._query.value_chars:
+                return Bounds(NONE, terms.marked(Kind.LONG_VALUE, leaf.field))
+            return exactly(terms.with_value(key, leaf.test.value))
+        present = terms.marked(Kind.HAS_VALUE, leaf.field)
+        if present is NONE or leaf == need_of_value(leaf.field):
+            return exactly(present)
+        try:
+            return exactly(self._accepted(key, leaf.test)).or_maybe(terms.marked(Kind.LONG_VALUE, leaf.field))
+        except TooExpensive:
+            return Bounds(NONE, present)
+
+    def _accepted(self, key: str, test: ValueTest) -> Query:
+        """Match the records with an indexed value that passes the test."""
+        terms = self._terms
+        # A regex is charged for the worst case. Leave half of the budget for long lists of patterns on small fields.
+        if isinstance(test, Pattern) and terms.budget > self._query.budget / 2:
+            with suppress(TooExpensive):
+                return terms.with_pattern(key, ".*".join(map(escape, test.pieces)))
+        terms.spend(VALUE_COST)
+        candidates = [term for term, _ in terms.values(key)]
+        # The cost is known only after listing the values, so the last test may overdraw the budget.
+        terms.budget -= VALUE_COST * (len(candidates) + sum(map(len, candidates)) // 32)
+        if terms.budget < -self._query.budget:
+            raise TooExpensive
+        accepted = set(filter(test.accepts, set(map(value_of, candidates))))
+        return any_term(VALUES, [term for term in candidates if value_of(term) in accepted])
+
+    def _value_by_words(self, field: str, value: str) -> Bounds:
+        """Narrow down an exact value when payload fields are not indexed."""
+        # Any other value could be tokenized differently in the payload, where it is escaped.
+        if not (value.isascii() and value.isprintable() and "\\" not in value):
+            return UNDECIDED
+        in_header = self._value(HasValue(HEADER_PREFIX + field, Equals(value)))
+        in_payload = self._with_words(list(map(Term, words_in(value))))
+        return in_header.or_maybe(union(in_payload, self._terms.marked(Kind.NO_WORDS)))
+
+    # --- times ---
+
+    def _during(self, field: str, times: range) -> Query:
+        column = TIME_COLUMNS[field]
+        if field == TIME:
+            return in_range(column, times, present=self._split.arrival_times)
+        if not self._query.is_isolated:
+            return in_range(column, times, present=self._split.event_times)
+
+        # Event times are content, and a range query would test those of all streams. Fetch only the visible ones.
+        searcher = self._terms.searcher
+        stats = searcher.aggregate(self._visible, {"times": {"stats": {"field": column}}})["times"]
+        query = in_range(column, times, present=range(int(stats["min"]), int(stats["max"]) + 1))
+        if query is ALL or query is NONE:
+            return query
+        self._terms.spend(WALK_COST)
+        hits = searcher.search(self._visible, stats["count"], count=False, order_by_field=column).hits
+        offsets = searcher.fast_field_values(OFFSET, [address for time_ms, address in hits if time_ms in times])
+        return any_term(OFFSET, cast(list[int], offsets))
+
+    # --- text ---
+
+    def _text(self, test: TextTest) -> Bounds:
+        with suppress(TooExpensive):
+            match test:
+                case IpAddress(network=IPv4Network() as network):
+                    sure = self._in_network(Kind.ADDRESS, network)
+                    return exactly(sure).or_maybe(self._in_network(Kind.POSSIBLE_ADDRESS, network))
+                case Words():
+                    return self._phrase(test)
+                case Contains() if not self._query.is_isolated and not test.terms():
+                    return self._substring(test)
+        return Bounds(NONE, self._with_words(test.terms()))
+
+    def _phrase(self, test: Words) -> Bounds:
+        words = test.phrase.split()
+        if len(words) == 1:
+            query = self._with_word(Term(words[0], test.is_prefix))
+        elif test.is_prefix or self._query.is_isolated:  # tantivy's phrase prefix query silently omits matches
+            raise TooExpensive
+        else:
+            self._terms.spend(PHRASE_COST * len(words))
+            query = Query.phrase_query(SCHEMA, WORDS, [word.decode() for word in words])
+        return exactly(query) if test.ignores_punctuation and self._may_count_words else Bounds(NONE, query)
+
+    @cached_property
+    def _may_count_words(self) -> bool:
+        """Grouping executes a query repeatedly, which would defeat MAX_ISOLATED_WORDS."""
+        return not (self._query.is_isolated and self._query.grouping and self._query.grouping.by)
+
+    def _substring(self, test: Contains) -> Bounds:
+        pieces = test.needles()
+        fragment = max(_WORD_FRAGMENT.findall(b" ".join(pieces)), key=len, default=b"")
+        if not fragment:
+            return UNDECIDED
+        self._terms.spend(WALK_COST)
+        query = regex(WORDS, f".*{fragment.decode()}.*")
+        return exactly(query) if pieces == [fragment] else Bounds(NONE, query)
+
+    def _in_network(self, kind: Kind, network: IPv4Network) -> Query:
+        first = network.network_address.packed.hex()
+        last = network.broadcast_address.packed.hex()
+        if first == last:
+            return self._terms.with_value(key_of(kind), first)
+        # A network is aligned to a power of two, so each hexadecimal digit varies independently.
+        digits = "".join(f"[{low}-{high}]" for low, high in zip(first, last, strict=True))
+        return self._terms.with_pattern(key_of(kind), digits)
+
+    def _with_words(self, words: list[Term]) -> Query:
+        """Match a superset of the records that contain all of the words."""
+        queries = []
+        for word in words:
+            with suppress(TooExpensive):
+                queries.append(self._with_word(word))
+        return intersection(*queries)
+
+    def _with_word(self, term: Term) -> Query:
+        if self._query.is_isolated:
+            if term.is_prefix or term.word in self._words_used or len(self._words_used) == MAX_ISOLATED_WORDS:
+                raise TooExpensive
+            self._words_used.add(term.word)
+        if term.is_prefix:
+            self._terms.spend(WALK_COST / len(term.word))
+            return regex(WORDS, f"{escape(term.word.decode())}.*")
+        return any_term(WORDS, [term.word.decode()])

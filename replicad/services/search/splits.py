@@ -1,0 +1,141 @@
+"""The on-disk format of a split: an immutable tantivy index that covers a range of offsets.
+
+tantivy does not verify what it reads, so a flipped bit can silently change a count. Each split therefore contains a
+manifest with the SHA-256 of every file, and its directory name contains the SHA-256 of the manifest. The manifest also
+stores the log's Merkle root, which ties the split to the records that it was built from.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import shutil
+import unicodedata
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from tantivy import tantivy
+
+from replicad.config.model import SearchSettings
+from replicad.config.tuning import Tuning
+from replicad.errors import ReplicadError
+from replicad.files import write_new
+from replicad.log.block import BLOCK_RECORDS
+from replicad.query.event import time_fields_with
+
+FORMAT = 5  # splits in any other format are rebuilt
+MANIFEST_NAME = "split.json"
+SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IndexLimits:
+    """Size limits of the index. They affect the cost of a search, but never its result."""
+
+    #: A split is full once it reaches either limit. They bound the time to rebuild it and the memory to query it.
+    split_records: int = Tuning().index_split_records
+    split_bytes: int = 128 << 20
+    #: A batch is committed once it reaches either limit. Commits are expensive, but searches scan uncommitted records.
+    batch_records: int = 1 << 16
+    batch_s: float = 30.0
+    #: Fewer records than this at the end of the log are left unindexed, unless they are large.
+    min_records: int = BLOCK_RECORDS
+    #: The amount of log data that is sent to the indexing process at a time.
+    step_bytes: int = 512 << 10
+    #: The words of a larger payload are not indexed, so it is a candidate for every text search.
+    words_bytes: int = 2 << 20
+    #: Longer field values are not indexed.
+    value_chars: int = 2048
+
+
+class BrokenSplit(ReplicadError):
+    """A split is corrupt, missing or unreadable."""
+
+
+class Split(NamedTuple):
+    """What the node keeps in memory about a split."""
+
+    path: str
+    offsets: range
+    arrival_times: range  # Unix milliseconds; includes the time of every record
+    event_times: range
+    size_bytes: int  # of the indexed records; see IndexLimits.split_bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Manifest:
+    """The content of MANIFEST_NAME. Ranges are stored as [start, stop]."""
+
+    format: str
+    root: str  # of the log at the end of the split, in hexadecimal
+    offsets: list[int]
+    arrival_times: list[int]
+    event_times: list[int]
+    size_bytes: int
+    checksums: dict[str, str]  # by file name
+
+    def split_at(self, path: Path) -> Split:
+        return Split(
+            str(path), range(*self.offsets), range(*self.arrival_times), range(*self.event_times), self.size_bytes
+        )
+
+
+def format_of(settings: SearchSettings, limits: IndexLimits) -> str:
+    """Describe everything other than the records that determines a split's content."""
+    # Tokenization depends on the Unicode version, so a Python upgrade can invalidate the index.
+    words = unicodedata.unidata_version if settings.words else "no words"
+    fields = ascii(time_fields_with(settings.event_time)) if settings.fields else "no fields"
+    _, _, file_format = tantivy.__version__.rpartition(", ")  # such as "tantivy v0.27.0, index_format v7"
+    return f"{FORMAT}; {file_format}; {limits.value_chars}; {words}; {fields}"
+
+
+def seal(directory: Path, manifest: Manifest) -> Split:
+    """Write the manifest and give the directory its final name. Raises OSError."""
+    content = json.dumps(asdict(manifest)).encode()
+    write_new(directory / MANIFEST_NAME, content)
+    start, stop = manifest.offsets
+    name = f"{start:020}-{stop:020}-{hashlib.sha256(content).hexdigest()}"
+    return manifest.split_at(directory.rename(directory.with_name(name)))
+
+
+def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
+    """Return the verified manifest, or None if the split has another format. Raises BrokenSplit or OSError."""
+    _, _, checksum = directory.name.rpartition("-")
+    verify_file(directory / MANIFEST_NAME, checksum)
+    values = json.loads((directory / MANIFEST_NAME).read_bytes())
+    return Manifest(**values) if values["format"] == expected_format else None
+
+
+def verify_file(path: Path, checksum: str) -> None:
+    """Raise BrokenSplit or OSError unless the file has this SHA-256."""
+    if checksum_of(path) != checksum:
+        raise BrokenSplit(f"SHA-256 mismatch in {path.name}")
+
+
+def checksum_of(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def disk_bytes(path: Path) -> int:
+    """Return the size of a file or split, or 0 if it has been deleted."""
+    try:
+        files = list(path.iterdir()) if path.is_dir() else [path]
+        return sum(file.stat().st_size for file in files)
+    except FileNotFoundError:
+        return 0
+
+
+def delete(path: Path) -> None:
+    """Delete a file or split if it exists. Raises OSError."""
+    with suppress(FileNotFoundError):
+        if path.is_symlink() or not path.is_dir():
+            path.unlink()
+            return
+        # Rename it first, so that an interrupted deletion is not reported as corruption. That can fail on a full disk.
+        with suppress(OSError):
+            path = path.rename(path.with_suffix(".deleted"))
+        shutil.rmtree(path)

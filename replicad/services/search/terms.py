@@ -1,0 +1,89 @@
+"""Access the values and marks of a split, without ever visiting those of other streams."""
+
+from __future__ import annotations
+
+import math
+
+from tantivy import Query, Searcher
+
+from replicad.log.streams import Streams
+from replicad.query.scanning import end_step
+from replicad.services.search.documents import MARKS, VALUES, Kind, key_of
+from replicad.services.search.queries import ALL, NONE, TooExpensive, any_term, escape, regex, union
+
+MAX_LISTED_STREAMS = 8  # with more streams in a split, one regex is faster than a lookup for each stream
+
+# The costs of operations, in approximate worst-case milliseconds for a full split.
+SEEK_COST = 4  # a regex that finds one term in each stream, per 100 characters
+WALK_COST = 100  # a regex that may visit all words, or all values of a field
+PHRASE_COST = 5  # per word
+VALUE_COST = 0.003  # testing one value in Python
+
+_REST_OF_STREAM = "[a-z0-9._-]*:"
+
+
+class SplitTerms:
+    """The terms of some streams in one split. See :mod:`replicad.services.search.documents` for their format.
+
+    Attributes:
+        budget: The remaining cost that queries may incur. Methods raise TooExpensive rather than exceed it.
+    """
+
+    def __init__(self, searcher: Searcher, streams: Streams) -> None:
+        self.searcher = searcher
+        self.budget = math.inf
+        # What may follow a key: either a complete stream name with its colon, or the beginning of a name.
+        prefixes = streams.id_prefixes or ("",)
+        self._prefixes = [prefix for prefix in prefixes if sum(map(prefix.startswith, prefixes)) == 1]  # disjoint
+        key = key_of(Kind.RECORD)
+        present = self._list(MARKS, key, limit=MAX_LISTED_STREAMS + 1)
+        self._scopes = self._prefixes
+        if len(present) <= MAX_LISTED_STREAMS:
+            self._scopes = [term.removeprefix(key) for term, _ in present]
+
+    def spend(self, cost: float) -> None:
+        end_step()
+        if cost > self.budget:
+            raise TooExpensive
+        self.budget -= cost
+
+    def marked(self, kind: Kind, field: str = "") -> Query:
+        """Match the records with this mark. Return NONE itself if there are none."""
+        key = key_of(kind, field)
+        return self._with_term(MARKS, key, "") if self._list(MARKS, key, limit=1) else NONE
+
+    def with_value(self, key: str, value: str) -> Query:
+        return self._with_term(VALUES, key, value)
+
+    def with_pattern(self, key: str, pattern: str) -> Query:
+        """Match the records with a value that matches the regex."""
+        self.spend(WALK_COST)
+        scopes = "|".join(map(_scope_pattern, self._prefixes))
+        return regex(VALUES, f"{escape(key)}(?:{scopes}){pattern}")
+
+    def values(self, key: str, within: Query = ALL) -> list[tuple[str, int]]:
+        """Return the terms that occur in the given records, with their record counts. See :func:`value_of`."""
+        return self._list(VALUES, key, within=within)
+
+    def _with_term(self, column: str, key: str, value: str) -> Query:
+        queries = [any_term(column, [key + scope + value for scope in self._scopes if scope.endswith(":")])]
+        for scope in self._scopes:
+            if not scope.endswith(":"):
+                self.spend(SEEK_COST * (1 + len(value.encode()) // 100))
+                queries.append(regex(column, escape(key) + _scope_pattern(scope) + escape(value)))
+        return union(*queries)
+
+    def _list(self, column: str, key: str, *, within: Query = ALL, limit: int | None = None) -> list[tuple[str, int]]:
+        terms = []
+        for prefix in self._prefixes:
+            terms += self.searcher.terms_with_prefix(column, key + prefix, None if within is ALL else within, limit)
+            end_step()
+        return terms
+
+
+def value_of(term: str) -> str:
+    return term.partition(":")[2]  # neither keys nor stream names contain a colon
+
+
+def _scope_pattern(scope: str) -> str:
+    return escape(scope) if scope.endswith(":") else escape(scope) + _REST_OF_STREAM

@@ -1,0 +1,152 @@
+"""Write splits. The public functions are tasks for the indexing process: ``begin``, then ``add``, then ``commit``.
+
+Splits are immutable, so that searches and scrubs need no locks. To extend one, the writer hard-links its files into a
+new directory and adds a segment there. This is safe because tantivy replaces files but never modifies them.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import tantivy
+
+from replicad.config.model import SearchSettings
+from replicad.log.block import EncodedBlock
+from replicad.log.limits import MAX_INT64
+from replicad.query.scanning import end_step
+from replicad.services.search.documents import SCHEMA, DocumentFactory
+from replicad.services.search.splits import (
+    BrokenSplit,
+    IndexLimits,
+    Manifest,
+    Split,
+    checksum_of,
+    format_of,
+    read_manifest,
+    seal,
+    verify_file,
+)
+from replicad.storage.store import parsing_block
+from replicad.wire.records import block_records
+
+HEAP_BYTES = 96_000_000  # tantivy starts a new segment when its buffer reaches this size
+_REPLACED_FILES = ("meta.json", ".managed.json")  # all other file names are unique to their content
+
+_writers: dict[Path, _SplitWriter] = {}
+
+
+def begin(directory: Path, base: Split | None, settings: SearchSettings, limits: IndexLimits) -> None:
+    """Create the directory and start a split in it, which extends ``base`` if given. Raises OSError or BrokenSplit."""
+    _writers[directory] = _SplitWriter(directory, base, settings, limits)
+
+
+def add(directory: Path, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> int:
+    """Add the next records, and return the split's ``size_bytes``.
+
+    Raises:
+        CorruptionError: A block is malformed. No records were added.
+        OSError: The split cannot be written.
+    """
+    return _writers[directory].add(blocks, is_opaque=is_opaque)
+
+
+def commit(directory: Path, offsets: range, root: bytes) -> Split:
+    """Finish the split, which covers ``offsets``, and rename its directory. Raises OSError or BrokenSplit."""
+    return _writers.pop(directory).commit(offsets, root)
+
+
+@contextmanager
+def _writing() -> Iterator[None]:
+    try:
+        yield
+    except ValueError as exc:  # tantivy raises it for all errors, including a full disk
+        raise OSError(str(exc)) from exc
+
+
+class _SplitWriter:
+    def __init__(self, directory: Path, base: Split | None, settings: SearchSettings, limits: IndexLimits) -> None:
+        self._directory = directory
+        self._format = format_of(settings, limits)
+        self._factory = DocumentFactory(settings, limits)
+        self._inherited: dict[Path, str] = {}  # the files of the base, with their checksums
+        self._arrival_times: list[int] = []
+        self._event_times: list[int] = []
+        self._size_bytes = 0
+        directory.parent.mkdir(mode=0o700, exist_ok=True)
+        directory.mkdir(mode=0o700)
+        if base is not None:
+            self._inherit(base)
+        with _writing():
+            self._index = tantivy.Index(SCHEMA, str(directory))
+            self._index.config_reader("manual")
+            self._writer = self._index.writer(HEAP_BYTES, num_threads=1)
+
+    def _inherit(self, base: Split) -> None:
+        manifest = read_manifest(Path(base.path), self._format)
+        if manifest is None:
+            raise BrokenSplit("the index format has changed; restart the node")
+        for name, checksum in manifest.checksums.items():
+            source = Path(base.path, name)
+            self._inherited[source] = checksum
+            try:
+                (self._directory / name).hardlink_to(source)
+            except OSError:  # not all file systems support hard links
+                shutil.copyfile(source, self._directory / name)
+        self._arrival_times += [base.arrival_times[0], base.arrival_times[-1]]
+        self._event_times += [base.event_times[0], base.event_times[-1]]
+        self._size_bytes = base.size_bytes
+
+    def add(self, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> int:
+        records = []
+        for block in blocks:
+            with parsing_block(block.first_offset):
+                records += block_records(block.decode(), commit_size=block.end)
+        documents = []
+        for record in records:
+            document, event_ms, size_bytes = self._factory.build(record, is_opaque=is_opaque)
+            documents.append(document)
+            self._arrival_times.append(record.time_ms)
+            self._event_times += [0, MAX_INT64] if event_ms is None else [event_ms]
+            self._size_bytes += size_bytes
+            end_step()
+        # Submitting the documents together avoids waking tantivy's thread for each one.
+        with _writing():
+            for document in documents:
+                self._writer.add_document(document)
+        return self._size_bytes
+
+    def commit(self, offsets: range, root: bytes) -> Split:
+        with _writing():
+            self._writer.commit()
+            self._writer.wait_merging_threads()
+            self._index.reload()
+            documents = self._index.searcher().num_docs
+        if documents != len(offsets):
+            raise BrokenSplit(f"the split contains {documents} records instead of {len(offsets)}")
+        manifest = Manifest(
+            format=self._format,
+            root=root.hex(),
+            offsets=[offsets.start, offsets.stop],
+            arrival_times=[min(self._arrival_times), max(self._arrival_times) + 1],
+            event_times=[min(self._event_times), max(self._event_times) + 1],
+            size_bytes=self._size_bytes,
+            checksums=self._checksums(),
+        )
+        return seal(self._directory, manifest)
+
+    def _checksums(self) -> dict[str, str]:
+        """Return the checksum of each file, without ever giving corrupt data from the base a valid checksum."""
+        live_metadata = (self._directory / "meta.json").read_text().replace("-", "")
+        checksums = {}
+        for source, checksum in self._inherited.items():
+            if source.name not in _REPLACED_FILES and source.stem in live_metadata:  # the stem is the segment's UUID
+                checksums[source.name] = checksum
+            else:  # tantivy has merged its content into a new file
+                verify_file(source, checksum)
+        for file in self._directory.iterdir():
+            if file.name not in checksums and file.suffix != ".lock":
+                checksums[file.name] = checksum_of(file)
+        return checksums
