@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import pickle
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
+from unittest.mock import patch
 
 from replicad.config.model import SearchSettings
 from replicad.config.principals import Principal
@@ -21,11 +24,12 @@ from replicad.net.quota import Quota
 from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader
-from replicad.services.search import lookup, writer
+from replicad.services.search import execution, lookup, writer
 from replicad.services.search.answers import Answers, question_of
 from replicad.services.search.builder import IndexBuilder
 from replicad.services.search.execution import SearchLimits
 from replicad.services.search.index import SearchIndex
+from replicad.services.search.prefilter import BlockBytes
 from replicad.services.search.process import ProcessPool
 from replicad.services.search.splits import IndexLimits
 from replicad.storage.sqlite import SqliteStore
@@ -219,3 +223,25 @@ class SearchedLog:
         self.query_pool.close()
         self.indexing_pool.close()
         self.store.close()
+
+
+@contextmanager
+def examined_offsets() -> Iterator[list[int]]:
+    """Record the offsets of the records that searches examine, whether or not the prefilter then rejects them."""
+    offsets: list[int] = []
+
+    def block_bytes(*arguments: Any) -> BlockBytes:
+        block = BlockBytes(*arguments)
+        offsets.extend(block.block.first_offset + index for index in block.included)
+        return block
+
+    with patch.object(execution, "BlockBytes", block_bytes):
+        yield offsets
+
+
+def flip_bit(file: Path, random: Random) -> None:
+    """Corrupt the file in place, as a failing disk would."""
+    content = bytearray(file.read_bytes())
+    content[random.randrange(len(content))] ^= 1 << random.randrange(8)
+    with file.open("r+b") as opened:
+        opened.write(content)

@@ -17,15 +17,15 @@ pytest.importorskip("duckdb", reason="only in the environment for development")
 
 import duckdb
 
-from replicad.services.search.blocks import IndexLimits
+from replicad.services.search.splits import IndexLimits
 from replicad.wire.filters import Filter
 from tests.support.query_model import quoted, time_text
 from tests.support.searching import SearchedLog
 
 QUERIES = 500
-#: Two groups, in which some fields have more than 256 different values, and a few records without columns.
+#: Two splits, and a few unindexed records.
 EVENTS = 680
-LIMITS = IndexLimits(group_records=320)
+LIMITS = IndexLimits(split_records=320)
 TIMES_MS = range(1_700_000_000_000, 1_700_259_200_000, 1000)
 
 #: The JSON path of each field. The table has a column with the list of its values.

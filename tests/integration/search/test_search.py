@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shutil
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,11 +23,12 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
 from tests.support.nodes import TOKEN, events, running_cluster
 from tests.support.results import all_posted
+from tests.support.searching import flip_bit
 from tests.support.small_disk import fill, make_room, small_disk
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-SMALL_FILES = {
-    "index_file_records": 512,
+SMALL_SPLITS = {
+    "index_split_records": 512,
     "index_idle_s": 0.05,
     "index_failed_s": 0.1,
 }
@@ -55,7 +57,7 @@ def wait_for_the_index(client: Client) -> None:
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    with running_cluster(tmp_path_factory.mktemp("search"), nodes=1, settings={"tuning": SMALL_FILES}) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("search"), nodes=1, settings={"tuning": SMALL_SPLITS}) as cluster:
         yield cluster
 
 
@@ -122,32 +124,42 @@ def test_corrupt_or_unwritable_index_is_reported_and_stops_nothing(
 ) -> None:
     wait_for_the_index(client)
     single.stop(timeout_s=PATIENCE_S)
-    first, *others = sorted((directory := single.master.data_dir / "search").iterdir())
-    assert {each.suffix for each in others} == {".db"}
-    first.write_bytes(first.read_bytes().replace(b"4711", b"4710"))
-    (obstacle := directory / f"{0:010}.open").mkdir()
+    directory = single.master.data_dir / "search"
+    flip_bit(min(directory.glob("*/*.idx")), random.Random(1))
     single.start(timeout_s=PATIENCE_S)
-    eventually_true(lambda: events(single.master).count("index_failed") >= 2, what="both are logged")
+    eventually_true(lambda: "index_failed" in events(single.master), what="the corruption is logged")
+    wait_for_the_index(client)
+    assert found(client) == matches
+
+    single.stop(timeout_s=PATIENCE_S)
+    shutil.rmtree(directory)
+    directory.touch()
+    reported = events(single.master).count("index_failed")
+    single.start(timeout_s=PATIENCE_S)
+    eventually_true(lambda: events(single.master).count("index_failed") > reported, what="the failure is logged")
     matches += post(client, 100)
     assert found(client) == matches
-    obstacle.rmdir()
+    directory.unlink()
     wait_for_the_index(client)
     assert found(client) == matches
 
 
 @pytest.mark.slow
-def test_the_index_waits_while_the_disk_is_nearly_full(tmp_path: Path) -> None:
-    settings = {"tuning": {**SMALL_FILES, "index_lag_records": 100}, "limits": {"disk_reserve": 8 << 20}}
+def test_the_index_gives_up_its_space_while_the_disk_is_nearly_full(tmp_path: Path) -> None:
+    settings = {"tuning": {**SMALL_SPLITS, "index_lag_records": 100}, "limits": {"disk_reserve": 8 << 20}}
     with (
         ExitStack() as disk,
         running_cluster(tmp_path, nodes=1, settings=settings, start=(), mark=False) as cluster,
         Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
     ):
-        disk.enter_context(small_disk(cluster.master.data_dir, 256 << 20))
+        disk.enter_context(small_disk(cluster.master.data_dir, 512 << 20))
         mark_new_cluster(cluster.master.data_dir, cluster=CLUSTER, node=cluster.master.name)
         cluster.start(timeout_s=PATIENCE_S)
-        fill(cluster.master, left=64 << 20)
         matches = post(client, 2000)
+        wait_for_the_index(client)
+        fill(cluster.master, left=64 << 20)
+        eventually_true(lambda: not any(cluster.master.data_dir.glob("search/*")), what="the index is evicted")
+        matches += post(client, 2000)
         assert all((found(client), client.status().indexed) == (matches, 0) for _ in range(20))
         eventually_true(lambda: "index_behind" in events(cluster.master), what="the problem is logged")
         assert "index_behind" in [problem.reason for problem in client.status().problems]
@@ -173,9 +185,9 @@ def test_the_slowest_texts_cause_no_election(tmp_path: Path) -> None:
 @pytest.mark.slow
 async def test_posts_go_on_during_400_concurrent_searches(tmp_path: Path) -> None:
     async def search(reader: AsyncClient, number: int) -> None:
-        while True:  # each block has these words, and no record has them in this order
+        while True:  # every record is a candidate, and none matches
             with suppress(RateLimited):
-                assert [each async for each in reader.list(text="order object", newest_first=bool(number % 2))] == []
+                assert [each async for each in reader.list(text=".order", newest_first=bool(number % 2))] == []
 
     with (
         running_cluster(tmp_path) as cluster,

@@ -4,7 +4,7 @@ It differs from a production node in three ways:
 
 1. A search returns after a few blocks, and CPU time does not count toward its work limit, so even a small log produces
    many pages. Timing side channels are not tested.
-2. The index uses small groups, so that columns are built even for a small log.
+2. The index uses small splits, so that even a small log has several.
 3. The metrics port requires a token, as it would on a non-loopback address.
 """
 
@@ -25,19 +25,19 @@ from replicad.errors import IdConflict
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.services.post.service import PostService
 from replicad.services.proofs.service import ProofService
-from replicad.services.search import searching
 from replicad.services.search.answers import Answers
 from replicad.services.search.collectors import PageFiller, Tally
+from replicad.services.search.execution import SearchLimits
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.recent_fields import RecentFields
-from replicad.services.search.searching import Searching, SearchLimits
+from replicad.services.search.searching import Searching
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.support import tuned_node
 
 PROGRAM = (sys.executable, "-m", "tests.integration.streams.isolation")
 
-_NO_PAUSE = SearchLimits(pause_s=1e6, limited_s=1e6)
+_NO_PAUSE = SearchLimits(pause_s=1e6, limited_s=1e6, second_work=0)
 _SHORT_CALLS = replace(_NO_PAUSE, call_work=192 << 10, step_work=16 << 10, key_records=32, limited_offsets=200)
 _streams_by_name: dict[str, Streams] = {}
 
@@ -48,12 +48,18 @@ async def _search_all_streams(kind: type, collect: Any, self: Any, collector: An
     return await collect(self, collector, *args, **options)
 
 
+class _LateStreamFilter(PageFiller):
+    streams: Streams
+
+    def add(self, event: Any) -> bool:
+        return not self.streams.includes_id(event.record.id) or super().add(event)
+
+
 async def _test_the_stream_last(collect: Any, self: Any, collector: Any, *args: Any, **options: Any) -> Any:
     """Filter by stream too late: the results are correct, but the work done depends on other streams."""
     if isinstance(collector, PageFiller):
-        streams = options["streams"]
-        add = collector.add
-        vars(collector)["add"] = lambda event: not streams.includes_id(event.record.id) or add(event)
+        collector.__class__ = _LateStreamFilter
+        vars(collector)["streams"] = options["streams"]
         options["streams"] = ALL_STREAMS
     return await collect(self, collector, *args, **options)
 
@@ -123,17 +129,19 @@ def _wrap(owner: type, name: str, wrapper: Callable[..., Any], *, when: Callable
     setattr(owner, name, wrapped)
 
 
-def _with_short_calls(init: Any, self: Answers, runtime: Any, reader: Any, index: Any, _: SearchLimits) -> None:
-    init(self, runtime, reader, index, _SHORT_CALLS)
+def _with_short_calls(
+    init: Any, self: Answers, runtime: Any, reader: Any, index: Any, pool: Any, _: SearchLimits
+) -> None:
+    init(self, runtime, reader, index, pool, _SHORT_CALLS)
     # Let field discovery finish in one call. Otherwise it would resume with each tail response, and the number of those
     # depends on timing.
     self._recent_fields = RecentFields(
-        runtime, Searching(runtime, reader, index, replace(_NO_PAUSE, call_work=1 << 60))
+        runtime, Searching(runtime, reader, index, pool, replace(_NO_PAUSE, call_work=1 << 60))
     )
 
 
-def _with_small_groups(init: Any, self: SearchIndex, directory: Path, store: Any, limits: Any, *args: Any) -> None:
-    init(self, directory, store, replace(limits, group_records=256, statement_s=1e6), *args)
+def _with_small_splits(init: Any, self: SearchIndex, directory: Path, store: Any, limits: Any, *args: Any) -> None:
+    init(self, directory, store, replace(limits, split_records=256), *args)
 
 
 def _with_token_check(init: Any, self: MetricsPort, *args: Any, **options: Any) -> None:
@@ -143,9 +151,8 @@ def _with_token_check(init: Any, self: MetricsPort, *args: Any, **options: Any) 
 
 def main() -> int:
     """Run the daemon."""
-    searching.SECOND_WORK = 0
     _wrap(Answers, "__init__", _with_short_calls)
-    _wrap(SearchIndex, "__init__", _with_small_groups)
+    _wrap(SearchIndex, "__init__", _with_small_splits)
     _wrap(MetricsPort, "__init__", _with_token_check)
     for name, leak in LEAKS.items():
         _wrap(leak.owner, leak.method, leak.wrapper, when=_switch(Path(sys.argv[-1]), name).exists)

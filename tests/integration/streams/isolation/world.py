@@ -21,7 +21,7 @@ from replicad.gateway.tuning import GatewayTuning
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.services.search.blocks import IndexLimits
+from replicad.services.search.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call, error_to_detail
@@ -42,7 +42,7 @@ ROLES = {"reader": {Role.READER}, "writer": {Role.WRITER}, "both": {Role.READER,
 LIMITED_TOKENS = {(roles, scope): new_token() for roles in ROLES for scope in SCOPES}
 AUTHOR_TOKENS = {name: new_token() for name in ("anna", "boss", "naan", "obff")}
 
-_INDEX_BLOCK_RECORDS = IndexLimits().block_records
+_MIN_INDEXED_RECORDS = IndexLimits().min_records
 _PATIENT_GATEWAY = GatewayTuning(health_check_s=PATIENCE_S, call_s=PATIENCE_S, count_s=PATIENCE_S)
 _TUNING = {"index_idle_s": 0.02, "consumer_pace_s": 0, "cosign_every_s": 0.01, "read_bytes": 4096}
 
@@ -101,7 +101,7 @@ class World:
             worker = self.call(rpcs.FULL_STATUS, node=WORKER)
             assert worker.indexed == 0
             self.size = master.size
-            return bool(worker.commit_size == master.size and master.size - master.indexed < _INDEX_BLOCK_RECORDS)
+            return bool(worker.commit_size == master.size and master.size - master.indexed < _MIN_INDEXED_RECORDS)
 
         eventually_true(is_settled, what="the worker and the index have caught up")
         self.call(rpcs.LIST_CONSUMERS)  # refreshes the consumers shown in the status

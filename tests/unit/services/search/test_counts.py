@@ -1,14 +1,13 @@
-"""Tests for counts computed from index columns, their limits, and result explanations."""
+"""Tests for counts computed from the index, their limits, and result explanations."""
 
 from __future__ import annotations
 
 import json
-import random
-import sqlite3
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -18,12 +17,12 @@ from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
 from replicad.services.retention.expiry import base_for
 from replicad.services.search import recent_fields
-from replicad.services.search.blocks import IndexLimits
-from replicad.services.search.searching import SearchLimits
+from replicad.services.search.execution import SearchLimits
+from replicad.services.search.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
-from tests.support.searching import SearchedLog
+from tests.support.searching import SearchedLog, examined_offsets
 
 SIZE = 640
 FIRST_S = 1_700_000_000
@@ -38,8 +37,8 @@ def add(log: SearchedLog, *events: object) -> None:
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[SearchedLog]:
-    """One closed file with two groups. The column ``n`` has codes of two bytes."""
-    with closing(SearchedLog(tmp_path, IndexLimits(file_records=SIZE, group_records=SIZE // 2))) as log:
+    """One full split with two segments."""
+    with closing(SearchedLog(tmp_path, IndexLimits(split_records=SIZE, batch_records=SIZE // 2))) as log:
         for numbers in (range(100), range(100, SIZE)):
             add(
                 log,
@@ -59,7 +58,7 @@ def explanations(
     return [response.explanation for response in log.responses(pb.CountResponse, request)]
 
 
-def test_a_count_reads_no_record_that_the_columns_decide(log: SearchedLog) -> None:
+def test_a_count_reads_no_record_that_the_index_decides(log: SearchedLog) -> None:
     assert log.count(FAILED, by=["user.name"], scan=True) == FAILED_BY_USER
     with patch.object(log.store, "blocks", side_effect=AssertionError):
         assert log.count(FAILED, by=["user.name"]) == FAILED_BY_USER
@@ -68,39 +67,35 @@ def test_a_count_reads_no_record_that_the_columns_decide(log: SearchedLog) -> No
     assert counts == {((FIRST_S + start_s) * 1000,): count for start_s, count in [(400, 50), (500, 100), (600, 40)]}
 
 
-@pytest.mark.parametrize(
-    "damage",
-    [
-        "DELETE FROM groups WHERE start = 0",
-        "DELETE FROM groups WHERE start > 0",
-        "DELETE FROM columns WHERE number > 6",
-        "UPDATE sections SET description = replace(description, 'code', 'cole')",
-        "UPDATE sections SET description = NULL",
-        "DELETE FROM sections",
-        "UPDATE groups SET stop = stop + 1",
-        "UPDATE groups SET start = 7 WHERE start = 0",
-        "UPDATE columns SET content = flip(content)",
-        "UPDATE columns SET content = (SELECT content FROM columns WHERE number = 0)",
-    ],
-)
-def test_corrupt_column_is_rebuilt_without_affecting_results(log: SearchedLog, damage: str) -> None:
-    rng = random.Random(1)
-
-    def flip(content: bytes) -> bytes:
-        return (int.from_bytes(content) ^ (1 << rng.randrange(8 * len(content)))).to_bytes(len(content))
-
-    [path] = (log.data_dir / "search").iterdir()
-    with closing(sqlite3.connect(path, isolation_level=None)) as file:
-        file.create_function("flip", 1, flip)
-        file.execute(damage)
-    assert log.count(FAILED, by=["user.name"]) == FAILED_BY_USER
-    assert log.index.records == 0
+def test_count_reads_only_the_undecided_records(log: SearchedLog) -> None:
+    long_value = "x" * 3000
+    add(log, *[{"code": 200}] * 40, {"code": long_value}, *[{"code": 200}] * 40)
     log.build()
-    assert log.search(FAILED) == FAILED_OFFSETS
-    assert log.index.records == SIZE
+    expected = log.count(Filter(), by=["code"], scan=True)
+    with examined_offsets() as offsets:
+        assert log.count(Filter(), by=["code"]) == expected
+    assert offsets == [SIZE + 40]
 
 
-def test_a_count_over_dropped_records_fails_although_the_columns_have_them(log: SearchedLog) -> None:
+def test_count_is_exact_if_its_split_is_replaced_midway(log: SearchedLog) -> None:
+    add(log, {"code": "4" * 3000}, *[{"code": 403}] * 63)
+    log.build()
+    log.count(Filter(query="code:4*"))
+    read = log.store.blocks
+
+    def extend_and_read(*arguments: Any, **options: Any) -> object:
+        blocks.side_effect = read
+        add(log, *[{"code": 403}] * 64)
+        log.build()
+        log.query_pool.stop_idle()
+        return read(*arguments, **options)
+
+    with patch.object(log.store, "blocks", side_effect=extend_and_read) as blocks:
+        total, _ = log.count(Filter(query="code:4*"))
+    assert (total, log.index.records, log.index.suspects) == (SIZE // 5 + 64, SIZE + 128, set())
+
+
+def test_a_count_over_dropped_records_fails_although_the_index_covers_them(log: SearchedLog) -> None:
     log.store.drop(base_for(log.store, RetentionRecord(100, 1, 0, b"")))
     with pytest.raises(OffsetExpired):
         log.count(Filter())
@@ -154,7 +149,7 @@ def test_many_rows_come_in_several_responses(tmp_path: Path) -> None:
     def values(number: int) -> list[str]:
         return [f"{number}-{item}".ljust(250, "x") for item in range(12)]
 
-    with closing(SearchedLog(tmp_path, IndexLimits(file_records=64))) as log:
+    with closing(SearchedLog(tmp_path, IndexLimits(split_records=64))) as log:
         add(log, *({"a": values(number), "b": values(number)} for number in range(64)))
         log.build()
         responses = log.responses(pb.CountResponse, ReadRequest(0, "committed", 0, 0, Filter(), by=("a", "b")))
@@ -180,7 +175,7 @@ def test_deepest_query_does_not_count_as_corruption(log: SearchedLog) -> None:
     for _ in range(15):
         query = f"n:7 OR (ts) AND ({query})"
     assert log.search(Filter(query=query, author="shop")) == [5, 7]
-    assert log.index.records == SIZE
+    assert not log.index.suspects
 
 
 def test_response_lists_fields_absent_from_recent_records(log: SearchedLog) -> None:

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 from unittest.mock import Mock, patch
 
 import pytest
@@ -19,16 +18,13 @@ from replicad.net.quota import Quota, Share
 from replicad.query import text
 from replicad.query.escapes import readings_of
 from replicad.query.event import MAX_CONTAINERS
-from replicad.query.filters import condition_of
-from replicad.services.search import indexer, tables, threads
+from replicad.services.search import pacing
 from replicad.services.search.answers import question_of
-from replicad.services.search.blocks import IndexLimits
-from replicad.services.search.lookup import Candidates
-from replicad.services.search.searching import SearchLimits
+from replicad.services.search.execution import SearchLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
-from tests.support.searching import SearchedLog
+from tests.support.searching import InlinePool, SearchedLog, examined_offsets
 from tests.support.waiting import PATIENCE_S
 
 BLOCK = [(b'{"a": "word"}', {"host": "h"})] * 64
@@ -36,7 +32,7 @@ BLOCK = [(b'{"a": "word"}', {"host": "h"})] * 64
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[SearchedLog]:
-    with closing(SearchedLog(tmp_path, IndexLimits(group_records=64))) as log:
+    with closing(SearchedLog(tmp_path)) as log:
         yield log
 
 
@@ -75,7 +71,7 @@ async def test_work_on_large_record_is_canceled_with_its_request(
         jobs.append(executor.submit(lambda: may_begin.wait(PATIENCE_S) and function()))
         raise asyncio.CancelledError
 
-    with ThreadPoolExecutor(1) as executor, patch.object(log, "compute", compute), patch.object(threads, "WORK_S", 0):
+    with ThreadPoolExecutor(1) as executor, patch.object(log, "compute", compute):
         with pytest.raises(asyncio.CancelledError):
             await count(log, query, scan=True)
         may_begin.set()
@@ -105,6 +101,7 @@ def test_json_with_too_many_arrays_is_unparsed_but_brackets_in_strings_do_not_co
 
 async def test_a_principal_has_a_few_searches_at_a_time(log: SearchedLog) -> None:
     log.add(BLOCK)
+    log.build()
     log.limits = SearchLimits(principal_searches=2)
     quota = Quota(1 << 30)
     may_go_on = asyncio.Event()
@@ -125,7 +122,7 @@ async def test_a_principal_has_a_few_searches_at_a_time(log: SearchedLog) -> Non
         assert [response.total for response in await asyncio.gather(*calls[3:])] == [64] * 3
 
 
-async def test_a_count_from_columns_waits_while_unsent_responses_exceed_the_quota(log: SearchedLog) -> None:
+async def test_a_count_from_the_index_waits_while_unsent_responses_exceed_the_quota(log: SearchedLog) -> None:
     log.add(BLOCK)
     log.build()
     quota = Quota(1)
@@ -137,34 +134,13 @@ async def test_a_count_from_columns_waits_while_unsent_responses_exceed_the_quot
     assert (await second).total == 64
 
 
-@pytest.mark.parametrize("file_records", [128, 256], ids=["closed", "open"])
-def test_slow_statement_is_aborted_and_not_treated_as_corruption(tmp_path: Path, file_records: int) -> None:
-    match = Filter(query="rar*")
-    limits = IndexLimits(file_records=file_records, statement_s=0)
-    with closing(SearchedLog(tmp_path, limits)) as log, patch.object(tables, "CHECK_INSTRUCTIONS", 1):
-        log.add([(b"rare", {}), *BLOCK, *BLOCK])
-        log.build()
-        candidates, _ = log.index.find(log.index.look_up(condition_of(match)), range(128), max_s=1)
-        assert candidates == [Candidates(range(128))]
-        assert (log.search(match), log.index.records) == ([0], 128)
-        log.add(BLOCK)
-        log.build()
-        assert log.index.records == 192
-
-
-def test_a_look_up_does_not_count_if_its_closed_file_was_written_meanwhile(log: SearchedLog) -> None:
-    def find_nothing(*_: Any, max_s: float) -> tuple[list[Candidates], int]:
-        log.add(BLOCK)
-        log.build()
-        return [], 64
-
-    log.add(BLOCK)
+def test_query_beyond_the_plan_budget_is_scanned_and_not_treated_as_corruption(log: SearchedLog) -> None:
+    log.add([(b"rare", {}), *BLOCK])
     log.build()
-    log.index.close_open_file()
-    look_up = log.index.look_up(condition_of(Filter(query="word")))
-    with patch.object(look_up, "find", find_nothing):
-        candidates, _ = log.index.find(look_up, range(64), max_s=1)
-    assert (candidates, log.index.records) == ([Candidates(range(64))], 128)
+    query = " OR ".join([*(f"*x{number}*" for number in range(20)), "*rar*"])
+    with examined_offsets() as offsets:
+        assert log.search(Filter(query=query)) == [0]
+    assert (len(set(offsets)), log.index.suspects) == (65, set())
 
 
 async def test_a_field_beyond_the_work_of_one_call_does_not_stay_unknown(log: SearchedLog) -> None:
@@ -176,7 +152,7 @@ async def test_a_field_beyond_the_work_of_one_call_does_not_stay_unknown(log: Se
 
 
 async def test_the_indexer_of_a_busy_node_does_not_rest_for_long_after_costly_work() -> None:
-    thread = indexer._PacedThread(Mock(), Tuning(), busy_share=lambda: 1e-12)
-    with patch.object(thread, "_is_node_busy", return_value=True), patch.object(indexer, "MAX_REST_S", 0.01):
+    thread = pacing.PacedThread(Mock(), Tuning(), InlinePool(), busy_share=lambda: 1e-12)
+    with patch.object(thread, "_is_node_busy", return_value=True), patch.object(pacing, "MAX_REST_S", 0.01):
         await asyncio.wait_for(thread.run(lambda: sum(range(100_000))), PATIENCE_S)
     await thread.close(lambda: None)

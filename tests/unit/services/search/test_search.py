@@ -7,16 +7,17 @@ import math
 import os
 import random
 import shutil
-import sqlite3
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from tantivy import Index
 
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
@@ -24,14 +25,18 @@ from replicad.net.quota import Quota
 from replicad.query.filters import condition_of
 from replicad.query.words import check_texts, words_in
 from replicad.services.retention.expiry import base_for
+from replicad.services.search import lookup
 from replicad.services.search.answers import question_of
-from replicad.services.search.blocks import IndexLimits
+from replicad.services.search.documents import WORDS
+from replicad.services.search.execution import SearchLimits
 from replicad.services.search.prefilter import BlockBytes, sieve_of
-from replicad.services.search.searching import SearchLimits
+from replicad.services.search.process import ProcessPool
+from replicad.services.search.splits import BrokenSplit, IndexLimits, disk_bytes
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
-from tests.support.searching import SearchedLog
+from tests.support.searching import SearchedLog, examined_offsets, flip_bit
+from tests.support.waiting import PATIENCE_S
 
 RARE = Filter.of(text="rare")
 RARE_OFFSETS = [7, 307, 607, 907]
@@ -47,8 +52,8 @@ def fill(log: SearchedLog, word: bytes = b"rare") -> SearchedLog:
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[SearchedLog]:
-    """Two finished files, and an open one."""
-    with closing(SearchedLog(tmp_path / "data", IndexLimits(file_records=384))) as made:
+    """Two full splits, and a third that can still grow."""
+    with closing(SearchedLog(tmp_path / "data", IndexLimits(split_records=384))) as made:
         yield fill(made)
 
 
@@ -56,19 +61,12 @@ def files_of(log: SearchedLog) -> list[Path]:
     return sorted((log.data_dir / "search").iterdir())
 
 
-def candidates(log: SearchedLog, match: Filter, offsets: range | None = None) -> list[range]:
-    """Return the records that a search would read."""
-    look_up = log.index.look_up(condition_of(match))
-    left = range(log.index.records) if offsets is None else offsets
-    ranges = []
-    while left:
-        found, left = log.index.find(look_up, left, max_s=1)
-        ranges += [part.offsets for part in found]
-    return ranges
-
-
-def candidate_count(log: SearchedLog, match: Filter) -> int:
-    return sum(map(len, candidates(log, match)))
+def candidates(log: SearchedLog, match: Filter) -> list[int]:
+    """Return the offsets of the records that a search examines."""
+    log.search(match)  # the first search also checks whether the fields exist
+    with examined_offsets() as offsets:
+        log.search(match)
+    return sorted(set(offsets))
 
 
 async def one_call(log: SearchedLog, page: pb.ListResponse, match: Filter) -> range:
@@ -109,56 +107,107 @@ def test_searches_agree_with_grep_except_for_separators(tmp_path: Path) -> None:
             assert log.search(Filter.of(text=text)) == grep(text.replace(":", ""), plain) != grep(text, lines)
 
 
-def test_each_condition_narrows_the_candidates(log: SearchedLog) -> None:
-    assert log.index.records == 960  # the last block is not full
-    assert candidate_count(log, RARE) == 4 * 64
-    assert candidate_count(log, Filter(headers={"n": "500"})) == 64
-    assert candidate_count(log, Filter(author="nobody")) == 0
-    assert candidate_count(log, Filter(since_ms=400, until_ms=401)) == 128
-    for query, blocks in {"event none": 0, "rar*": 4, "rare OR 500": 5, "n:900": 1, "rare NOT event": 4}.items():
-        assert candidate_count(log, Filter(query=query)) == blocks * 64, query
-    for query, blocks in {"n:[500 TO 501]": 1, "NOT n:*": 0, "rare OR n:50*0": 4}.items():  # by columns
-        assert sum(map(len, candidates(log, Filter(query=query), range(768)))) == blocks * 64, query
+def test_index_finds_exactly_the_matches_of_each_condition(log: SearchedLog) -> None:
+    assert log.index.records == 1000
+    assert candidates(log, Filter(headers={"n": "500"})) == [500]
+    assert candidates(log, Filter(author="nobody")) == []
+    assert candidates(log, Filter(since_ms=400, until_ms=401)) == list(range(400, 500))
+    for query, offsets in {
+        "event none": [],
+        "rar*": RARE_OFFSETS,
+        "*ar*": RARE_OFFSETS,
+        "NOT event": RARE_OFFSETS,
+        '"event 500"': [500],
+        "n:[500 TO 501]": [500, 501],
+        "NOT n:*": [],
+        "rare OR n:99*0": [*RARE_OFFSETS, 990],
+    }.items():
+        assert candidates(log, Filter(query=query)) == offsets, query
 
 
-def test_a_stop_keeps_all_files_and_a_crash_the_finished_ones(log: SearchedLog) -> None:
-    crashed = shutil.copytree(log.data_dir / "search", log.data_dir / "crashed")
-    log.index.close_open_file()
-    assert (log.restart(), log.index.records) == ([], 960)
+def test_crash_loses_only_the_uncommitted_batch(tmp_path: Path) -> None:
+    with closing(SearchedLog(tmp_path, IndexLimits(step_bytes=1))) as log:
+        fill(log).add([(b"rare", {})] * 200)
+        assert 0 < log.builder.extend(1200) < 200
+        assert log.index.draft.exists()
+        assert (log.restart(), log.index.records, len(files_of(log))) == ([], 1000, 1)
+        log.build()
+        assert candidates(log, RARE) == [*RARE_OFFSETS, *range(1000, 1200)]
+
+
+def test_startup_deletes_superseded_splits_and_files_of_release_0_5(log: SearchedLog) -> None:
+    base = files_of(log)[-1]
+    saved = shutil.copytree(base, log.data_dir / "saved")
     log.add([(b"rare", {})] * 64)
     log.build()
-    assert log.search(RARE)[:5] == [*RARE_OFFSETS, 1000]
-    log.index.discard_open_file()
-    shutil.rmtree(log.data_dir / "search")
-    crashed.rename(log.data_dir / "search")
-    assert (log.restart(), log.index.records, len(files_of(log))) == ([], 768, 2)
+    current = files_of(log)
+    saved.rename(base)
+    for name in ("0000000001.open", f"0000000000-{'0' * 64}.db"):
+        base.with_name(name).touch()
+    assert (log.restart(), log.index.records, files_of(log)) == ([], 1064, current)
 
 
-@pytest.mark.parametrize("seed", range(12))
-def test_bit_flip_or_truncation_triggers_index_rebuild(log: SearchedLog, seed: int) -> None:
-    log.index.close_open_file()
-    rng = random.Random(seed)
-    content = bytearray((file := rng.choice(files_of(log))).read_bytes())
-    content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
-    file.write_bytes(content if seed % 3 else content[: len(content) // 2])
-    assert (log.restart(), log.search(RARE)) == (["SHA-256 mismatch"], RARE_OFFSETS)
-    log.build()
-    assert (log.index.records, log.search(RARE)) == (960, RARE_OFFSETS)
-
-
-@pytest.mark.parametrize("more", [0, 200], ids=["stopped", "finished"])
-def test_corruption_of_open_file_does_not_persist(log: SearchedLog, more: int) -> None:
-    content = (file := files_of(log)[-1]).read_bytes()
-    assert b"rare" in content
-    with file.open("r+b") as changed:
-        changed.write(content.replace(b"rare", b"rard"))
-    log.add([(b"more", {})] * (1 + more))
-    log.build()
-    log.index.close_open_file()
-    assert (log.restart(max_age_s=0), log.index.records) == ([], 768)
-    log.build()
+@pytest.mark.parametrize("pattern", ["split.json", "meta.json", "*.term", "*.idx", "*.pos", "*.fast"])
+def test_bit_flip_or_truncation_triggers_index_rebuild(log: SearchedLog, pattern: str) -> None:
+    rng = random.Random(pattern)
+    flipped, truncated = (next(split.glob(pattern)) for split in rng.sample(files_of(log), 2))
+    flip_bit(flipped, rng)
+    assert log.scrub() == [f"SHA-256 mismatch in {flipped.name}"]
+    os.truncate(truncated, truncated.stat().st_size // 2)
+    assert log.restart() == [f"SHA-256 mismatch in {truncated.name}"]
     assert log.search(RARE) == RARE_OFFSETS
-    assert (log.restart(max_age_s=0), log.index.records) == ([], 1152 if more else 768)
+    log.build()
+    assert (log.index.records, candidates(log, RARE)) == (1000, RARE_OFFSETS)
+
+
+@pytest.mark.parametrize("commits", [1, 9], ids=["extended", "merged"])
+def test_extending_a_corrupt_split_does_not_hide_the_corruption(tmp_path: Path, commits: int) -> None:
+    with closing(SearchedLog(tmp_path)) as log:
+        [file] = files_of(fill(log))[0].glob("*.fieldnorm")  # tantivy accepts any value here
+        with file.open("r+b") as opened:
+            opened.write(b"\x7f")
+        with suppress(BrokenSplit):
+            for _ in range(commits):
+                log.add([(b"more", {})] * 64)
+                log.build()
+        assert bool(log.index.suspects) == (commits > 1)
+        assert log.scrub() == [f"SHA-256 mismatch in {file.name}"]
+
+
+def test_merged_segments_are_intact_and_keep_the_offset_order(tmp_path: Path) -> None:
+    with closing(SearchedLog(tmp_path, IndexLimits(batch_records=100, min_records=1))) as log:
+        [split] = files_of(fill(log))
+        assert len(list(split.glob("*.term"))) < 10
+        assert (log.restart(), log.index.records, log.search(RARE, limit=1)) == ([], 1000, RARE_OFFSETS)
+
+
+def test_eviction_deletes_the_oldest_splits_first(log: SearchedLog) -> None:
+    oldest, _, newest = files_of(log)
+    log.index.evict(disk_bytes(oldest) + 1)
+    assert (files_of(log), log.index.records, log.search(RARE)) == ([newest], 1000 - 768, RARE_OFFSETS)
+
+
+def test_open_splits_are_bounded_and_closed_once_deleted(log: SearchedLog) -> None:
+    def mapped_splits() -> int:
+        mappings = Path("/proc/self/maps").read_text()
+        return sum(split.name in mappings for split in splits)
+
+    splits = files_of(log)
+    with patch.object(lookup, "MAX_OPEN_SPLITS", 2):
+        assert (log.search(RARE), mapped_splits()) == (RARE_OFFSETS, 2)
+    log.index.evict(1 << 30)
+    lookup.close_deleted_splits()
+    assert mapped_splits() == 0
+
+
+def test_words_and_values_that_are_too_long_to_index_are_found(log: SearchedLog) -> None:
+    value = "v" * 3000
+    log.add([(b"start%bneedle" % (b"x" * 70_000), {}), (b"", {"n": value})])
+    log.build()
+    assert log.index.records == 1002
+    for query, offset in {"start*": 1000, "*needle*": 1000, f"n:{value}": 1001, "n:vv*": 1001}.items():
+        assert log.search(Filter(query=query)) == [offset]
+        assert log.count(Filter(query=f"NOT {query}")) == (1001, {(0,): 1001})
 
 
 def test_a_slow_filter_does_not_hold_the_event_loop(tmp_path: Path) -> None:
@@ -172,7 +221,8 @@ def test_a_slow_filter_does_not_hold_the_event_loop(tmp_path: Path) -> None:
         assert page.records
         return longest_s
 
-    with closing(SearchedLog(tmp_path)) as log:
+    new_pool = partial(ProcessPool, hang_s=PATIENCE_S, on_failure=print)
+    with closing(SearchedLog(tmp_path, new_pool=new_pool)) as log:
         log.add([(b"a " * 499_995 + b". b", {}), *[(b"a " * 14_000 + b". b", {})] * 100])
         assert asyncio.run(longest_step_s(log)) < 0.5
 
@@ -180,24 +230,24 @@ def test_a_slow_filter_does_not_hold_the_event_loop(tmp_path: Path) -> None:
 @pytest.mark.parametrize("harm", [os.unlink, lambda file: os.truncate(file, 100)], ids=["deleted", "cut"])
 def test_a_file_that_fails_during_a_search_is_scanned_and_built_again(log: SearchedLog, harm: object) -> None:
     assert callable(harm)
-    harm(files_of(log)[0])
-    assert (log.search(RARE), log.index.records) == (RARE_OFFSETS, 960 - 384)
+    harm(next(files_of(log)[0].glob("*.term")))
+    assert (log.search(RARE), log.index.suspects) == (RARE_OFFSETS, {log.index.splits[0]})
+    assert (len(log.scrub()), log.index.records) == (1, 1000 - 384)
     log.build()
-    assert (log.index.records, len(files_of(log)), log.search(RARE)) == (960, 3, RARE_OFFSETS)
+    assert (log.index.records, len(files_of(log)), candidates(log, RARE)) == (1000, 3, RARE_OFFSETS)
 
 
 def test_files_of_another_log_or_format_are_not_used(log: SearchedLog, tmp_path: Path) -> None:
-    log.index.close_open_file()
     with closing(SearchedLog(tmp_path / "restored", log.index_limits)) as other:
         shutil.copytree(log.data_dir / "search", other.data_dir / "search")
         assert (other.restart(), files_of(other)) == ([], [])  # its log is shorter
-        fill(other, b"other").index.discard_open_file()
+        fill(other, b"other")
         shutil.rmtree(other.data_dir / "search")
         shutil.copytree(log.data_dir / "search", other.data_dir / "search")
         assert (other.restart(), other.index.records, other.search(Filter.of(text="other"))) == ([], 0, RARE_OFFSETS)
     assert (log.restart(words=False), log.index.records) == ([], 0)
     log.build()
-    assert (candidate_count(log, RARE), log.search(RARE)) == (960, RARE_OFFSETS)
+    assert (len(candidates(log, RARE)), log.search(RARE)) == (1000, RARE_OFFSETS)
 
 
 def test_a_record_with_200000_different_words_is_found_by_each(tmp_path: Path) -> None:
@@ -249,16 +299,12 @@ def test_the_candidates_of_a_look_up_are_read_together(log: SearchedLog, step: i
     assert blocks.call_count == 1
 
 
-def test_large_records_are_indexed_within_their_stored_blocks_and_found_newest_first(tmp_path: Path) -> None:
+def test_large_records_are_indexed_and_found_newest_first(tmp_path: Path) -> None:
     with closing(SearchedLog(tmp_path)) as log:
         log.add([(b"large n%d" % offset + b"." * (offset * 500), {}) for offset in range(128)])
         log.build()
-        first_alone = 33  # from here on, a record has 16 KiB
-        for block in log.store.blocks([range(first_alone)], max_bytes=1 << 30):
-            found = candidates(log, Filter.of(text=f"n{block.first_offset}"))
-            assert found == [range(block.first_offset, min(block.end, first_alone))]
-        for offset in range(first_alone, 128):
-            assert candidates(log, Filter.of(text=f"n{offset}")) == [range(offset, offset + 1)]
+        for offset in range(0, 128, 9):
+            assert candidates(log, Filter.of(text=f"n{offset}")) == [offset]
         assert log.search(Filter.of(text="large"), range(128)[::-1]) == list(range(128)[::-1])
 
 
@@ -271,21 +317,19 @@ def test_malformed_block_is_reported_as_corruption(log: SearchedLog, old: bytes,
         with pytest.raises(Unavailable):
             log.search(Filter(), range(64))
         assert [fault.offset for fault in log.corruption_errors] == [0]
-        files_of(log)[0].unlink()
-        log.index.begin_check()
+        log.index.remove(files_of(log)[0])
         with pytest.raises(CorruptionError):
             log.build()
 
 
 def test_the_index_forgets_dropped_records_and_no_search_skips_them(log: SearchedLog) -> None:
     log.store.drop(base_for(log.store, RetentionRecord(500, 1, 0, b"")))
-    log.build()
+    log.index.delete_expired(partly=False)
     assert (len(files_of(log)), log.search(RARE, range(500, 1000))) == (2, [607, 907])
-    log.index.forget(partly=True)
+    log.index.delete_expired(partly=True)
     log.build()
-    assert candidates(log, Filter(headers={"n": "450"}), range(500, 768)) == []
-    with closing(sqlite3.connect(files_of(log)[0])) as file:
-        assert file.execute("SELECT min(start) FROM blocks UNION SELECT min(start) FROM columns").fetchall() == [(500,)]
+    words = dict(Index.open(str(files_of(log)[0])).searcher().terms_with_prefix(WORDS, ""))
+    assert min(int(word) for word in words if word.isdigit()) == 500
     assert (log.index.records > 900, log.search(RARE, range(500, 1000)[::-1])) == (True, [907, 607])
     for offsets in (range(499, 1000), range(499, 1000)[::-1]):
         with pytest.raises(OffsetExpired):
@@ -307,20 +351,3 @@ def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(tmp_path:
         assert log.search(match, range(7)) == []
         assert log.search(match, scan=True) == [0, 1, 2, 3, 7]
         assert log.search(Filter.of(query="@id:(ev-1 OR ev-10)")) == [0, 1, 2, 3, 4, 7]  # a query hides none
-
-
-def test_a_stop_after_a_failed_write_does_not_keep_the_open_file(log: SearchedLog) -> None:
-    """The file has a block without its terms then."""
-    assert log.index._open is not None
-
-    def deny_terms(action: int, table: str | None, *_: object) -> int:
-        return sqlite3.SQLITE_DENY if (action, table) == (sqlite3.SQLITE_INSERT, "terms") else sqlite3.SQLITE_OK
-
-    log.index._open.connection.set_authorizer(deny_terms)
-    log.add([(b"rare", {})] * 100)
-    with pytest.raises(sqlite3.DatabaseError):
-        log.build()
-    log.index.close_open_file()
-    assert log.restart() == []
-    assert log.index.records == 2 * 384
-    assert log.search(RARE) == [*RARE_OFFSETS, *range(1000, 1100)]

@@ -8,29 +8,31 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
+from tantivy import Query
 
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.errors import BadRequest, Forbidden
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
-from replicad.query.parser import parse_query
-from replicad.services.search import recent_fields, searching
+from replicad.security.roles import ANONYMOUS
+from replicad.services.search import execution, lookup, planner, queries, recent_fields
 from replicad.services.search.answers import Question, question_of
-from replicad.services.search.blocks import MAX_LIMITED_TERMS, IndexLimits, expression_of
-from replicad.services.search.columns import GroupBuilder, Section
+from replicad.services.search.documents import WORDS
+from replicad.services.search.execution import SearchLimits
+from replicad.services.search.planner import MAX_ISOLATED_WORDS
 from replicad.services.search.prefilter import BlockBytes
-from replicad.services.search.searching import SearchLimits
+from replicad.services.search.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog
 
 ANNA = Principal("anna", frozenset({Role.READER}), streams=Streams.of(["billing", "tenant.*"]))
-LIMITS = IndexLimits(block_records=4, group_records=16, group_fields=2, look_up_blocks=4, section_share=1 / 4)
+LIMITS = IndexLimits(min_records=1)
 
 
 @pytest.fixture
@@ -85,14 +87,22 @@ def test_the_stream_replicad_implies_system_records(log: SearchedLog) -> None:
 
 
 def steps_beside(directory: Path, other: object) -> list[object]:
-    """Return the responses for some streams, and all bytes and columns that were examined for them."""
+    """Return the responses for some streams, and all record bytes and index results that were used for them."""
     all_steps: list[object] = []
     steps: list[object] = []  # of one query
-    content_of = Section._content
+    searcher_for = lookup._searcher_for
 
-    def column(section: Section, name: str) -> bytes:
-        steps.append(content_of(section, name))
-        return content_of(section, name)
+    class RecordingSearcher:
+        def __init__(self, split: Any) -> None:
+            self._searcher = searcher_for(split)
+
+        def __getattr__(self, name: str) -> Any:
+            def call(*arguments: Any, **options: Any) -> Any:
+                result = getattr(self._searcher, name)(*arguments, **options)
+                steps.append(name if name == "fast_field_values" else repr((name, arguments, result)))
+                return result
+
+            return call
 
     def block_bytes(*arguments: Any) -> BlockBytes:
         block = BlockBytes(*arguments)
@@ -101,11 +111,11 @@ def steps_beside(directory: Path, other: object) -> list[object]:
 
     with (
         closing(SearchedLog(directory, LIMITS, SearchLimits(call_work=1, pause_s=60))) as log,
-        patch.object(Section, "_content", column),
-        patch.object(searching, "BlockBytes", block_bytes),
+        patch.object(lookup, "_searcher_for", RecordingSearcher),
+        patch.object(execution, "BlockBytes", block_bytes),
     ):
         own = {"user": "mira", "time": 1_700_000_000}
-        add(log, [("tenant.a", own), *[("hr", other), ("hr", other), ("billing", own)] * 12])
+        add(log, [("tenant.a", {"time": 900_000_000}), *[("hr", other), ("hr", other), ("billing", own)] * 12])
         for query in (
             "secret",
             "sec*",
@@ -114,26 +124,31 @@ def steps_beside(directory: Path, other: object) -> list[object]:
             "NOT salary:>5",
             "salery:1",
             "@event_time:>=2001-01-01",
+            "@event_time:<2021-01-01",
+            "10.0.0.0/8",
         ):
+            log.principal = ANONYMOUS
             log.responses(pb.CountResponse, request(query), range(1))  # what it finds must not be remembered for others
             log.responses(pb.CountResponse, request(query, stream="hr"), range(1))
             steps.clear()
+            log.principal = ANNA
             limited = request(query, stream=ANNA.streams.patterns)
             steps += log.responses(pb.ListResponse, limited)
             steps += log.responses(pb.CountResponse, limited)
+            steps += log.responses(pb.CountResponse, replace(limited, by=("user",)))
             steps += log.responses(pb.FieldsResponse, limited)
             all_steps.append(list(steps))
     return all_steps
 
 
 def test_no_step_depends_on_the_content_of_another_stream(tmp_path: Path) -> None:
-    wide = {"salary": 9, **dict.fromkeys("abcdefgh", 0), "user": "secret"}
+    wide = {"salary": 9, **dict.fromkeys("abcdefgh", 0), "user": "secret", "ip": "10.1.2.3"}
     assert steps_beside(tmp_path / "wide", wide) == steps_beside(tmp_path / "plain", {"time": 1_600_000_000})
 
 
 def responses_beside(directory: Path, foreign_bytes: int, *, is_indexed: bool) -> list[object]:
     """Return all responses for a stream whose records alternate with foreign ones of this size."""
-    index_limits = IndexLimits(group_records=128, group_bytes=200_000, look_up_blocks=4, value_chars=4000)
+    index_limits = IndexLimits(split_bytes=500_000, value_chars=4000)
     with closing(SearchedLog(directory, index_limits, SearchLimits(limited_offsets=170, limited_s=60))) as log:
         for number in range(70):
             own = json.dumps({"user": f"{number:03000}", "verb": "paid" if number % 3 else "refund"}).encode()
@@ -167,34 +182,37 @@ def test_slow_request_stops_at_visible_record_or_fixed_offset(log: SearchedLog) 
     assert [(len(page.records), next_offset) for page, next_offset in pages] == [(0, 64), (1, 71), (0, 128), (0, 140)]
 
 
-def test_a_limited_search_looks_up_few_terms_and_no_prefix() -> None:
-    condition = parse_query("pre* " + " ".join(f"secret word{number}" for number in range(50)))
-    expression = expression_of(condition, with_words=True, with_values=True, streams=ANNA.streams)
-    assert expression.count("secret") == 1
-    assert expression.count("word") == MAX_LIMITED_TERMS - 1
-    assert "*" not in expression
+def test_a_limited_search_looks_up_few_terms_and_no_prefix(log: SearchedLog) -> None:
+    add(log, [("billing", {}), ("hr", {})])
+    log.principal = ANNA
+    query = 'pre* *fix* "two words" ' + " ".join(f"secret word{number}" for number in range(50))
+    factory = Mock(wraps=Query)
+    with patch.object(queries, "Query", factory), patch.object(planner, "Query", factory):
+        assert log.search(Filter(query=query)) == []
+    lookups = [(method, arguments[2]) for method, arguments, _ in factory.method_calls if WORDS in arguments]
+    assert {method for method, _ in lookups} == {"term_query"}
+    assert len(lookups) == len(set(lookups)) == MAX_ISOLATED_WORDS
 
 
-def test_large_streams_are_counted_without_a_read(log: SearchedLog) -> None:
+def test_streams_are_counted_without_a_read(log: SearchedLog) -> None:
     add(log, [(stream, {}) for stream in ["tenant.a", "tenant.b", "hr", "billing"] * 4])
     with patch.object(log.store, "blocks", side_effect=AssertionError):
         counted = log.count(Filter.of(stream=["billing", "tenant.*", "tenant.a"]), by=["@author"])
     assert counted == (12, {(0, "shop"): 12})
 
 
-def test_section_of_another_stream_is_detected_as_corruption(log: SearchedLog) -> None:
-    add(log, [("billing", {}), *[("hr", {})] * 7] * 2 + [("billing", {}), *[("hr", {})] * 3] * 4)
-    assert log.index._open is not None
-    log.index._open.connection.execute("UPDATE OR REPLACE sections SET pattern = 'billing' WHERE pattern = 'hr'")
-    assert log.count(Filter.of(stream="billing"), by=["@stream"]) == (6, {(0, "billing"): 6})
-    assert log.index.records == 0
+def test_wrong_candidates_from_the_index_reveal_no_other_stream(log: SearchedLog) -> None:
+    add(log, [("hr", {}), ("billing", {}), ("hr", {})])
+    with patch.object(lookup.Lookup, "candidates", return_value=[0, 1, 2]):
+        log.principal = ANNA
+        assert log.search(Filter()) == [1]
 
 
 def test_a_small_old_stream_has_its_own_fields_and_costs_only_its_blocks(log: SearchedLog) -> None:
     add(log, [("billing", {"total": 1}), *[("hr", {"totals": 1})] * 199])
     with (
         patch.object(recent_fields, "RECENT_RECORDS", 8),
-        patch.object(searching, "BlockBytes", wraps=BlockBytes) as read,
+        patch.object(execution, "BlockBytes", wraps=BlockBytes) as read,
     ):
         [response] = log.responses(pb.FieldsResponse, request("NOT total:2 NOT totals:1", stream="billing"))
     assert [field.name for field in response.fields] == ["total"]
@@ -204,11 +222,17 @@ def test_a_small_old_stream_has_its_own_fields_and_costs_only_its_blocks(log: Se
     assert {call.args[0].first_offset for call in read.call_args_list} == {0}
 
 
-def test_many_or_deep_streams_get_few_sections(log: SearchedLog) -> None:
-    add(log, [("t" + ".a" * depth, {}) for depth in range(16)])
-    builder = GroupBuilder(0, LIMITS, time_fields=())
-    builder.add(log.records, size_bytes=0)
-    assert set(builder.finish().descriptions) == {"", "t.*", "t.a.*"}
+@pytest.mark.parametrize("principal", [ANONYMOUS, ANNA], ids=["all streams", "limited"])
+def test_index_agrees_with_scan_across_many_streams(log: SearchedLog, principal: Principal) -> None:
+    streams = ["billing", "billing2", "tenant", "tenants.a", "Invalid", *(f"tenant.{n}.x" for n in range(20))]
+    values = ["b", "a:b", "b\n", "é" * 600, "10.1.2.3"]
+    add(log, [(stream, {"v": value}) for stream in streams for value in values])
+    log.principal = principal
+    for query in ("v:b", "v:b*", "v:*b", "v:*", f"v:{values[3]}", "10.1.2.3", "10.0.0.0/9", "v:10.0.0.0/8"):
+        total, rows = log.count(Filter(query=query), by=["v"])
+        assert total > 0
+        assert (total, rows) == log.count(Filter(query=query), by=["v"], scan=True)
+    assert not log.index.suspects
 
 
 def test_a_long_key_is_compared_without_its_stream(log: SearchedLog) -> None:

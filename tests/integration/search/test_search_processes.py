@@ -1,0 +1,201 @@
+"""Test that search processes are supervised: crashes, hangs, poison records, cancellation and the node's death."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from replicad.client import Client
+from replicad.dev import DevCluster
+from replicad.errors import BadRequest, Unavailable
+from replicad.net.quota import Quota
+from replicad.services.search import process
+from replicad.services.search.answers import question_of
+from replicad.services.search.builder import MAX_FAILURES
+from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.services.search.splits import IndexLimits
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.filters import Filter
+from replicad.wire.public import ReadRequest
+from tests.integration.search import faulty_process
+from tests.support.nodes import TOKEN, events, running_cluster
+from tests.support.results import all_posted
+from tests.support.searching import SearchedLog, flip_bit
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+HANG_S = 2
+ORDINARY: list[tuple[bytes, dict[str, str]]] = [(b"ordinary", {})] * 100
+
+
+@pytest.fixture
+def failures() -> list[ProcessFailed]:
+    return []
+
+
+@pytest.fixture
+def log(tmp_path: Path, failures: list[ProcessFailed]) -> Iterator[SearchedLog]:
+    new_pool = partial(ProcessPool, hang_s=HANG_S, on_failure=failures.append)
+    with (
+        patch.object(process, "CHILD_MODULE", faulty_process.__name__),
+        closing(SearchedLog(tmp_path, IndexLimits(step_bytes=1, min_records=1), new_pool=new_pool)) as log,
+    ):
+        log.indexing_pool._hang_s = PATIENCE_S
+        yield log
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason"),
+    [
+        ("crash", "crashed with signal 11"),
+        ("memory", "raised MemoryError"),
+        pytest.param("hang", "stopped responding", marks=pytest.mark.slow),
+    ],
+)
+def test_poison_record_fails_the_query_with_its_offset(log: SearchedLog, fault: str, reason: str) -> None:
+    log.add([*ORDINARY, (f"poison {fault}".encode(), {}), *ORDINARY])
+    with pytest.raises(BadRequest, match=f"offset 100 cannot be searched: a search process {reason}"):
+        log.count(Filter(query="NOT other"))
+    assert log.search(Filter(), range(100, 101)) == [100]
+    assert log.search(Filter(query="NOT other"), range(101, 201)) == list(range(101, 201))
+
+
+def test_poison_record_neither_blocks_indexing_nor_is_skipped(log: SearchedLog, failures: list[ProcessFailed]) -> None:
+    log.add([*ORDINARY, (b"poison crash", {"host": "web"}), *ORDINARY])
+    for _ in range(MAX_FAILURES + 1):
+        with pytest.raises(ProcessFailed):
+            log.build()
+    log.build()
+    assert (log.restart(), log.index.records) == ([], 201)
+    assert log.search(Filter(query="host:web")) == [100]
+    assert log.count(Filter(query="ordinary")) == (200, {(0,): 200})
+    assert len(failures) == MAX_FAILURES + 1
+
+
+def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list[ProcessFailed]) -> None:
+    log.add(ORDINARY)
+    log.build()
+    expected = log.count(Filter(query="ordinary"))
+    for file in log.data_dir.glob("search/*/*.idx"):
+        os.truncate(file, 0)  # accessing the mapping now raises SIGBUS
+    assert log.count(Filter(query="ordinary")) == expected
+    assert (len(failures), log.index.suspects) == (1, set(log.index.splits))
+
+
+def test_query_fails_clearly_if_no_process_can_start(log: SearchedLog) -> None:
+    log.add(ORDINARY)
+    with patch.object(process, "CHILD_MODULE", "missing"), pytest.raises(Unavailable, match="exited with status 1"):
+        log.search(Filter(query="ordinary"))
+
+
+async def test_slow_query_delays_no_other_and_is_canceled_cooperatively(
+    log: SearchedLog, failures: list[ProcessFailed], tmp_path: Path
+) -> None:
+    async def count(query: str) -> int:
+        response = pb.CountResponse()
+        question = question_of(ReadRequest(0, "committed", 0, 0, Filter(query=query)))
+        await log.answers.fill(response, question, range(2), Quota(1 << 30).share(query))
+        return response.total
+
+    started = tmp_path / "started"
+    log.add([(b"ordinary", {}), (b"endless " + bytes(started), {})])
+    with patch.object(log, "compute", lambda function, _: asyncio.to_thread(function)):
+        slow = asyncio.create_task(count("endless"))
+        await asyncio.to_thread(eventually_true, started.exists, what="the slow query is running")
+        assert await count("ordinary") == 1
+        slow.cancel()
+        await asyncio.to_thread(eventually_true, lambda: len(log.query_pool._idle) == 2, what="its process is idle")
+        assert await count("ordinary") == 1
+    assert failures == []
+
+
+# --- real nodes ---
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
+    settings = {
+        "tuning": {"index_idle_s": 0.05, "search_hang_s": HANG_S, "search_failed_s": 3},
+        "timeouts": {"scrub_interval": "1s"},
+    }
+    with running_cluster(tmp_path_factory.mktemp("processes"), nodes=1, settings=settings) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster: DevCluster) -> Iterator[Client]:
+    with Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+        yield client
+
+
+def post_and_index(client: Client, word: str) -> None:
+    all_posted(client.post_many([word] * 200))
+    assert client.count(word).total == 200
+    wait_for_index(client)
+
+
+def wait_for_index(client: Client) -> None:
+    size = client.status().commit_size
+    eventually_true(lambda: (client.status().indexed or 0) > size - 64, what="the index has caught up")
+
+
+def running_processes() -> dict[int, int]:
+    """Return the parent PID of each process, excluding zombies."""
+    parents = {}
+    for file in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            state, parent, *_ = (file / "stat").read_text().rpartition(")")[2].split()
+            if state != "Z":
+                parents[int(file.name)] = int(parent)
+    return parents
+
+
+def signal_children(cluster: DevCluster, number: signal.Signals) -> set[int]:
+    children = {pid for pid, parent in running_processes().items() if parent == cluster.master.pid}
+    assert len(children) == 2  # one for queries and one for indexing
+    for pid in children:
+        os.kill(pid, number)
+    return children
+
+
+def problems_of(client: Client) -> list[str]:
+    return [problem.reason for problem in client.status().problems]
+
+
+def test_killed_processes_are_reported_and_replaced(cluster: DevCluster, client: Client) -> None:
+    post_and_index(client, "before")
+    signal_children(cluster, signal.SIGKILL)
+    eventually_true(lambda: "search_failed" in problems_of(client), what="status reports the failure")
+    post_and_index(client, "after")
+    eventually_true(lambda: "search_failed" not in problems_of(client), what="the problem has ended")
+    assert "search_failed" in events(cluster.master)
+
+
+def test_scrub_rebuilds_a_corrupt_split(cluster: DevCluster, client: Client) -> None:
+    post_and_index(client, "scrubbed")
+    file = max(cluster.master.data_dir.glob("search/0*/*.idx"))  # the newest version of the split
+    flip_bit(file, Random(1))
+    eventually_true(lambda: "index_failed" in events(cluster.master), what="the corruption is logged")
+    wait_for_index(client)
+    assert (file.exists(), client.count("scrubbed").total) == (False, 200)
+
+
+def test_hung_processes_are_replaced_and_exit_with_a_killed_node(cluster: DevCluster, client: Client) -> None:
+    post_and_index(client, "hung")
+    signal_children(cluster, signal.SIGSTOP)
+    client.post("hung")
+    assert client.count("hung").total == 201
+    children = signal_children(cluster, signal.SIGSTOP)
+    assert cluster.master.pid is not None
+    os.kill(cluster.master.pid, signal.SIGKILL)
+    eventually_true(lambda: children.isdisjoint(running_processes()), what="the children have exited")
+    cluster.kill()
+    cluster.start(timeout_s=PATIENCE_S)
