@@ -85,7 +85,7 @@ Examples:
     "master that the result is up to date.",
 )
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
-@click.option("--scan", is_flag=True, help="Read all records instead of using the search index; much slower.")
+@click.option("--scan", is_flag=True, help="Bypass the search index; much slower, but authoritative.")
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj

@@ -125,7 +125,7 @@ Examples:
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @filter_options
 @printing_options
-@click.option("--scan", is_flag=True, help="Read all records instead of using the search index; much slower.")
+@click.option("--scan", is_flag=True, help="Bypass the search index; much slower, but authoritative.")
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @partial(common_options, formats=(*FORMATS, "csv"))
