@@ -1,6 +1,6 @@
-"""Fill the responses of List, Tail, Count and Fields: their matches, and the explanation of the question.
+"""Fill List, Tail, Count and Fields responses with their matches and an explanation of the query.
 
-The explanation needs searches of its own. They come first, while the response takes no memory yet.
+The explanation requires additional searches. These run first, before the response occupies any memory.
 """
 
 from __future__ import annotations
@@ -52,42 +52,42 @@ from replicad.wire.filters import CLOCK_NUMBERS
 from replicad.wire.hints import Hint, HintCode
 from replicad.wire.public import Page, ReadRequest
 
-MAX_HINTS = 4  # on the spelling of a query, and as many on the kinds of values
+MAX_HINTS = 4  # applies separately to syntax hints and type hints
 
 Response = Page | pb.CountResponse | pb.FieldsResponse
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """A request as the node understands it."""
+    """A parsed and authorized request."""
 
     request: ReadRequest
-    streams: Streams  # of the filter, or else of the caller. Every search for this question keeps to them.
+    streams: Streams  # from the filter, or else the caller's; also restricts the searches for hints
     condition: Condition
     grouping: Grouping
     canonical: str
-    needs: list[Need]  # of the fields that it names
-    hints: list[Hint]  # on its spelling
-    #: Finds the records that might match if their events had a time. None if the answer does not depend on that time.
+    needs: list[Need]  # preconditions on the fields that the request refers to
+    hints: list[Hint]  # about likely mistakes in the filter
+    #: Matches undated records that satisfy the other conditions. None if the result does not depend on event time.
     undated: Condition | None
-    query_leaves: list[Leaf]  # without those of the other filters
-    may_read_all: bool  # the principal is not limited to streams
+    query_leaves: list[Leaf]  # from the query string only, excluding other filter options
+    may_read_all: bool  # the principal is not stream-limited
 
     @property
     def inspects_log(self) -> bool:
-        """Whether its hints on unknown fields and empty streams depend on records outside of the requested offsets."""
+        """Whether the unknown-field and empty-stream hints depend on records outside the requested offsets."""
         return bool(self.needs) or self.request.filter.streams.is_limited
 
     @property
     def uses_event_time(self) -> bool:
-        """Whether the answer can depend on the setting search.event_time."""
+        """Whether the result can depend on the search.event_time setting."""
         fields = {leaf.field for leaf in self.query_leaves if isinstance(leaf, HasValue | During)}
         fields.update(self.grouping.by, [self.grouping.time_field])
         return EVENT_TIME in fields or UNDATED in fields
 
 
 def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Question:
-    """Parse the query of a request. Raises BadRequest or Forbidden."""
+    """Parse and authorize a request's filter. Raises BadRequest or Forbidden."""
     match = request.filter
     streams = authorized_streams(principal, match.streams)
     condition = condition_of(match)
@@ -110,7 +110,7 @@ def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Quest
 
 
 def _authorize_condition(principal: Principal, condition: Condition) -> None:
-    """Raise Forbidden if the condition asks for an id or a stream that the principal cannot read."""
+    """Raise Forbidden if the condition selects an ID or stream that the principal cannot read."""
     for leaf, is_negated in signed_leaves_of(condition):
         if is_negated:
             continue
@@ -135,7 +135,7 @@ def _is_arrival_range(leaf: Leaf) -> bool:
 
 
 def _needs_shown(response: Response, question: Question) -> set[Need]:
-    """Return the needs that some record meets, as this response proves."""
+    """Return the preconditions that the matches in this response are known to satisfy."""
     if isinstance(response, pb.CountResponse):
         columns = zip(question.grouping.by, ("value", "second_value"), strict=False)
         with_values = [field for field, column in columns if any(row.HasField(column) for row in response.rows)]
@@ -153,7 +153,7 @@ def _needs_shown(response: Response, question: Question) -> set[Need]:
 
 
 def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, *, shown: set[Need]) -> None:
-    """Set the hints and the unknown fields of an explanation, except for the needs that its answer shows."""
+    """Set the explanation's hints and unknown fields, omitting the preconditions in ``shown``."""
     unmet_needs = set(unmet.needs)
     type_hints = []
     unknown = {}
@@ -180,7 +180,7 @@ def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, 
 
 
 class Answers:
-    """Answers questions from this node's log."""
+    """Executes search requests against this node's log."""
 
     def __init__(
         self, runtime: Runtime, reader: LogReader, index: SearchIndex, pool: ProcessPool, limits: SearchLimits
@@ -188,30 +188,30 @@ class Answers:
         self._runtime = runtime
         self._event_time_fields = index.settings.event_time
         self._searching = Searching(runtime, reader, index, pool, limits)
-        # A page may need only a few of the offsets that the search for undated records passes, so that one is short.
+        # Keep the search for undated records short, because the page may cover only a few of the same offsets.
         brief = replace(
             limits,
             call_work=limits.call_work // 4,
             limited_offsets=max(1, limits.limited_offsets // 4),
         )
         self._brief_searching = Searching(runtime, reader, index, pool, brief)
-        # The records of a small stream can be far back, and one call can need a dozen of these searches.
+        # A small stream's records can be far back in the log, and one request may need a dozen of these searches.
         far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
         self._recent_fields = RecentFields(runtime, self._searching.with_limits(far))
 
     async def question(self, request: ReadRequest, principal: Principal, share: Share) -> Question:
-        """Return the question of a request. Raises BadRequest or Forbidden."""
+        """Parse and authorize a request. Raises BadRequest or Forbidden."""
         match = request.filter
         chars = sum(map(len, [match.id, match.author, *match.headers, *match.headers.values()]))
-        # The first query loads the parser, and the first text Unicode's tables.
+        # Parsing can block the event loop, because the parser and the Unicode tables are loaded on first use.
         if match.query or match.texts or chars > MAX_QUERY_CHARS:
             return await in_thread(self._runtime, partial(question_of, request, principal), share.principal)
         return question_of(request, principal)
 
     async def fill(self, response: Response, question: Question, offsets: range, share: Share) -> range:
-        """Answer for the first of these offsets, and return the offsets that are left.
+        """Fill the response from a prefix of ``offsets``, and return the remaining offsets.
 
-        ``share`` is the call's part of the memory quota. It then holds the size of the response. Raises ServiceError.
+        On return, ``share`` holds a memory reservation for the response. Raises ServiceError.
         """
         request = question.request
         if question.uses_event_time:
@@ -248,15 +248,15 @@ class Answers:
             )
             filler, left = await collect(filler)
             filler.write(response)
-        if unmet.needs:  # the answer may have older records than those that were checked
+        if unmet.needs:  # the response may include records older than those checked
             _write_hints(response.explanation, question, unmet, shown=_needs_shown(response, question))
         share.give(-response.ByteSize())  # a negative size takes from the quota without waiting
         return range(left.start, offsets.stop, offsets.step)
 
     def _check_same_event_time(self) -> None:
-        """Raise Unavailable if another node would give events other times.
+        """Raise Unavailable if another node has a different search.event_time setting.
 
-        A node that is down counts, too: it may have answered the first part of this question.
+        This includes nodes that are down, because they may have served earlier pages of the same search.
         """
         if others := self._runtime.monitor.nodes_that_differ(EVENT_TIME_GROUP):
             raise Unavailable(
@@ -266,10 +266,10 @@ class Answers:
             )
 
     async def _with_empty_stream_hint(self, question: Question, share: Share) -> Question:
-        """Add a hint if the filter names a stream without records. Nobody creates a stream, so a typo is no error."""
+        """Add a hint if the filter names an empty stream. Streams are implicit, so a typo cannot be rejected."""
         named = question.request.filter.streams
         if named.is_limited:
-            with suppress(Unavailable, OffsetExpired):  # as for the needs
+            with suppress(Unavailable, OffsetExpired):  # see _unmet_needs
                 if stream := await self._recent_fields.first_empty_stream(named, share):
                     text = f"stream {stream} contains no committed records; check the stream name"
                     hint = HintCode.EMPTY_STREAM.hint(text, stream=stream)
@@ -280,14 +280,14 @@ class Answers:
     async def _unmet_needs(self, question: Question, share: Share) -> Unmet:
         unmet = Unmet()
         if question.needs:
-            # Damaged or dropped records outside of the question's range must not cost the answer.
+            # Corrupt or expired records outside the requested range must not fail the request.
             with suppress(Unavailable, OffsetExpired):
                 unmet = await self._recent_fields.unmet(question.needs, question.streams, share)
             share.give(share.held_bytes)
         return unmet
 
     async def _explain(self, explanation: pb.Explanation, question: Question, offsets: range, share: Share) -> range:
-        """Fill the explanation, and return the first offsets, for which it is complete."""
+        """Fill the explanation, and return the prefix of ``offsets`` for which it is valid."""
         explanation.query = question.canonical
         explanation.streams.extend(question.streams.patterns)
         explanation.clock = CLOCK_NUMBERS[question.request.filter.clock]

@@ -1,4 +1,4 @@
-"""What a call makes of its matches: a page of records, counts, or a summary of their fields.
+"""Collect a request's matches into a page of records, counts or a field summary.
 
 Each collector bounds its own size, so that its response stays below gRPC's default limit of 4 MiB.
 """
@@ -22,33 +22,33 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.periods import period_start_ms
 from replicad.wire.public import PAGE_BYTES, Page, set_record
 
-ENOUGH_BYTES = 128 << 10  # a response of this size is sent: the memory quota does not cover it while it is filled
-#: Replaces it for pages that are limited to streams. They end in mid-read, and would waste most of each read otherwise.
+ENOUGH_BYTES = 128 << 10  # send a response at this size, because the memory quota does not cover partial ones
+#: The threshold for stream-limited pages. They end in mid-read, so a lower one would waste most of each read.
 LIMITED_PAGE_BYTES = 1 << 20
-MAX_TALLY_BYTES = 3 << 19  # two of this size still fit into a response, which has one and adds another
-ROW_BYTES = 32  # of a count or a field in a response, apart from its texts
+MAX_TALLY_BYTES = 3 << 19  # two merged tallies of this size still fit in a response
+ROW_BYTES = 32  # the encoded size of a count or field row, excluding its strings
 MAX_BY = 2
 EXAMPLE_CHARS = 64
 
 
 class Collector(ABC):
-    """Takes the matches of one call, in the order of the search."""
+    """Receives the matches of one request, in search order."""
 
     @abstractmethod
     def add(self, event: Event) -> bool:
-        """Take a match, or return False if it must wait for the next call."""
+        """Add a match, or return False if it must be left for the next request."""
 
     @property
     @abstractmethod
     def has_enough(self) -> bool:
-        """Whether the call should read no more."""
+        """Whether the request should stop searching."""
 
 
 class PageFiller(Collector):
     """Adds at most ``limit`` records to a page.
 
-    ``first_offset`` is where the page begins. An oversized record fits only there, so that a client which cannot
-    receive it knows its offset.
+    ``first_offset`` is where the page starts. An oversized record is accepted only at that offset, so that a client
+    that cannot receive the page knows which record is responsible.
     """
 
     def __init__(self, page: Page, *, limit: int, first_offset: int, is_limited: bool = False) -> None:
@@ -83,10 +83,10 @@ class PageFiller(Collector):
 
 @dataclass(frozen=True, slots=True)
 class Grouping:
-    """What tells the rows of a count apart: the values of fields, and buckets of time. Raises BadRequest."""
+    """The fields and time interval by which a count is grouped. Raises BadRequest."""
 
     by: tuple[str, ...] = ()
-    every_ms: int = 0  # 0: one bucket
+    every_ms: int = 0  # 0 disables grouping by time
     time_field: str = TIME
 
     def __post_init__(self) -> None:
@@ -106,15 +106,15 @@ class Grouping:
         return (*self.by, self.time_field) if self.every_ms else self.by
 
     def bucket_of(self, time_ms: int) -> int:
-        """Return when the bucket with this time begins."""
+        """Return the start of the bucket that contains this time."""
         return period_start_ms(time_ms, every_ms=self.every_ms)
 
 
 class TooManyRows(Exception):
-    """A tally does not fit into a response. It is incomplete then."""
+    """A tally has outgrown the response size limit and is incomplete."""
 
 
-_RowKey = tuple[int, tuple[str | None, ...]]  # the bucket, and a value of each field; None if the record has none
+_RowKey = tuple[int, tuple[str | None, ...]]  # the time bucket and one value per field (None if absent)
 
 
 def _row_bytes(key: _RowKey) -> int:
@@ -132,7 +132,7 @@ class Tally(Collector):
         self._counts: dict[_RowKey, int] = {}
 
     def add(self, event: Event) -> bool:
-        """Raises BadRequest if this record alone has too many rows."""
+        """Count a match. Raises BadRequest if this record alone produces too many rows."""
         if self.has_enough:
             return False
         grouping = self.grouping
@@ -161,7 +161,7 @@ class Tally(Collector):
         return other
 
     def merge(self, other: Tally) -> None:
-        """Add the counts of other records. Call it only until this tally has enough."""
+        """Add another tally's counts. Call this only while ``has_enough`` is false."""
         self.total += other.total
         for key, count in other._counts.items():
             self._increment(key, count)
@@ -195,7 +195,7 @@ class Tally(Collector):
 
 
 class FieldSummary(Collector):
-    """Notes the fields of at most ``limit`` records, except the own ones."""
+    """Summarizes the fields of at most ``limit`` records, excluding built-in fields."""
 
     def __init__(self, limit: int) -> None:
         self.counts = Counter[str]()
@@ -229,7 +229,7 @@ class FieldSummary(Collector):
 
 
 class FirstMatch(Collector):
-    """Ends the search before its first match, and notes which of some further conditions that record meets."""
+    """Stops the search at its first match, and stores which of ``conditions`` that record satisfies."""
 
     def __init__(self, conditions: Sequence[Condition] = ()) -> None:
         self._conditions = conditions
@@ -247,7 +247,7 @@ class FirstMatch(Collector):
 
 
 class AnyMatch(Tally):
-    """Finds out whether any record matches. It counts, because the index can do that without a read."""
+    """Determines whether any record matches. It uses a count, which the index can provide without reading records."""
 
     def __init__(self) -> None:
         super().__init__(Grouping())

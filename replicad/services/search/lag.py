@@ -1,13 +1,13 @@
-"""Decide from the lag of the search index when the indexer must hurry, and when an operator must act. No I/O.
+"""Track the search index's lag to decide when to speed up indexing and when to report a problem. Performs no I/O.
 
-The *lag* is the number of committed records that the index lacks. Each search must read them all.
+The lag is the number of committed records that are not indexed, and that searches therefore have to scan.
 
-Indexing competes with posts for the processor. A *burst* of posts keeps its rate, and is indexed afterwards. A steady
-load has no afterwards, so it must pay for its index: the indexer hurries whenever the lag is above its *target*.
-For that, a record that takes long to index counts as several. The records just indexed show what to expect.
+Indexing competes with posts for the CPU. A short burst of posts runs at full speed and is indexed afterward. Sustained
+load leaves no time to catch up, so the indexer gets more CPU time if the lag stays above a target. The target is lower
+if recent records were expensive to index.
 
-A high lag alone is no problem. The index is built again after a restore, and in part after a crash and with each
-scrub. The lag then is high, but it falls. So the problem is a high lag that does not fall.
+A high lag is normal while the index is being rebuilt, for example after a restore. It is therefore reported as a
+problem only if it is not decreasing.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ import math
 from replicad.config.tuning import Tuning
 from replicad.core.health import Problem, Reason
 
-BURST_S = 30.0  # the lag may be above its target for so long before the indexer hurries
-RECORD_S = 100e-6  # a record that takes longer to index counts as more than one
-MEMORY_S = 0.5  # after so much more indexing, the cost of earlier records counts half
-PERIOD_S = 300.0  # between two comparisons of a high lag
-BAD_PERIODS = 2  # in a row make a problem; the lag also rises in the one in which a check deletes files
+BURST_S = 30.0  # how long the lag may exceed its target before indexing speeds up
+RECORD_S = 100e-6  # records that take longer than this to index lower the target proportionally
+MEMORY_S = 0.5  # the half-life of the average indexing cost, in CPU time
+PERIOD_S = 300.0  # the interval at which a high lag is compared with its previous value
+BAD_PERIODS = 2  # consecutive periods without progress; one is not enough, because deleting a split raises the lag
 
 
 class IndexLag:
-    """The lag and its recent history. Times are by the monotonic clock."""
+    """The lag and its recent history. All times are monotonic."""
 
     def __init__(self, tuning: Tuning) -> None:
         self._tuning = tuning
         self._records = 0
-        self._recent_records = 0.0  # that were indexed
-        self._recent_s = 0.0  # their processor time
+        self._recent_records = 0.0  # a decaying count of indexed records
+        self._recent_s = 0.0  # the CPU time spent on them
         self.must_hurry = False
         self._burst_ends_at = math.inf
         self._period_began_at = -math.inf
@@ -39,19 +39,19 @@ class IndexLag:
         self._bad_periods = 0
 
     def note_indexed(self, records: int, *, used_s: float) -> None:
-        """Note the processor time that it took to index some records."""
+        """Record the CPU time spent indexing some records."""
         kept = 0.5 ** (used_s / MEMORY_S)
         self._recent_records = kept * self._recent_records + records
         self._recent_s = kept * self._recent_s + used_s
 
     def observe(self, records: int, *, now: float, is_in_sync: bool) -> None:
-        """Note the current lag. ``is_in_sync`` is False while the node still copies the log from the master."""
+        """Record the current lag. ``is_in_sync`` is False while the node is catching up with the master."""
         self._records = records
         self._follow_burst(now)
         self._follow_trend(now, is_in_sync=is_in_sync)
 
     def problem(self, *, node: str, lacks_space: bool) -> Problem | None:
-        """Return the problem, if there is one. ``lacks_space`` says that the indexer waits for space on the disk."""
+        """Return the current problem, if any. ``lacks_space`` means that indexing is paused for lack of disk space."""
         if lacks_space and self._is_high:
             cause = "has stopped because the disk is nearly full"
             remedy = f"free space on {node}; see docs/operate/disk-space.md"
@@ -65,7 +65,7 @@ class IndexLag:
 
     @property
     def _is_high(self) -> bool:
-        """Whether the lag is well above the target, around which it moves under a steady load."""
+        """Whether the lag is well above the target, around which it fluctuates under sustained load."""
         return self._records > 2 * self._tuning.index_lag_records
 
     def _follow_burst(self, now: float) -> None:
@@ -74,7 +74,7 @@ class IndexLag:
         if self._records > target:
             self._burst_ends_at = min(self._burst_ends_at, now + BURST_S)
         elif self._records < target / 2:
-            # Not already at the target: a steady load would count as a new burst each time the indexer reaches it.
+            # Without this hysteresis, sustained load would count as a new burst whenever the lag reached the target.
             self._burst_ends_at = math.inf
         self.must_hurry = self._records > target and now >= self._burst_ends_at
 
@@ -82,7 +82,7 @@ class IndexLag:
         if self._is_high and now < self._period_began_at + PERIOD_S:
             return
         has_fallen = self._records < self._records_before_period
-        # A node copies a log faster than it indexes it, but that ends by itself.
+        # Catch-up replication outpaces indexing, but only temporarily.
         if self._is_high and not has_fallen and is_in_sync:
             self._bad_periods += 1
         else:

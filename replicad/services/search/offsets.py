@@ -23,7 +23,7 @@ def cut_at_multiples(offsets: range, count: int) -> Iterator[range]:
 def part_within(offsets: range, start: int, stop: int) -> tuple[range, range]:
     """Split ascending or descending offsets at the first one that is not in ``range(start, stop)``.
 
-    For example, 7 6 5 4 3 with the bounds 5 and 10 gives 7 6 5, and 4 3.
+    For example, [7, 6, 5, 4, 3] with start 5 and stop 10 is split into [7, 6, 5] and [4, 3].
     """
     if not start <= offsets.start < stop:
         return offsets[:0], offsets

@@ -1,9 +1,9 @@
-"""Rule out the records of a block by their bytes, before any is decoded.
+"""Rule out records by searching a block's raw bytes before decoding it.
 
-A *needle* is a string that a match must contain. ``bytes.find`` looks for it in a whole column of the block, which is
-many times as fast as a test of each record. The prefilter may pass a record that does not match, but never the reverse.
+A *needle* is a string that every match must contain. Searching an entire column of the block with ``bytes.find`` is
+much faster than testing each record. The prefilter allows false positives, but never false negatives.
 
-Each condition becomes a *sieve*: a function that gets the indexes of some records, and returns those that may match.
+Each condition compiles to a *sieve*: a function that takes record indexes and returns those that may match.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from replicad.query.scanning import end_step
 from replicad.query.values import Equals
 from replicad.query.words import is_plain
 
-MAX_NEEDLES = 4  # only the longest of a condition are used, because each costs a pass over the block
+MAX_NEEDLES = 4  # per condition; only the longest are used, because each costs a pass over the block
 
 _HAS_SHORT_ESCAPE = re.compile(rb'["\\/\x00-\x1f]').search  # JSON escapes all other characters only as \uXXXX
 
 
 class BlockBytes:
-    """A block, with the borders of its ids, headers and payloads. Raises ValueError if it is malformed.
+    """A block and the boundaries of its IDs, headers and payloads. Raises ValueError if it is malformed.
 
-    The records of other streams, and those outside of ``offsets``, are emptied first. No later step can then take
-    longer because of their content.
+    Records in other streams or outside ``offsets`` are blanked first, so that their content cannot affect the timing
+    of later steps.
 
     Attributes:
-        included: The indexes of the records that are left.
+        included: The indexes of the remaining records.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class BlockBytes:
         self._for_words: tuple[bytes, set[int]] | None = None
 
     def for_words(self) -> tuple[bytes, set[int]]:
-        """Return the content in lower case, and the payloads that can have words which are not among their bytes."""
+        """Return the lowercased content, and the indexes of payloads whose words may not appear in it literally."""
         if self._for_words is None:
             content = self.content
             borders = self.payloads
@@ -69,14 +69,14 @@ class BlockBytes:
         return self._for_words
 
 
-Indexes = Sequence[int]  # of records in a block, ascending
+Indexes = Sequence[int]  # ascending record positions within a block
 Sieve = Callable[[BlockBytes, Indexes], Indexes]
 
 
 def _in_streams(block: EncodedBlock, streams: Streams) -> Indexes:
     if not streams.is_limited:
         return range(block.count)
-    prefixes = tuple(map(str.encode, streams.id_prefixes))  # they rule out most other ids at less cost
+    prefixes = tuple(map(str.encode, streams.id_prefixes))  # a cheap test that rules out most other IDs
     return [
         index
         for index, record_id in enumerate(block.ids())
@@ -85,7 +85,7 @@ def _in_streams(block: EncodedBlock, streams: Streams) -> Indexes:
 
 
 def sieve_of(condition: Condition) -> Sieve:
-    """Return the sieve that passes all records that match the condition."""
+    """Return a sieve that passes at least the records that match the condition."""
     sieve: Sieve = _pass_all
     match condition:
         case And(parts):
@@ -95,10 +95,10 @@ def sieve_of(condition: Condition) -> Sieve:
         case HasText(test) if test.needles():
             sieve = partial(_with_words, _longest(test.needles()))
         case HasId(record_id):
-            # A matching id is this id itself, or begins with its name as a source's key.
+            # A matching ID either equals this one or, for a log shipper event, starts with the name derived from it.
             sieve = partial(_in_ids, _encoded([commonprefix([record_id, name_of(record_id)])]))  # noqa: RUF071 - no paths
         case HasValue(field, Equals(value)) if field.startswith(HEADER_PREFIX):
-            with suppress(ValueError):  # no record can have this header, as the condition will find
+            with suppress(ValueError):  # the header is invalid, so the condition itself rejects every record
                 sieve = partial(_in_headers, [encode_headers({field.removeprefix(HEADER_PREFIX): value})])
         case HasValue(field) if field == AUTHOR:
             sieve = partial(_by_author, condition)
@@ -116,20 +116,20 @@ def _field_sieve(field: str, in_value: Sequence[str]) -> Sieve:
     needles = _encoded(in_value)
     if field in (ID, STREAM):
         return partial(_in_ids, needles)
-    # A dot may stand between two keys or in one. The text after the last one is in a key in both cases.
+    # A dot can separate two keys or be part of one. Either way, the text after the last dot appears in a key.
     needles += _encoded([field.rpartition(".")[2]])
     in_headers = partial(_in_headers, needles)
     if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
     escape = b"\\" if any(map(_HAS_SHORT_ESCAPE, needles)) else b"\\u"
     sieves = [in_headers, partial(_in_payloads, needles), partial(_in_payloads, [escape])]
-    if field == field.upper():  # a field of the journal, whose value may be an array of its bytes
+    if field == field.upper():  # possibly a journal field, whose value can be encoded as a byte array
         sieves += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
     return partial(_through_any, sieves)
 
 
 def _encoded(texts: Iterable[str]) -> list[bytes]:
-    """Return the needles for these texts. In a field, the replacement character can stand for any invalid bytes."""
+    """Convert strings to needles, splitting at replacement characters because they can stand for any invalid bytes."""
     return _longest(piece.encode() for text in texts for piece in text.split("\N{REPLACEMENT CHARACTER}"))
 
 
@@ -187,7 +187,7 @@ def _by_time(times: range, block: BlockBytes, indexes: Indexes) -> Indexes:
 
 
 def _containing(needles: Sequence[bytes], content: bytes, borders: Sequence[int], indexes: Indexes) -> Indexes:
-    """Return those of the indexes whose values have all needles. Value i is from ``borders[i]`` to the next border."""
+    """Return the indexes whose values contain all needles. Value i is ``content[borders[i] : borders[i + 1]]``."""
     for needle in needles:
         end_step()
         if content.find(needle, borders[0], borders[-1]) < 0:  # the usual case in a scan

@@ -1,10 +1,10 @@
-"""Find out which fields of a query no recent record has, and which fields the caller may have meant.
+"""Detect query fields that occur in no recent record, and suggest similar names.
 
-A misspelled field matches nothing, and under NOT everything, so its answer looks like any other. The node therefore
-searches the newest records for each field. It remembers the results, because each page of a list asks again.
+A misspelled field matches nothing, or everything under NOT, and the result still looks valid. The node therefore
+searches the newest records for each field. It caches the outcome, because every page of a listing repeats the check.
 
-A question that is limited to streams learns only from their records. A small stream may have none among the newest of
-the log, so all its records count as recent. A stream without any record may be misspelled, too.
+A stream-limited search considers only records in its streams. All of them count as recent, because a small stream may
+have none near the end of the log. Empty streams are detected too, since their names may be misspelled.
 """
 
 from __future__ import annotations
@@ -26,35 +26,35 @@ from replicad.services.search.collectors import AnyMatch, FieldSummary, FirstMat
 from replicad.services.search.searching import Searching
 from replicad.services.search.threads import in_thread
 
-RECENT_RECORDS = 1 << 18  # fewer count if they are not indexed yet: one search does a bounded amount of work
-MAX_REMEMBERED = 3072  # needs; a condition has up to three
-MAX_STREAM_SETS = 256  # for which needs are remembered; callers choose them
-SAMPLES = 8  # blocks of the recent records from which similar names come
+RECENT_RECORDS = 1 << 18  # fewer are checked if they are unindexed, because each search does bounded work
+MAX_REMEMBERED = 3072  # cached preconditions; each condition has up to three
+MAX_STREAM_SETS = 256  # limits the cache, because callers can choose arbitrary sets
+SAMPLES = 8  # the number of recent blocks sampled for similar names
 MAX_SIMILAR = 3
-MIN_SIMILAR_CHARS = 3  # a shorter name is a part of too many others
-COMPARE_AFTER_RECORDS = RECENT_RECORDS // SAMPLES  # or when the log has doubled, similar names are chosen again
-# A comparison takes quadratic time, and writers choose the names.
-COMPARED_FIELDS = 4  # of a query
+MIN_SIMILAR_CHARS = 3  # a shorter name is a substring of too many others
+COMPARE_AFTER_RECORDS = RECENT_RECORDS // SAMPLES  # suggestions are refreshed after this, or when the log doubles
+# These limits are needed because comparing names takes quadratic time, and writers control the names.
+COMPARED_FIELDS = 4  # per query
 COMPARED_NAMES = 500
 COMPARED_CHARS = 64
 
 
 class Unmet(NamedTuple):
-    """The needs that none of the newest records meets."""
+    """The preconditions that no recent record satisfies."""
 
     needs: Sequence[Need] = ()
     searched_records: int = 0
-    similar: Mapping[str, Sequence[str]] = {}  # by the field. For an object, these are fields inside it.
+    similar: Mapping[str, Sequence[str]] = {}  # suggestions by field; for an object, its nested fields
 
 
 class _Absence(NamedTuple):
     searched: range = range(0)  # none of these records has the field
     similar: Sequence[str] = ()
-    compared_size: int = 0  # of the log when the similar names were chosen
+    compared_size: int = 0  # the log size when the suggestions were computed
 
 
 class RecentFields:
-    """What this node has found out about the fields that queries have named."""
+    """Checks and caches whether queried fields and streams occur in this node's log."""
 
     def __init__(self, runtime: Runtime, searching: Searching) -> None:
         self._runtime = runtime
@@ -62,14 +62,14 @@ class RecentFields:
         self._by_streams: dict[Streams, _FieldsOfStreams] = {}
 
     async def unmet(self, needs: Sequence[Need], streams: Streams, share: Share) -> Unmet:
-        """Return the needs that no recent record of these streams meets. Raises ServiceError."""
+        """Return the preconditions that no recent record in these streams satisfies. Raises ServiceError."""
         return await self._fields_of(streams).unmet(needs, share)
 
     async def first_empty_stream(self, streams: Streams, share: Share) -> str:
         """Return a pattern that is known to match no committed record, or "". Raises ServiceError."""
         for pattern in streams.patterns:
             has_records = await self._fields_of(Streams.of([pattern])).has_records(share)
-            if has_records is None:  # the search has used up the work of a call
+            if has_records is None:  # the search reached its per-request limit
                 break
             if not has_records:
                 return pattern
@@ -85,7 +85,7 @@ class RecentFields:
 
 
 class _FieldsOfStreams:
-    """Remembers whether one set of streams has records, and which needs they meet."""
+    """Caches whether one set of streams contains records, and which preconditions they satisfy."""
 
     def __init__(self, runtime: Runtime, searching: Searching, streams: Streams) -> None:
         self._runtime = runtime
@@ -93,16 +93,16 @@ class _FieldsOfStreams:
         self._collect = partial(searching.collect, streams=streams)
         self._seen_at: dict[Need, int] = {}  # the offset of a record with the field
         self._absences: dict[Need, _Absence] = {}
-        self._begin_with_records = -1  # the begin of the log when it was seen to have records of these streams
-        self._empty_below = 0  # no kept record below this offset is in them
+        self._begin_with_records = -1  # the log's start offset when these streams were last found to be non-empty
+        self._empty_below = 0  # these streams contain no retained record below this offset
 
     @property
     def remembered(self) -> int:
-        """The number of needs with a result."""
+        """The number of cached preconditions."""
         return len(self._seen_at) + len(self._absences)
 
     async def has_records(self, share: Share) -> bool | None:
-        """Return whether the streams have a committed record; None if one search cannot tell. Raises ServiceError."""
+        """Return whether the streams contain a committed record, or None if still unknown. Raises ServiceError."""
         begin = self._runtime.store.begin
         if self._begin_with_records == begin:
             return True
@@ -115,7 +115,7 @@ class _FieldsOfStreams:
         return None if left else False
 
     async def unmet(self, needs: Sequence[Need], share: Share) -> Unmet:
-        """Return the needs that no recent record meets. Raises ServiceError."""
+        """Return the preconditions that no recent record satisfies. Raises ServiceError."""
         size = await self._runtime.visible_size("committed")
         recent = range(self._runtime.store.begin, size)
         if not self._is_limited:
@@ -124,8 +124,8 @@ class _FieldsOfStreams:
         if not missing:
             return Unmet()
         absences = {need: self._absences.get(need, _Absence()) for need in missing}
-        # A search can end early, at its limit of work. So first come the new records, and then the older ones that
-        # earlier searches have not reached.
+        # A search can stop early at its work limit, so check new records first, and then any older ones that previous
+        # searches did not reach.
         known_start = max(recent.start, *(absence.searched.start for absence in absences.values()))
         known_stop = max(known_start, min(absence.searched.stop for absence in absences.values()))
         missing, left = await self._search(missing, range(known_stop, size)[::-1], share)
@@ -139,7 +139,7 @@ class _FieldsOfStreams:
             field = need.field
             _, similar, compared_size = absences[need]
             if field not in similar_by_field and need in (HasField(field), need_of_value(field)):
-                # Not for each new record: a tail asks again and again.
+                # Refresh only occasionally, because a tail repeats this check for every page.
                 is_outdated = size - compared_size >= min(compared_size, COMPARE_AFTER_RECORDS)
                 if is_outdated and len(similar_by_field) < COMPARED_FIELDS:
                     if isinstance(need, HasField):
@@ -153,7 +153,7 @@ class _FieldsOfStreams:
         return Unmet(missing, len(searched), similar_by_field)
 
     async def _names_inside(self, parent: HasField, share: Share) -> list[str]:
-        """Return the first fields inside an object, from the record in which it was seen."""
+        """Return the first few nested fields of an object, from the record in which it was found."""
         offset = self._seen_at.get(parent)
         if offset is None:  # no record has it
             return []
@@ -161,7 +161,7 @@ class _FieldsOfStreams:
         return list(filter(parent.covers, summary.counts))[:MAX_SIMILAR]
 
     async def _search(self, needs: list[Need], offsets: range, share: Share) -> tuple[list[Need], range]:
-        """Remember the needs that the first records at these offsets meet. Return the others, and the offsets left."""
+        """Cache the preconditions satisfied in a prefix of ``offsets``. Return the others and the remaining offsets."""
         while needs and offsets:
             first, offsets = await self._collect(FirstMatch(needs), Or(tuple(needs)), offsets, share)
             if not first.has_enough:
@@ -171,7 +171,7 @@ class _FieldsOfStreams:
         return needs, offsets
 
     async def _sample_names(self, recent: range, share: Share) -> list[str]:
-        """Return the most frequent fields in blocks from all over the recent records. Sources often come in runs."""
+        """Return the most common field names. Samples are spread out, because a source's records tend to cluster."""
         counts = Counter[str]()
         newest_first = recent[::-1]
         distance = max(BLOCK_RECORDS, len(recent) // SAMPLES)
@@ -184,7 +184,7 @@ class _FieldsOfStreams:
 
 
 def similar_names(field: str, names: Sequence[str]) -> list[str]:
-    """Return the names that differ from the field in case, by an "@", in the keys around it, or by a typing error."""
+    """Return the names that differ from the field in case, by an "@", in their parent or child keys, or by a typo."""
     wanted = field.removeprefix(HEADER_PREFIX)[:COMPARED_CHARS].casefold()
     by_folded = {name.casefold(): name for name in names if name != field}
     with_key = sorted((name for name in by_folded if f".{wanted}." in f".{name}."), key=len)

@@ -33,7 +33,7 @@ INDEXING_PATIENCE = 10  # multiplies the hang timeout, because tantivy sends no 
 
 
 class SearchService(Service):
-    """Every node searches its own disk. Only a linearizable read needs the master."""
+    """Serves searches from this node's copy of the log. Only linearizable reads involve the master."""
 
     METRICS = (
         Metric("indexed_records", "Records in this node's search index. Searches scan any other committed records."),
@@ -110,15 +110,15 @@ class SearchService(Service):
     async def _answer(
         self, call: Call, request: public.ReadRequest, response: pb.ListResponse | pb.CountResponse | pb.FieldsResponse
     ) -> bytes:
-        """Answer for the first offsets of the request, and say where the next call must continue."""
+        """Search a prefix of the requested range, and return a response with the offset at which to continue."""
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter, count_by=request.by)
         question = await self._answers.question(request, call.principal, call.share)
         try:
             response.size = await self._reader.readable_size(request.level, request.min_size)
         except NotMaster:
-            # This error makes the server forward the call to the master, and the call holds a part of the caller's
-            # memory until the answer. So first wait here, without that memory, until ``min_size`` records exist.
+            # This error forwards the request to the master, which ties up part of the caller's memory quota until the
+            # response arrives. Wait for ``min_size`` records here first, where waiting reserves no memory.
             await self._reader.readable_size("committed", request.min_size)
             raise
         response.begin = self._runtime.store.begin
@@ -132,7 +132,7 @@ class SearchService(Service):
 
         if request.newest_first:
             unsearched = await self._answers.fill(response, question, offsets[::-1], call.share)
-            response.next_offset = unsearched.start + 1  # the next call passes it as before_offset, which is exclusive
+            response.next_offset = unsearched.start + 1  # the next request's before_offset, which is exclusive
             searched = range(response.next_offset, stop)
         else:
             unsearched = await self._answers.fill(response, question, offsets, call.share)
@@ -142,7 +142,7 @@ class SearchService(Service):
         response.stale = self._reader.is_stale(request.level)
         if isinstance(response, pb.ListResponse):
             _trace_page(call, response)
-        else:  # the index counts records without telling their offsets
+        else:  # the index counts records without reporting their offsets
             call.trace.returned(response.total, [searched], only_system=False)
         return response.SerializeToString()
 
@@ -173,23 +173,23 @@ class SearchService(Service):
             call.share.give(call.share.held_bytes)
 
             has_more = await runtime.wait_for_size(request.level, offset + 1, TAIL_HEARTBEAT_S)
-            # Readers see a commit only when it is on disk. With a full disk, the wait above returns at once although
-            # nothing new is readable, and this loop would spin.
+            # A commit becomes visible only once it is on disk. If the disk is full, the wait above returns immediately
+            # even though nothing new is readable, so sleep to avoid a busy loop.
             if has_more and await runtime.visible_size(request.level) <= offset:
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
 
 
 def _trace_page(call: Call, page: public.Page) -> None:
-    """Tell the audit which records the page has."""
+    """Report the page's records for read auditing."""
     only_system = all(record.id.startswith(RESERVED_ID_PREFIX) for record in page.records)
     call.trace.returned(len(page.records), _ranges_of(page), only_system=only_system)
 
 
 def _ranges_of(page: public.Page) -> Iterator[range]:
-    """Yield the offsets of a page that is not empty."""
+    """Yield the offset ranges of a non-empty page."""
     records = page.records
     lowest, highest = sorted((records[0].offset, records[-1].offset))
-    if highest - lowest + 1 == len(records):  # without a gap, as in an export
+    if highest - lowest + 1 == len(records):  # contiguous, as in an export
         yield range(lowest, highest + 1)
         return
     for record in records:

@@ -8,7 +8,7 @@ from tests.support.programs import ROOT
 
 PATTERNS = ("*.md", "docs/**/*.md", "ansible/**/README.md", "proto/**/*.proto", "replicad/**/*.py", "replicad/**/*.js")
 # These predate the glossary.
-EXEMPT = ("CHANGELOG.md", "docs/understand/adr/", "replicad/services/search/")
+EXEMPT = ("CHANGELOG.md", "docs/understand/adr/")
 REPLACEMENTS = {
     "the begin": "the start offset",
     "a retain record": "a retention record",
