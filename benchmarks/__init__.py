@@ -9,7 +9,7 @@ class Subcommand(NamedTuple):
 
 
 SUBCOMMANDS = {
-    "search": Subcommand("search", "query latency, compared with PostgreSQL and DuckDB (W10)"),
+    "search": Subcommand("search.command", "query latency and indexing cost on realistic events (W10)"),
     "indexing": Subcommand("indexing", "throughput including search indexing"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),

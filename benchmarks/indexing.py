@@ -1,6 +1,6 @@
-"""``python -m benchmarks indexing``: measure W9 throughput including search indexing.
+"""``python -m benchmarks indexing``: measure throughput including search indexing.
 
-Post W9 events to a three-node cluster, and measure their size on disk and the time until every node has indexed them.
+Post mixed events to three nodes, and measure their size on disk and the time until every node has indexed them.
 With --rate, post at a steady rate instead and print each node's index lag over time. With --highest, find the highest
 rate that every node's index can sustain.
 
@@ -12,19 +12,21 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 from time import perf_counter
 from typing import NamedTuple
 
 from benchmarks.command import DEFAULT_DIR
-from benchmarks.events import BATCH_EVENTS, new_events, through_the_library
+from benchmarks.events import BATCH_EVENTS
+from benchmarks.mixed_events import json_text, mixed_events
 from benchmarks.rig import Rig, own_rig
 from benchmarks.workloads import CONCERN
 from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.net import event_loop
 
-UNINDEXED = 100  # tolerated lag, because the last index block stays open
+UNINDEXED = 1100  # tolerated lag, because a node may leave about a thousand of the newest records unindexed
 POLL_S = 0.1  # interval between index status checks
 SAMPLES = 20  # lag samples per steady-load run
 
@@ -56,24 +58,25 @@ class _Progress(NamedTuple):
 
 
 def disk_usage(data_dir: Path) -> DiskUsage:
-    """Return a node's disk usage. Stop the node first so that all of its data has reached these files."""
-    index_bytes = sum(file.stat().st_size for file in (data_dir / "search").iterdir())
+    """Return a node's disk usage. Stop or restart the node first, so that all its data has reached these files."""
+    index_bytes = sum(file.stat().st_size for file in (data_dir / "search").rglob("*") if file.is_file())
     return DiskUsage((data_dir / "log.db").stat().st_size, index_bytes)
 
 
-async def burst(parent: Path, events: int) -> Burst:
+async def burst(parent: Path, events: Sequence[NewMessage]) -> Burst:
     """Post events at full speed to a new cluster under ``parent``, and wait for every node to index them."""
     with own_rig(parent) as rig:
         async with rig.client() as client:
-            posted = await through_the_library(client, events, warm_up=False)
-            acknowledged_at = perf_counter()
-            assert posted.messages == events, posted
+            started_at = perf_counter()
+            async for results in client.post_many(events, write_concern=CONCERN):
+                assert all(isinstance(result, Posted) for result in results), results
+            acknowledged_s = perf_counter() - started_at
             while max(await _lags(rig, client)) > UNINDEXED:  # noqa: ASYNC110 - no RPC waits for indexing
                 await asyncio.sleep(POLL_S)
-            waited_s = perf_counter() - acknowledged_at
+            indexed_s = perf_counter() - started_at
         assert rig.cluster is not None
         rig.cluster.stop()
-        return Burst(posted.seconds, posted.seconds + waited_s, disk_usage(rig.cluster.master.data_dir))
+        return Burst(acknowledged_s, indexed_s, disk_usage(rig.cluster.master.data_dir))
 
 
 async def steady_load(parent: Path, *, rate: int, seconds: float) -> None:
@@ -81,7 +84,7 @@ async def steady_load(parent: Path, *, rate: int, seconds: float) -> None:
     with own_rig(parent) as rig:
         async with rig.client() as client, rig.client() as observer, asyncio.TaskGroup() as tasks:
             tasks.create_task(_print_lags(rig, observer, seconds))
-            async for results in client.post_many(_paced_events(rate, seconds), write_concern=CONCERN):
+            async for results in client.post_many(_paced(_messages(), rate, seconds), write_concern=CONCERN):
                 assert all(isinstance(result, Posted) for result in results), results
 
 
@@ -93,6 +96,7 @@ async def highest_rate(parent: Path, *, seconds: float) -> float:
     progress: list[_Progress] = []
 
     async def events(rig: Rig, observer: AsyncClient) -> AsyncIterator[NewMessage]:
+        messages = _messages()
         sent = 0
         indexed = 0
         started_at = perf_counter()
@@ -101,7 +105,7 @@ async def highest_rate(parent: Path, *, seconds: float) -> float:
             indexed = max(indexed, slowest)  # the reported count dips while an index file is being closed
             progress.append(_Progress(perf_counter() - started_at, indexed))
             rate = max(1, int((MAX_LAG - (sent - indexed)) / FILL_S))
-            async for event in _paced_events(rate, STEP_S):
+            async for event in _paced(messages, rate, STEP_S):
                 sent += 1
                 yield event
 
@@ -114,13 +118,17 @@ async def highest_rate(parent: Path, *, seconds: float) -> float:
     return (last.indexed - first.indexed) / (last.passed_s - first.passed_s)
 
 
-async def _paced_events(rate: int, seconds: float) -> AsyncIterator[NewMessage]:
+def _messages() -> Iterator[NewMessage]:
+    return (NewMessage(json_text(event).encode()) for event in mixed_events())
+
+
+async def _paced(messages: Iterator[NewMessage], rate: int, seconds: float) -> AsyncIterator[NewMessage]:
     """Yield batches of events on a fixed schedule. Overdue batches are yielded immediately."""
     batch_events = min(BATCH_EVENTS, rate)
     due_at = perf_counter()
     ends_at = due_at + seconds
     while perf_counter() < ends_at:
-        for event in new_events(batch_events):
+        for event in islice(messages, batch_events):
             yield event
         due_at += batch_events / rate
         await asyncio.sleep(due_at - perf_counter())
@@ -170,4 +178,5 @@ def main(argv: list[str]) -> None:
         rate = event_loop.run(highest_rate(options.dir, seconds=options.seconds))
         print(f"sustainable rate: {rate:.0f} events per second")
     else:
-        _print_burst(event_loop.run(burst(options.dir, options.events)), options.events)
+        events = list(islice(_messages(), options.events))
+        _print_burst(event_loop.run(burst(options.dir, events)), options.events)

@@ -127,7 +127,7 @@ def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] |
         free = free_ports(3 * NODES)
         ports, mutual, metrics = free[:NODES], free[NODES : 2 * NODES] if tls else [], free[2 * NODES :]
         with (
-            _signals_interrupt(),
+            signals_interrupt(),
             DevCluster(
                 create(directory, ports=ports, mutual_ports=mutual, metrics_ports=metrics, settings=settings)
             ) as cluster,
@@ -173,7 +173,7 @@ async def _listening(address: str) -> None:
 
 
 @contextmanager
-def _signals_interrupt() -> Iterator[None]:
+def signals_interrupt() -> Iterator[None]:
     """Handle SIGTERM and SIGHUP like Ctrl-C, so that the nodes are stopped."""
     numbers = (signal.SIGTERM, signal.SIGHUP)
     before = {number: signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT)) for number in numbers}

@@ -19,13 +19,14 @@ from replicad.net import grpc_tuning
 
 grpc_tuning.tune(os.environ)  # use the same gRPC settings for the etcd client as for ours
 
-from benchmarks import search, wrk  # noqa: E402
+from benchmarks import wrk  # noqa: E402
 from benchmarks.others import chart, summary  # noqa: E402
 from benchmarks.others.etcd import Etcd  # noqa: E402
 from benchmarks.others.postgresql import PostgreSql  # noqa: E402
 from benchmarks.others.redis import Redis  # noqa: E402
 from benchmarks.others.replicad import Replicad  # noqa: E402
 from benchmarks.others.system import BenchmarkError, Results, Size, System  # noqa: E402
+from benchmarks.search.command import compare_with_postgresql  # noqa: E402
 from replicad.cli.tables import columns_text  # noqa: E402
 from replicad.errors import OperatorError  # noqa: E402
 
@@ -78,7 +79,7 @@ def _compare(systems: Sequence[System], options: argparse.Namespace) -> None:
     rows = [*summary.rate_rows(results), *summary.disk_rows(results, size.events)]
     if "W10" in workloads and PostgreSql.name in names:
         print(f"W10: loading {options.records} records", file=sys.stderr)
-        timings, _ = search.measure(options.dir, options.records)
+        timings = compare_with_postgresql(options.dir, options.records)
         rows += summary.search_rows(timings)
     markdown = summary.markdown(rows, names)
     print(markdown)

@@ -16,15 +16,14 @@ from benchmarks.indexing import DiskUsage
 from benchmarks.others.system import CALLERS, BenchmarkError, Measures, Result, Size, result_of, run, wait_until
 from replicad.dev import free_ports
 
-WORDS = "to_tsvector('simple', payload)"
-
+_WORDS = "to_tsvector('simple', payload)"
 _PROGRAMS = Path("/usr/lib/postgresql")  # Debian installs each version here, outside PATH
 _USER = "postgres"  # PostgreSQL refuses to run as root
 _TABLE = "CREATE TABLE log (number bigserial PRIMARY KEY, at timestamptz DEFAULT now(), payload bytea)"
 _EVENTS = "CREATE TABLE events (number bigserial PRIMARY KEY, id text UNIQUE, verb text, actor text, payload text)"
 _INSERT_EVENTS = "INSERT INTO events (id, verb, actor, payload) VALUES %s ON CONFLICT (id) DO NOTHING;\n"
 _INSERT = "INSERT INTO log (payload) VALUES (decode(repeat('78', 100), 'hex'));\n"
-_SEARCH_INDEXES = (f"CREATE INDEX by_words ON events USING gin ({WORDS})", "CREATE INDEX by_user ON events (actor)")
+_SEARCH_INDEXES = (f"CREATE INDEX by_words ON events USING gin ({_WORDS})", "CREATE INDEX by_user ON events (actor)")
 #: With default settings, page evictions, checkpoints and frequent small GIN merges would slow down bulk loads.
 _TUNING = "-c shared_buffers=512MB -c max_wal_size=8GB -c work_mem=64MB -c gin_pending_list_limit=16MB"
 
@@ -60,6 +59,10 @@ class Server(NamedTuple):
     port: int
     work: Path  # a directory writable by the server's user
 
+    @property
+    def pid(self) -> int:
+        return int((self.work / "0/postmaster.pid").read_text().split()[0])
+
     def command(self, program: str) -> list[str]:
         """Return the command line that connects a client program to this server."""
         return [str(self.programs / program), "-h", "127.0.0.1", "-p", str(self.port), "-U", _USER]
@@ -73,7 +76,7 @@ class Server(NamedTuple):
 
 @contextlib.contextmanager
 def primary(directory: Path, *, standbys: int) -> Iterator[Server]:
-    """Run a primary. If it has standbys, each commit waits for one of them. Raises BenchmarkError."""
+    """Run a new or existing primary. If it has standbys, each commit waits for one of them. Raises BenchmarkError."""
     programs, ports, work = _programs(), free_ports(1 + standbys), directory / "work"
     if programs is None:
         raise BenchmarkError("PostgreSQL is not installed")
@@ -89,7 +92,8 @@ def primary(directory: Path, *, standbys: int) -> Iterator[Server]:
         stack.callback(pg, "pg_ctl", number, "-m", "immediate", "stop")
 
     with contextlib.ExitStack() as stack:
-        pg("initdb", 0, "-A", "trust", "-U", _USER)
+        if not (work / "0").exists():
+            pg("initdb", 0, "-A", "trust", "-U", _USER)
         start(0)
         server = Server(programs, ports[0], work)
         for number in range(1, 1 + standbys):

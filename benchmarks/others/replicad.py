@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks import indexing, wrk
+from benchmarks.events import new_events
 from benchmarks.others.system import CONNECTIONS, PAYLOAD, Measures, Result, Size, run
 from replicad.net import event_loop
 
@@ -47,5 +48,5 @@ class Replicad:
 
 
 def _until_indexed(directory: Path, size: Size) -> Result:
-    burst = event_loop.run(indexing.burst(directory, size.events))
+    burst = event_loop.run(indexing.burst(directory, new_events(size.events)))
     return Result(size.events / burst.indexed_s, usage=burst.usage)

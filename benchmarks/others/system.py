@@ -91,24 +91,24 @@ async def closed_loop(posts: Sequence[Callable[[], Awaitable[None]]], seconds: f
     return result_of(latencies_s, time.perf_counter() - started_at)
 
 
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    """Wait until ``condition()`` is true. Raises BenchmarkError after START_S."""
-    end = time.monotonic() + START_S
+def wait_until(condition: Callable[[], bool], what: str, *, timeout_s: float = START_S) -> None:
+    """Wait until ``condition()`` is true. Raises BenchmarkError after ``timeout_s``."""
+    end = time.monotonic() + timeout_s
     while not condition():
         if time.monotonic() > end:
-            raise BenchmarkError(f"timed out after {START_S:g} s waiting for {what}")
+            raise BenchmarkError(f"timed out after {timeout_s:g} s waiting for {what}")
         time.sleep(0.05)
 
 
 @contextlib.contextmanager
-def servers(commands: Sequence[Sequence[str]], directory: Path) -> Iterator[None]:
+def servers(commands: Sequence[Sequence[str]], directory: Path) -> Iterator[list[subprocess.Popen[bytes]]]:
     """Run the commands for the duration of the context, logging their output to files in ``directory``."""
     started: list[subprocess.Popen[bytes]] = []
     try:
         for number, command in enumerate(commands, 1):
             with (directory / f"log-{number}").open("wb") as log:
                 started.append(subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, cwd=directory))
-        yield
+        yield started
     finally:
         for process in started:
             process.terminate()

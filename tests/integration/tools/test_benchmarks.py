@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import SUBCOMMANDS, wrk
+from benchmarks.others.postgresql import PostgreSql
 from replicad.dev import DevCluster, load
 from tests.support.commandline import CommandLine, read_lines
 from tests.support.waiting import PATIENCE_S
@@ -67,18 +68,28 @@ def test_a_steady_load_keeps_to_its_rate_and_prints_the_lag_of_each_node(tmp_pat
 
 
 @pytest.mark.slow
-def test_all_systems_return_same_search_results() -> None:
-    ran = CommandLine({}, module="benchmarks").run("search", "--records", "12000")  # PostgreSQL cannot read tmp_path
+@pytest.mark.skipif(bool(PostgreSql().missing()), reason="PostgreSQL is not installed")
+def test_replicad_and_postgresql_return_the_expected_search_results() -> None:
+    # Use the default directory, because PostgreSQL cannot read tmp_path.
+    ran = CommandLine({}, module="benchmarks").run("search", "--events=5000", "--runs=1", "--postgresql")
     assert ran.code == 0, ran.err
-    assert re.search(r"a rare field value +1 ", ran.out)
-    assert re.search(r"the top ten values with two filters +[1-9]", ran.out)
+    assert len(re.findall(r"\| [a-z-]+ \([1-9][\d,]*\) \|", ran.out)) == 12, ran.out
 
 
 @pytest.mark.slow
-def test_the_search_benchmark_asks_with_limited_tokens() -> None:
-    ran = CommandLine({}, module="benchmarks").run("search", "--records", "12000", "--streams", "10")
-    assert ran.code == 0, ran.err
-    assert re.search(r"a rare word( +[\d.]+ \(1\)){3}", ran.out)
+def test_search_data_is_reused_for_post_latency_and_limited_tokens(tmp_path: Path) -> None:
+    cli = CommandLine({}, module="benchmarks")
+    search = ("search", "--events=3000", "--streams=10", "--runs=1", f"--keep={tmp_path}")
+    latency = cli.run(*search, "--post-latency", "--seconds=0.2")
+    assert latency.code == 0, latency.err
+    assert "loading" in latency.err
+    assert "| Scan: p99 post latency" in latency.out
+
+    limited = cli.run(*search, "--limited", "--query=rare-id", "--query=rare-field")
+    assert limited.code == 0, limited.out + limited.err
+    assert "loading" not in limited.err
+    assert "| rare-id (1) |" in limited.out
+    assert re.search(r"rare-field \([23]\d\d\)", limited.out)  # about a tenth of the events
 
 
 def test_the_failover_benchmark_prints_the_pause_and_cleans_up(tmp_path: Path) -> None:

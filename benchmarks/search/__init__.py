@@ -1,0 +1,1 @@
+"""Workload W10: search and count realistic events on a single node."""
