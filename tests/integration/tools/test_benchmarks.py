@@ -79,7 +79,7 @@ def test_replicad_and_postgresql_return_the_expected_search_results() -> None:
 @pytest.mark.slow
 def test_search_data_is_reused_for_post_latency_and_limited_tokens(tmp_path: Path) -> None:
     cli = CommandLine({}, module="benchmarks")
-    search = ("search", "--events=3000", "--streams=10", "--runs=1", f"--keep={tmp_path}")
+    search = ("search", "--events=1500", "--streams=10", "--runs=1", f"--keep={tmp_path}")
     latency = cli.run(*search, "--post-latency", "--seconds=0.2")
     assert latency.code == 0, latency.err
     assert "loading" in latency.err
@@ -89,7 +89,7 @@ def test_search_data_is_reused_for_post_latency_and_limited_tokens(tmp_path: Pat
     assert limited.code == 0, limited.out + limited.err
     assert "loading" not in limited.err
     assert "| rare-id (1) |" in limited.out
-    assert re.search(r"rare-field \([23]\d\d\)", limited.out)  # about a tenth of the events
+    assert re.search(r"rare-field \(1\d\d\)", limited.out)  # about a tenth of the events
 
 
 def test_the_failover_benchmark_prints_the_pause_and_cleans_up(tmp_path: Path) -> None:
