@@ -71,7 +71,7 @@ class IndexBuilder:
             return self._step(batch)
         except Exception as exc:
             start = batch.offsets.start
-            if isinstance(exc, ProcessFailed):
+            if isinstance(exc, ProcessFailed) and self._batch is not None:  # otherwise it has not seen any records
                 self._failures[start] = self._failures.get(start, 0) + 1
                 if start not in self._lost:
                     self._lost = range(start, batch.next_offset + 1)
@@ -94,9 +94,10 @@ class IndexBuilder:
             gaps.pop()
         if not gaps:
             return None
-        gap = gaps[-1]  # recent records are searched most often
+        gap = gaps[-1]  # new records take precedence over rebuilding old splits
         base = next((split for split in self._index.splits if split.offsets.stop == gap.start), None)
-        if base is not None and self._is_full(base):
+        # Repeated failures may be caused by merging with the base.
+        if base is not None and (self._is_full(base) or self._failures.get(gap.start, 0) >= MAX_FAILURES - 1):
             base = None
         room = limits.split_records - (len(base.offsets) if base else 0)
         return _Batch(base, gap[: min(room, limits.batch_records)], gap.start, time.monotonic() + limits.batch_s)
@@ -104,7 +105,10 @@ class IndexBuilder:
     def _is_worth_a_commit(self, backlog: range, min_backlog: int) -> bool:
         if len(backlog) < min_backlog:
             return False
-        return len(backlog) >= self._limits.min_records or contents_bytes(self._read(backlog)) >= BLOCK_BYTES
+        # Stream-limited tokens see the indexed size rounded down to such a multiple. Reaching one must therefore depend
+        # only on offsets, and not on record sizes.
+        reaches_multiple = backlog.stop // self._limits.min_records > backlog.start // self._limits.min_records
+        return reaches_multiple or contents_bytes(self._read(backlog)) >= BLOCK_BYTES
 
     def _is_full(self, split: Split) -> bool:
         return len(split.offsets) >= self._limits.split_records or split.size_bytes >= self._limits.split_bytes

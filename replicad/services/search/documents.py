@@ -51,9 +51,10 @@ MARKS = "marks"
 
 MAX_WORD_BYTES = 16 << 10  # tantivy silently drops terms of about 64 KiB
 MAX_TIME_MS = 1 << 48  # tantivy aggregates in floating point, which is exact below this (the year 10889)
-#: Each additional value of a field counts as this many bytes toward the size of its split, because a lookup may load
-#: all values of a field into memory.
-EXTRA_VALUE_BYTES = 128
+#: Each term beyond a field's first value and mark counts as this many bytes toward the size of its split. This bounds
+#: the size of the files, and the memory for a lookup, which may load all values of a field.
+EXTRA_TERM_BYTES = 64
+MAX_PARENT_DEPTH = 4  # for HAS_CHILD marks; otherwise every dot in a field name would cost a term
 
 _METADATA_FIELDS = (AUTHOR, STREAM, SYSTEM)
 _CACHED_NAMES = 4096
@@ -105,7 +106,7 @@ def _keys_of_field(field: str) -> tuple[str, tuple[str, ...]]:
     """Return the key of a field's values, and the keys of the marks that show that it exists."""
     marks = [key_of(Kind.HAS_VALUE, field)]
     if not is_builtin_field(field):
-        parents = accumulate(field.split(".")[:-1], lambda parent, name: f"{parent}.{name}")
+        parents = accumulate(field.split(".")[:-1][:MAX_PARENT_DEPTH], lambda parent, name: f"{parent}.{name}")
         marks += [key_of(Kind.HAS_CHILD, parent) for parent in parents]
     return key_of(Kind.VALUE, field), tuple(marks)
 
@@ -149,8 +150,8 @@ class DocumentFactory:
         document.add_integer(TIME_COLUMNS[TIME], min(record.time_ms, MAX_TIME_MS))
         document.add_integer(TIME_COLUMNS[EVENT_TIME], event_ms or 0)
         content_bytes = len(record.payload) + sum(map(len, record.headers.values()))
-        extra_values = len(terms.values) - len(fields)
-        return IndexedRecord(document, event_ms, max(content_bytes, EXTRA_VALUE_BYTES * extra_values))
+        extra_terms = len(terms.values) + len(terms.mark_keys) - 2 * len(fields)
+        return IndexedRecord(document, event_ms, max(content_bytes, EXTRA_TERM_BYTES * extra_terms))
 
 
 def _metadata_of(event: Event) -> Fields:
@@ -163,12 +164,12 @@ class _Terms:
 
     def __init__(self, stream: str) -> None:
         self._scope = f"{stream}:"
-        self._mark_keys = {key_of(Kind.RECORD)}
+        self.mark_keys = {key_of(Kind.RECORD)}
         self._lines: list[bytes] = []
         self.values: list[str] = []
 
     def mark(self, kind: Kind, field: str = "") -> None:
-        self._mark_keys.add(key_of(kind, field))
+        self.mark_keys.add(key_of(kind, field))
 
     def add_fields(self, fields: Fields, *, max_chars: int) -> None:
         scope = self._scope
@@ -176,7 +177,7 @@ class _Terms:
             if field == ID:  # the store has its own ID index
                 continue
             key, mark_keys = _keys_of_field(field)
-            self._mark_keys.update(mark_keys)
+            self.mark_keys.update(mark_keys)
             for value in values:
                 if len(value) <= max_chars:
                     self.values.append(f"{key}{scope}{value}")
@@ -195,7 +196,7 @@ class _Terms:
             self.values += [f"{key}{self._scope}{address.hex()}" for address in ipv4_in(reading)]
 
     def document(self) -> tantivy.Document:
-        marks = f"{self._scope} ".join(self._mark_keys) + self._scope
+        marks = f"{self._scope} ".join(self.mark_keys) + self._scope
         # Each line is a separate value, so a phrase cannot span two of them.
         lines = [line.decode() for line in self._lines]
         return tantivy.Document(**{WORDS: lines, VALUES: self.values, MARKS: marks})

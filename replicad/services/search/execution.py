@@ -29,11 +29,11 @@ from replicad.log.block import BLOCK_RECORDS, EncodedBlock
 from replicad.log.limits import MAX_INT64
 from replicad.log.source_ids import KEY_CHARS, has_key, is_cut
 from replicad.log.streams import without_stream
-from replicad.query.conditions import HasId, leaves_of
+from replicad.query.conditions import EVERYTHING, HasId, leaves_of
 from replicad.query.event import Event, time_fields_with
 from replicad.services.search.channel import REPORT_OFFSET
 from replicad.services.search.collectors import Collector, Tally
-from replicad.services.search.lookup import is_outside_time_range, looking_up
+from replicad.services.search.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
 from replicad.services.search.offsets import cut_at_multiples, part_within
 from replicad.services.search.planner import IndexQuery
 from replicad.services.search.prefilter import BlockBytes, Sieve, sieve_of
@@ -80,7 +80,6 @@ class Search(Generic[CollectorT]):
     Attributes:
         remaining: The offsets that have not been searched yet.
         candidates: The next offsets to evaluate, in search order.
-        broken_split: A split that the last lookup could not read. The caller must reset it.
         reports_offsets: Whether to tell the node about each record, in order to identify one that causes a crash.
     """
 
@@ -91,10 +90,9 @@ class Search(Generic[CollectorT]):
         self.query = query
         self.remaining = offsets
         self.candidates: Sequence[int] = ()
-        self.broken_split: Split | None = None
         self.reports_offsets = False
         self.work = 0.0
-        self.deadline = math.inf  # monotonic time; set only for stream-limited searches
+        self._deadline = math.inf  # monotonic time; set only for stream-limited searches
         self._limits = limits
         self._commit_size = commit_size
         self._time_fields = time_fields_with(query.settings.event_time)
@@ -121,7 +119,7 @@ class Search(Generic[CollectorT]):
 
     @property
     def is_late(self) -> bool:
-        return time.monotonic() >= self.deadline
+        return time.monotonic() >= self._deadline
 
     @property
     def _must_end(self) -> bool:
@@ -129,6 +127,12 @@ class Search(Generic[CollectorT]):
         if self.work >= self._limits.call_work and has_advanced and not self.query.streams.is_limited:
             return True
         return self._is_full or not self.remaining or self.collector.has_enough
+
+    def reset_budget(self) -> None:
+        """Give the request its full allowance of work or time."""
+        self.work = 0.0
+        if self.query.streams.is_limited:
+            self._deadline = time.monotonic() + self._limits.limited_s
 
     def set_candidates(self, candidates: Sequence[int], *, within: range) -> None:
         """Declare that only these candidates can match in ``within``, which is a prefix of the remaining offsets."""
@@ -159,8 +163,12 @@ class Search(Generic[CollectorT]):
 
     # --- index lookups ---
 
-    def look_up(self, splits: Sequence[Split]) -> Self:
-        """Advance through consecutive splits until there are candidates to evaluate, or it is time to pause."""
+    def look_up(self, splits: Sequence[Split]) -> tuple[Self, Split | None]:
+        """Advance through consecutive splits until there are candidates to evaluate, or it is time to pause.
+
+        Returns:
+            This search, and the split at which it stopped because that could not be read, if any.
+        """
         pause_at = time.monotonic() + self._limits.pause_s
         started_cpu = time.thread_time()
         for split in splits:
@@ -170,13 +178,12 @@ class Search(Generic[CollectorT]):
                 if self._uncounted is not None and not self.needs_records:
                     self._count_sure_matches(self._uncounted)
             except BrokenSplit:
-                self.broken_split = split
-                break
+                return self, split
             if self.remaining.start in split.offsets or self._must_end or time.monotonic() >= pause_at:
                 break
         # A slow lookup must leave time for its candidates, because the next request would have to repeat it.
         self.work += min(self._limits.second_work * (time.thread_time() - started_cpu), self._limits.call_work / 4)
-        return self
+        return self, None
 
     def _find_candidates(self, split: Split) -> None:
         offsets, _ = part_within(self.remaining, split.offsets.start, split.offsets.stop)
@@ -185,9 +192,10 @@ class Search(Generic[CollectorT]):
             return
         limit = self._limits.lookup_records
         with looking_up(split, self.query) as lookup:
-            counts = lookup.can_count and self._count_offsets > 0
+            count_offsets = min(self._count_offsets, lookup.count_offsets)
+            counts = count_offsets > 0
             if counts:
-                offsets = offsets[: self._count_offsets]
+                offsets = offsets[:count_offsets]
             candidates = lookup.candidates(offsets, limit=limit, only_undecided=counts)
         if len(candidates) == limit:  # there may be more
             offsets = offsets[: offsets.index(candidates[-1]) + 1]
@@ -203,7 +211,7 @@ class Search(Generic[CollectorT]):
         # A stream-limited search has to find the exact record that fills its response.
         if sure is None or (self.query.streams.is_limited and tally.is_filled_by(sure)):
             self.roll_back()
-            self._count_offsets = len(offsets) // 8 if len(offsets) > self._limits.lookup_records else 0
+            self._count_offsets = len(offsets) // SHRINK_FACTOR if len(offsets) > self._limits.lookup_records else 0
         else:
             tally.merge(sure)
             self._uncounted = None
@@ -218,7 +226,7 @@ class Search(Generic[CollectorT]):
         self._is_full = False
         self._uncounted = None
         if self.remaining.start == self._first_offset:  # otherwise every request would advance by a single step
-            self.work = 0.0
+            self.reset_budget()
 
     # --- evaluating records ---
 
@@ -233,7 +241,8 @@ class Search(Generic[CollectorT]):
         """
         pause_at = time.monotonic() + max_s
         started_cpu = time.thread_time()
-        sieve = sieve_of(self.query.condition)
+        # The prefilter works on entire blocks, so a crash in it could not be attributed to a record.
+        sieve = sieve_of(EVERYTHING if self.reports_offsets else self.query.condition)
         for block in blocks:
             self.work += BLOCK_WORK + len(block.content)
             if block.first_offset <= self.candidates[0] < block.end:
@@ -262,8 +271,6 @@ class Search(Generic[CollectorT]):
 
     def _decode(self, block: EncodedBlock, offsets: Sequence[int], sieve: Sieve) -> list[Record]:
         """Return the records at these ascending offsets that pass the prefilter."""
-        if self.reports_offsets:
-            REPORT_OFFSET.get()(offsets[0])
         with parsing_block(block.first_offset):
             block_bytes = BlockBytes(block, self.query.streams, offsets)
             indexes = sieve(block_bytes, block_bytes.included)

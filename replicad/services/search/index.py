@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import threading
 from bisect import bisect_right
+from contextlib import suppress
 from pathlib import Path
 
 from replicad.config.model import SearchSettings
@@ -112,7 +113,7 @@ class SearchIndex:
         """Return everything that :meth:`check` should examine, newest first, including splits that have vanished."""
         paths = {Path(split.path) for split in self.splits}
         if exists(self._directory):
-            paths.update(self._directory.iterdir())
+            paths.update(path for path in self._directory.iterdir() if path.name != "lost+found")
         return sorted(paths - {self.draft}, reverse=True)
 
     def check(self, path: Path, *, commit_size: int) -> str:
@@ -163,6 +164,8 @@ class SearchIndex:
         for path in reversed(self.paths()):
             if freed_bytes >= needed_bytes:
                 break
-            freed_bytes += disk_bytes(path)
-            self.remove(path)
+            with suppress(OSError):  # the next check reports it
+                size_bytes = disk_bytes(path)
+                self.remove(path)
+                freed_bytes += size_bytes
         return freed_bytes

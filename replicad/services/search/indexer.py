@@ -142,8 +142,11 @@ class Indexer:
     async def _check(self, paths: Iterable[Path]) -> None:
         for path in paths:
             check = partial(self._index.check, path, commit_size=self._runtime.commit_on_disk)
-            if corruption := await self._thread.run(check):
-                self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {corruption}")
+            try:
+                if corruption := await self._thread.run(check):
+                    self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {corruption}")
+            except OSError as exc:
+                self._log.warning("index_failed", f"{path} cannot be verified or deleted: {exc}")
 
     async def _delete_expired(self) -> None:
         """Delete the terms of records that retention has deleted.

@@ -29,6 +29,7 @@ MAX_OPEN_SPLITS = 128  # each costs a thread, and six memory mappings per segmen
 RECORD_S = 50e-6
 MIN_GROUPING_S = 0.05
 MAX_GROUPING_S = 1.0
+SHRINK_FACTOR = 8  # a count with too many rows is retried on a range this much smaller
 
 _searchers = OrderedDict[str, Searcher]()  # by path, least recently used first
 
@@ -84,7 +85,11 @@ def _lookup_for(split: Split, query: IndexQuery) -> Lookup:
 
 
 class Lookup:
-    """A query that has been planned for one split. Offset ranges may be ascending or descending."""
+    """A query that has been planned for one split. Offset ranges may be ascending or descending.
+
+    Attributes:
+        count_offsets: How many offsets :meth:`count` is likely to handle, so that later pages do not repeat failures.
+    """
 
     def __init__(self, split: Split, query: IndexQuery) -> None:
         self._split = split
@@ -93,11 +98,7 @@ class Lookup:
         self._grouping = query.grouping or Grouping()
         self._with_value = {field: self._terms.marked(Kind.HAS_VALUE, field) for field in self._grouping.by}
         self._bounds = Planner(query, split, self._terms).plan()
-
-    @property
-    def can_count(self) -> bool:
-        """Whether the index may contain sure matches."""
-        return self._bounds.sure is not NONE
+        self.count_offsets = 0 if self._bounds.sure is NONE else len(split.offsets)
 
     def candidates(self, offsets: range, *, limit: int, only_undecided: bool) -> list[int]:
         """Return the first offsets that may match, optionally without those that :meth:`count` includes."""
@@ -121,7 +122,11 @@ class Lookup:
         try:
             for bucket_ms, values, count in self._rows(query, tally.total, self._grouping.by, deadline):
                 tally.add_row(bucket_ms, values, count)
-        except (TooManyRows, TooExpensive):
+        except TooManyRows:
+            self.count_offsets = len(offsets) // SHRINK_FACTOR
+            return None
+        except TooExpensive:
+            self.count_offsets = 0
             return None
         return tally
 

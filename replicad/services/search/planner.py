@@ -28,6 +28,7 @@ from replicad.query.values import Equals, Pattern, ValueTest
 from replicad.query.words import words_in
 from replicad.services.search.collectors import Grouping
 from replicad.services.search.documents import (
+    MAX_PARENT_DEPTH,
     OFFSET,
     SCHEMA,
     TIME_COLUMNS,
@@ -139,12 +140,18 @@ class Planner:
             case HasValue(field, Equals(value)) if not is_builtin_field(field):
                 return self._value_by_words(field, value)
             case HasField(field) if self._query.settings.fields and field != ID:
-                return exactly(union(terms.marked(Kind.HAS_VALUE, field), terms.marked(Kind.HAS_CHILD, field)))
+                return self._exists(field)
             case During(field, since_ms, until_ms) if is_indexed(field):
                 return exactly(self._during(field, range(since_ms, until_ms)))
         return UNDECIDED
 
     # --- fields ---
+
+    def _exists(self, field: str) -> Bounds:
+        has_value = self._terms.marked(Kind.HAS_VALUE, field)
+        parent = ".".join(field.split(".")[:MAX_PARENT_DEPTH])
+        has_child = self._terms.marked(Kind.HAS_CHILD, parent)
+        return exactly(union(has_value, has_child)) if parent == field else exactly(has_value).or_maybe(has_child)
 
     def _value(self, leaf: HasValue) -> Bounds:
         terms = self._terms

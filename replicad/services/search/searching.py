@@ -6,7 +6,7 @@ holds a database snapshot open. See :mod:`replicad.services.search.execution` fo
 
 from __future__ import annotations
 
-import time
+from collections import deque
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
@@ -28,6 +28,7 @@ from replicad.services.search.index import SearchIndex
 from replicad.services.search.offsets import covering_ranges, cut_at_multiples, part_within
 from replicad.services.search.planner import IndexQuery
 from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.services.search.splits import Split
 from replicad.services.search.threads import in_thread
 
 MAX_IDS = 16  # the maximum number of IDs that a search looks up in the ID index
@@ -47,6 +48,8 @@ class Searching:
         self._pool = pool
         self._limits = limits
         self._slots = Quota(limits.principal_searches)
+        # Lookups that crashed or hung twice. The following pages of the same query must not repeat them.
+        self._fatal_lookups = deque[tuple[Split, IndexQuery]](maxlen=16)
 
     def with_limits(self, limits: SearchLimits) -> Searching:
         """Return an instance with other limits that shares this one's quota of concurrent searches."""
@@ -122,8 +125,7 @@ class Searching:
             await slot.take(1)
             # A count from the index reads no blocks, but it too must wait while unsent responses exceed the quota.
             await share.take(0)
-            if search.query.streams.is_limited:
-                search.deadline = time.monotonic() + self._limits.limited_s
+            search.reset_budget()
             while not search.is_done:
                 search.work += self._limits.step_work
                 step = self._read if search.needs_records else self._look_up
@@ -152,23 +154,33 @@ class Searching:
         if isinstance(splits, range):
             search.set_candidates(splits, within=splits)
             return search
-        broken = splits[0]
-        for attempt in (splits, splits[:1]):  # retrying with a single split shows whether that one is the cause
-            with suppress(ProcessFailed):
-                run = partial(self._pool.run, partial(search.look_up, attempt))
-                search = await in_thread(self._runtime, run, share.principal)
-                if search.broken_split is None:
-                    return search
-                broken = search.broken_split
-                search.broken_split = None
-                break
+        search, broken = await self._look_up_in_child(search, splits, share.principal)
+        if broken is None:
+            return search
         search.roll_back()
         if broken in self._index.splits:  # otherwise it has just been replaced, and the next step uses its successor
-            # Only a failed verification deletes a split, so a query that runs out of memory cannot destroy the index.
-            self._index.suspects.add(broken)
             offsets, _ = part_within(search.remaining, broken.offsets.start, broken.offsets.stop)
             search.set_candidates(offsets, within=offsets)
         return search
+
+    async def _look_up_in_child(
+        self, search: Search[CollectorT], splits: list[Split], principal: str
+    ) -> tuple[Search[CollectorT], Split | None]:
+        """Return the advanced search, and the split at which the lookup failed, if any."""
+        if (splits[0], search.query) in self._fatal_lookups:
+            return search, splits[0]
+        for attempt in (splits, splits[:1]):  # retrying with a single split shows whether that one is the cause
+            with suppress(ProcessFailed):
+                run = partial(self._pool.run, partial(search.look_up, attempt))
+                search, broken = await in_thread(self._runtime, run, principal)
+                break
+        else:
+            broken = splits[0]
+            self._fatal_lookups.append((broken, search.query))
+        if broken is not None and broken in self._index.splits:
+            # Only a failed verification deletes a split, so a query that runs out of memory cannot destroy the index.
+            self._index.suspects.add(broken)
+        return search, broken
 
     async def _read(self, search: Search[CollectorT], share: Share) -> Search[CollectorT]:
         """Read about a megabyte of candidates and evaluate them."""

@@ -41,7 +41,7 @@ class IndexLimits:
     #: A batch is committed once it reaches either limit. Commits are expensive, but searches scan uncommitted records.
     batch_records: int = 1 << 16
     batch_s: float = 30.0
-    #: Fewer records than this at the end of the log are left unindexed, unless they are large.
+    #: New records are indexed once the log size reaches a multiple of this, or earlier if they are large.
     min_records: int = BLOCK_RECORDS
     #: The amount of log data that is sent to the indexing process at a time.
     step_bytes: int = 512 << 10

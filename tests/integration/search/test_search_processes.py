@@ -83,8 +83,8 @@ def test_poison_record_neither_blocks_indexing_nor_is_skipped(log: SearchedLog, 
 def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list[ProcessFailed]) -> None:
     log.add(ORDINARY)
     log.build()
-    expected = log.count(Filter(query="ordinary"))
-    for file in log.data_dir.glob("search/*/*.idx"):
+    expected = log.count(Filter(query="ordinary"))  # maps the files
+    for file in log.data_dir.glob("search/*/*.term"):
         os.truncate(file, 0)  # accessing the mapping now raises SIGBUS
     assert log.count(Filter(query="ordinary")) == expected
     assert (len(failures), log.index.suspects) == (1, set(log.index.splits))
@@ -159,7 +159,7 @@ def running_processes() -> dict[int, int]:
 
 
 def signal_children(cluster: DevCluster, number: signal.Signals) -> set[int]:
-    children = {pid for pid, parent in running_processes().items() if parent == cluster.master.pid}
+    children = {pid for pid, parent in running_processes().items() if parent == cluster.running()[cluster.master.name]}
     assert len(children) == 2  # one for queries and one for indexing
     for pid in children:
         os.kill(pid, number)
@@ -194,8 +194,7 @@ def test_hung_processes_are_replaced_and_exit_with_a_killed_node(cluster: DevClu
     client.post("hung")
     assert client.count("hung").total == 201
     children = signal_children(cluster, signal.SIGSTOP)
-    assert cluster.master.pid is not None
-    os.kill(cluster.master.pid, signal.SIGKILL)
+    os.kill(cluster.running()[cluster.master.name], signal.SIGKILL)
     eventually_true(lambda: children.isdisjoint(running_processes()), what="the children have exited")
     cluster.kill()
     cluster.start(timeout_s=PATIENCE_S)

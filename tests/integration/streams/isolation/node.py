@@ -129,9 +129,8 @@ def _wrap(owner: type, name: str, wrapper: Callable[..., Any], *, when: Callable
     setattr(owner, name, wrapped)
 
 
-def _with_short_calls(
-    init: Any, self: Answers, runtime: Any, reader: Any, index: Any, pool: Any, _: SearchLimits
-) -> None:
+def _with_short_calls(init: Any, self: Answers, *args: Any) -> None:
+    runtime, reader, index, pool, _ = args
     init(self, runtime, reader, index, pool, _SHORT_CALLS)
     # Let field discovery finish in one call. Otherwise it would resume with each tail response, and the number of those
     # depends on timing.

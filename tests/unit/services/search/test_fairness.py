@@ -156,3 +156,13 @@ async def test_the_indexer_of_a_busy_node_does_not_rest_for_long_after_costly_wo
     with patch.object(thread, "_is_node_busy", return_value=True), patch.object(pacing, "MAX_REST_S", 0.01):
         await asyncio.wait_for(thread.run(lambda: sum(range(100_000))), PATIENCE_S)
     await thread.close(lambda: None)
+
+
+def test_deep_field_names_do_not_inflate_the_index(log: SearchedLog) -> None:
+    payload = json.dumps({f"k{number}" + ".a" * 100: 1 for number in range(500)}).encode()
+    log.add([(payload, {})])
+    log.build()
+    assert sum(file.stat().st_size for file in log.data_dir.glob("search/*/*")) < 3 * len(payload)
+    for depth in (0, 3, 4, 99, 100, 101):
+        total, _ = log.count(Filter(query=f"k7{'.a' * depth}:*"))
+        assert total == (depth <= 100)

@@ -12,8 +12,10 @@ import pytest
 
 from replicad.config.tuning import Tuning
 from replicad.core.health import is_warning
-from replicad.services.search.indexer import BUSY_SHARE, HURRIED_SHARE, Indexer, _PacedThread
+from replicad.services.search.indexer import BUSY_SHARE, HURRIED_SHARE, Indexer
 from replicad.services.search.lag import IndexLag
+from replicad.services.search.pacing import PacedThread
+from replicad.services.search.splits import IndexLimits
 from tests.support.waiting import eventually_true
 
 MILLION = 1_000_000
@@ -97,10 +99,10 @@ def test_indexer_yields_to_posts_and_catch_up_but_not_to_searches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     at_full_load = Mock(monotonic=itertools.count().__next__, process_time=itertools.count().__next__)
-    monkeypatch.setattr("replicad.services.search.indexer.time", at_full_load)
+    monkeypatch.setattr("replicad.services.search.pacing.time", at_full_load)
     runtime = Mock(batches_read=0)
     runtime.machine.log.stored_size = 0
-    thread = _PacedThread(runtime, Tuning(), lambda: BUSY_SHARE)
+    thread = PacedThread(runtime, Tuning(), Mock(), lambda: BUSY_SHARE)
     runtime.machine.log.stored_size += 1
     assert thread._is_node_busy()
     runtime.batches_read += 1
@@ -113,8 +115,9 @@ async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_p
     live.config = Mock(node="n1", data_dir=tmp_path, limits=Mock(disk_reserve=1 << 60, scrub_rate=0))
     runtime = Mock(commit_on_disk=MILLION, batches_read=0, store=Mock(begin=0))
     runtime.machine.log.stored_size = MILLION
-    index = Mock(records=1000, begin_check=list)
-    indexer = Indexer(live, runtime, index, log=Mock())
+    index = Mock(records=1000, paths=list, suspects=set(), draft=tmp_path / "draft", limits=IndexLimits())
+    index.gaps = Mock(return_value=[])
+    indexer = Indexer(live, runtime, index, Mock(cpu_s=0), log=Mock())
     running = asyncio.create_task(indexer.run())
 
     await asyncio.to_thread(eventually_true, lambda: indexer.problem() is not None, what="it reports the problem")
@@ -122,7 +125,7 @@ async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_p
     assert problem is not None
     assert "is 999000 records behind and has stopped because the disk is nearly full" in problem.text
     assert is_warning(problem.reason)
-    index.extend.assert_not_called()
+    index.gaps.assert_not_called()
 
     live.config.limits.disk_reserve = 0
     await asyncio.to_thread(eventually_true, lambda: indexer.problem() is None, what="the problem ends")

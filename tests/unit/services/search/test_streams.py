@@ -241,3 +241,26 @@ def test_a_long_key_is_compared_without_its_stream(log: SearchedLog) -> None:
     assert [log.search(Filter.of(id=key, stream="billing")) for key in keys] == [[0], [1]]
     with pytest.raises(BadRequest, match="may be another event"):
         log.search(Filter.of(id="k" * 101, stream="billing"))
+
+
+def test_rounded_index_size_does_not_depend_on_foreign_lengths(tmp_path: Path) -> None:
+    for foreign_bytes in (0, 70_000):
+        with closing(SearchedLog(tmp_path / str(foreign_bytes))) as log:
+            add(log, [("billing", {})] * 120)
+            add(log, [("hr", " " * foreign_bytes), *[("billing", {})] * 10])
+            assert log.index.records // 64 == 2
+
+
+def test_abandoned_grouping_is_not_repeated_and_does_not_shorten_pages(log: SearchedLog) -> None:
+    def slow_failure(*_: object) -> None:
+        clock.monotonic.return_value += 60
+        raise queries.TooExpensive
+
+    add(log, [("billing", {"a": f"{number:01000}", "b": number}) for number in range(300)])
+    by_both = replace(request(stream="billing"), by=("a", "b"))
+    clock = Mock(monotonic=Mock(return_value=0), thread_time=Mock(return_value=0))
+    with patch.object(execution, "time", clock):
+        expected = log.pages(pb.CountResponse, replace(by_both, scan=True), None)
+        with patch.object(lookup.Lookup, "_rows", side_effect=slow_failure) as grouping:
+            assert log.pages(pb.CountResponse, by_both, None) == expected
+    assert (len(expected), grouping.call_count) == (3, 1)
