@@ -18,7 +18,6 @@ import click
 from replicad import __version__
 from replicad.admin.evidence import config_policy, fixed_policy
 from replicad.admin.proof_files import read_checkpoint, read_policy
-from replicad.admin.text import escape_text
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
@@ -45,6 +44,7 @@ from replicad.errors import ExitCode
 from replicad.log.checkpoint import cluster_of
 from replicad.log.policy import OUTDATED, Policy
 from replicad.security.keyring import keyring_of
+from replicad.wire.output.text import escape_text
 
 PROGRAM = "replicad-archive"
 

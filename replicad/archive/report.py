@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from replicad.admin.console import Console
-from replicad.admin.text import cosigners_fields, cosigners_text, count_text, escape_text, second_text
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, ArchiveFile, History, Point
 from replicad.archive.target import Target
 from replicad.archive.verify import ArchiveProblem, ArchiveVerification, VerifyOptions, file_problems, is_needless
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
+from replicad.wire.output.text import cosigners_fields, cosigners_text, count_text, escape_text, second_text
 
 SHOWN_PROBLEMS = 20
 

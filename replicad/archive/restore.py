@@ -47,7 +47,7 @@ from replicad.log.state import Membership
 from replicad.log.tree import Tree, tree_from_edge
 from replicad.storage.backup import new_backup
 from replicad.storage.copying import LogCopy
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 
 # --- read no more than is needed --------------------------------------------------------------------------------------
 

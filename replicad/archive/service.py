@@ -8,7 +8,6 @@ from contextlib import closing
 from random import Random
 
 from replicad.admin.console import Console
-from replicad.admin.text import escape_text
 from replicad.archive.archiver import Archiver, RecordedFile, is_approval_due
 from replicad.archive.target import Target
 from replicad.archive.writing import FILE_RECORDS
@@ -19,6 +18,7 @@ from replicad.config.units import period_text
 from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import Notifier
+from replicad.wire.output.text import escape_text
 
 POLL_S = 10.0  # consumer polling interval
 ROUND_S = 3600.0  # maximum time between rounds, so that lost files are detected even on an idle log

@@ -10,7 +10,6 @@ import click
 from replicad.admin.auditor import AuditAlarm, Auditor, AuditResult
 from replicad.admin.proof_files import read_policy
 from replicad.admin.status import fetch_statuses
-from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, node_addresses, run_with_client
 from replicad.cli.errors import Failure, verification_failure
 from replicad.cli.options import FilePath, Session, common_options, epilog, period, timeout_option
@@ -19,6 +18,7 @@ from replicad.cli.proofs import cosigners_option, policy_option
 from replicad.client import AsyncClient, Checkpoint, Status
 from replicad.config.units import DAY_S
 from replicad.errors import ExitCode
+from replicad.wire.output.text import count_text
 
 _STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after the first response
 

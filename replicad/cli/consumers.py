@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 
 import click
 
-from replicad.admin.text import count_text, escape_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.errors import service_failure
 from replicad.cli.options import CommandGroup, Session, common_options, epilog, offset, period, timeout_option
@@ -16,6 +15,7 @@ from replicad.cli.output import Output
 from replicad.client import AsyncClient, Consumer, Principal
 from replicad.config.units import period_text
 from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired
+from replicad.wire.output.text import count_text, escape_text
 
 T = TypeVar("T")
 

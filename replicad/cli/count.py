@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from replicad.admin.text import escape_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
 from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, period, timeout_option
@@ -18,8 +17,9 @@ from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
 from replicad.client.counting import COUNT_LEVELS, CountRow, Counts, counts_json
 from replicad.config.units import DAY_S
-from replicad.wire.csv_text import csv_head, csv_line
-from replicad.wire.json_text import time_text
+from replicad.wire.output.csv_text import csv_head, csv_line
+from replicad.wire.output.json_text import time_text
+from replicad.wire.output.text import escape_text
 from replicad.wire.periods import Periods
 
 MAX_EMPTY_ROWS = 6  # longer runs of empty periods are collapsed into one row

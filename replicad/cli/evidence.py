@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 import click
 
 from replicad.admin.evidence import gather_evidence
-from replicad.admin.text import cosigners_fields, cosigners_text, count_text, second_text
 from replicad.cli.options import FilePath
 from replicad.cli.proofs import policies_option
 from replicad.config.model import Config
@@ -21,6 +20,7 @@ from replicad.errors import ExitCode
 from replicad.log.policy import OUTDATED
 from replicad.storage.evidence import TRUNCATED, Evidence
 from replicad.storage.verify import VerificationReport
+from replicad.wire.output.text import cosigners_fields, cosigners_text, count_text, second_text
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 

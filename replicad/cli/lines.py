@@ -21,7 +21,6 @@ from functools import partial
 
 import click
 
-from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT_S, make_client, run_until_signal
 from replicad.cli.errors import RAISE_LIMIT, Failure, Interrupted, input_failure, service_failure
 from replicad.cli.options import Session
@@ -32,6 +31,7 @@ from replicad.client.lines.posting import LineCounts, LinePoster
 from replicad.client.lines.reading import UnreadableInput
 from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
 from replicad.log.streams import stream_of
+from replicad.wire.output.text import count_text
 
 DELAY_NOTE_S = DEFAULT_TIMEOUT_S  # notify the user when lines have been pending this long
 CHECK_INTERVAL_S = 1.0  # how often to check for pending lines

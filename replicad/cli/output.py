@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, TextIO
 
 import click
 
-from replicad.admin.text import count_text, escape_payload, escape_text
 from replicad.cli.errors import Failure, output_failure
 from replicad.cli.options import Session, wants_color
 from replicad.cli.tables import columns_text
 from replicad.wire.hints import Hint, hint_json
-from replicad.wire.json_text import record_json, time_text, to_json
+from replicad.wire.output.json_text import record_json, time_text, to_json
+from replicad.wire.output.text import count_text, escape_payload, escape_text
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow and not needed by offline commands
     from replicad.client import Posted, Record

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.text import count_text
 from replicad.cli.options import Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import keyring_of
+from replicad.wire.output.text import count_text
 
 
 @click.command(

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from replicad.admin.text import escape_text
 from replicad.cli.output import COMMA, Output
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
-from replicad.wire.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
-from replicad.wire.json_text import to_json
+from replicad.wire.output.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
+from replicad.wire.output.json_text import to_json
+from replicad.wire.output.text import escape_text
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Explanation, Record

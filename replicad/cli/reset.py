@@ -8,11 +8,11 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.text import count_text
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.security import signing_key
+from replicad.wire.output.text import count_text
 
 
 @click.command(

@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Iterable
 
 from replicad.admin.resubmit import Repost, RepostResult, repost_records
-from replicad.admin.text import count_text
 from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
@@ -14,6 +13,7 @@ from replicad.cli.output import Output, confirm
 from replicad.client import Record
 from replicad.config.model import Config
 from replicad.errors import ErrorVariant, ExitCode, ServiceError
+from replicad.wire.output.text import count_text
 
 TIMEOUT_S = 30.0  # per message; long enough to ride out a failover
 

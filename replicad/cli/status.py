@@ -27,7 +27,6 @@ from replicad.admin.status import (
     survey,
     verdict_of,
 )
-from replicad.admin.text import count_text, escape_text
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
@@ -36,6 +35,7 @@ from replicad.cli.tables import columns_text
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
 from replicad.config.units import period_text
 from replicad.errors import ExitCode
+from replicad.wire.output.text import count_text, escape_text
 
 MIB = 1 << 20
 UNINDEXED_RECORDS = 200_000  # twice the normal indexing backlog under steady load

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.text import count_text
 from replicad.admin.tokens import create_token, revoke_tokens
 from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option, size
 from replicad.cli.output import Output
@@ -21,6 +20,7 @@ from replicad.config.units import YEAR_S, parse_period
 from replicad.config.values import is_name
 from replicad.log.streams import ALL_STREAMS, SYSTEM_STREAM, Streams, streams_text
 from replicad.security import tokens_file
+from replicad.wire.output.text import count_text
 
 MAX_LIFETIME_S = 100 * YEAR_S  # omit --expires for a token that does not expire
 _SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to distinguish tokens with the same name

@@ -12,7 +12,6 @@ from pathlib import Path
 import click
 
 from replicad.admin.proof_files import read_policy
-from replicad.admin.text import escape_text
 from replicad.admin.verify import CopyToVerify, CopyVerification, verify_copy
 from replicad.cli.errors import Failure
 from replicad.cli.evidence import (
@@ -37,6 +36,7 @@ from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import TRUNCATED
 from replicad.storage.verify import VerificationReport
+from replicad.wire.output.text import escape_text
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log, run `replicad-cli rebuild`"

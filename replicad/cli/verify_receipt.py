@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 
 from replicad.admin.proof_files import read_file, read_policy
-from replicad.admin.text import cosigners_fields, cosigners_text, escape_text, second_text
 from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import policy_option
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
+from replicad.wire.output.text import cosigners_fields, cosigners_text, escape_text, second_text
 
 _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every character is escaped
 

@@ -43,7 +43,7 @@ from replicad.errors import BadRequest, OffsetExpired, PeerError
 from replicad.log.limits import MAX_UINT32
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 from replicad.wire.periods import WEEK_MS, YEAR_MS, Periods, period_start_ms
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 

@@ -71,8 +71,8 @@ from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.streams import Streams, id_in_stream
 from replicad.process import exposition
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
-from replicad.wire.json_text import record_parts, to_json
+from replicad.wire.output.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
+from replicad.wire.output.json_text import record_parts, to_json
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 from replicad.wire.v1.log_pb2 import PrincipalResponse

@@ -28,9 +28,9 @@ from replicad.gateway.requests import CountOptions
 from replicad.log.limits import MAX_INT64
 from replicad.query.event import EVENT_TIME, UNDATED, Event, time_fields_with
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.csv_text import CUT
 from replicad.wire.filters import Filter
-from replicad.wire.json_text import record_parts, time_text
+from replicad.wire.output.csv_text import CUT
+from replicad.wire.output.json_text import record_parts, time_text
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 

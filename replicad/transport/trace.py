@@ -21,7 +21,7 @@ from replicad.net.guard import ip_of
 from replicad.security.certificates import names_in
 from replicad.transport.access import Caller, Context
 from replicad.wire.filters import ALL_RECORDS, Filter
-from replicad.wire.json_text import to_json
+from replicad.wire.output.json_text import to_json
 from replicad.wire.rpcs import CLIENT_METADATA
 
 #: The metadata key in which a worker passes on the caller's address. It is trusted only with a node certificate.

@@ -31,7 +31,7 @@ from replicad.log.block import EncodedBlock
 from replicad.log.limits import LEVELS
 from replicad.net.quota import Share
 from replicad.services.context import NodeContext
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 
 T = TypeVar("T")
 

@@ -16,7 +16,7 @@ from replicad.errors import KeyFileError, VerificationError
 from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
 from replicad.log.receipt import verify_receipt
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 from tests.fuzz.registry import CORPUS
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.odd_receipts import edge_cases, mutated_cases

@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replicad.admin.text import count_text, escape_payload
 from replicad.cli import output as output_module
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, OutputClosed, headers_text
 from replicad.cli.tables import columns_text
 from replicad.client import Posted, Record
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
+from replicad.wire.output.text import count_text, escape_payload
 
 TIME_MS = 1_700_000_000_123
 

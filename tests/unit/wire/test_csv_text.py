@@ -6,7 +6,7 @@ import csv
 
 import pytest
 
-from replicad.wire.csv_text import CELL_CHARS, CSV_HEAD, CUT, record_csv
+from replicad.wire.output.csv_text import CELL_CHARS, CSV_HEAD, CUT, record_csv
 from replicad.wire.records import Record
 
 

@@ -31,7 +31,7 @@ from replicad.transport.gate import Gate
 from replicad.transport.trace import FILTER_BYTES, FROM_METADATA, Trace
 from replicad.wire import rpcs
 from replicad.wire.filters import Filter
-from replicad.wire.json_text import to_json
+from replicad.wire.output.json_text import to_json
 
 LOG = get_logger("test")
 ANNA = Principal("anna", frozenset({Role.READER}), hash=hash_of("test"))

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 from replicad.wire.visible import printable
 
 if TYPE_CHECKING:  # protobuf is slow to import, and offline commands do not need it

@@ -5,7 +5,7 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Mapping
 
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 from replicad.wire.visible import is_visible
 
 _JOINERS = "\u200c\u200d"
