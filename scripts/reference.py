@@ -74,6 +74,9 @@ def options(context: click.Context) -> dict[str, str]:
     for parameter in context.command.get_params(context):
         if isinstance(parameter, click.Option) and (record := parameter.get_help_record(context)):
             option, effect = record
+            effect = re.sub(r"\]\s+\[", "; ", effect)  # click appends a range separately from a handwritten default
+            effect = re.sub(r"(\d+)<=x<=(\d+)", r"range: \1 to \2", effect)
+            effect = re.sub(r"\bx>=(\d+)", r"minimum: \1", effect)
             effects[option] = re.sub(r"\s+\[(.*)\]$", r" (\1)", effect)
     return effects
 

@@ -123,7 +123,9 @@ Examples:
     metavar="LIFETIME",
     help="Lifetime, such as 12h, 90d or 1y.  [default: unlimited]",
 )
-@click.option("--rate", type=click.IntRange(1, 1_000_000_000), help="Messages per second that NAME may post.")
+@click.option(
+    "--rate", type=click.IntRange(1, 1_000_000_000), metavar="N", help="Messages per second that NAME may post."
+)
 @click.option("--rate-bytes", type=size, metavar="SIZE", help="Bytes per second that NAME may post, such as 1MiB.")
 @click.option(
     "--file",

@@ -46,6 +46,11 @@ def test_the_script_creates_the_directory_and_writes_every_page(tmp_path: Path) 
     assert {path.name: path.read_text() for path in (tmp_path / "a" / "b").iterdir()} == PAGES
 
 
+def test_defaults_and_ranges_share_one_pair_of_parentheses() -> None:
+    assert "Number of nodes. (default: 3; range: 1 to 31)" in plain(PAGES["replicad.8"])
+    assert "(default: 1000; minimum: 1)" in plain(PAGES["replicad-cli.1"])
+
+
 def test_a_page_is_reproducible_and_uses_the_build_date(tmp_path: Path) -> None:
     env = {"SOURCE_DATE_EPOCH": "1735689600", "PATH": "/usr/bin:/bin"}
     subprocess.run([sys.executable, str(SCRIPT), str(tmp_path)], check=True, env=env)
