@@ -15,6 +15,8 @@ if TYPE_CHECKING:  # protobuf is slow to import, and offline commands do not nee
 class Hint:
     """Advice that accompanies a search result.
 
+    The codes and their values are listed in docs/reference/search.md.
+
     Attributes:
         code: A stable name, such as "unknown_field". Later releases may add codes. Empty if the hint came from a 0.5
             node.
