@@ -8,10 +8,12 @@ import click
 
 from replicad.admin.proof_files import read_policy
 from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
+from replicad.cli.errors import service_failure
 from replicad.cli.options import Session, common_options, epilog, stream_option, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, cosigners_option, policy_option, record_options, show_receipt
 from replicad.client import AsyncClient, Receipt
+from replicad.errors import NotFound
 
 
 @click.command(
@@ -54,10 +56,17 @@ def command(
     policy = read_policy(policy_file).text if policy_file else None
 
     async def fetch(client: AsyncClient) -> Receipt:
-        # Wait briefly for all voters to cosign, in case a later verifier uses a stricter policy.
-        return await client.receipt(
-            message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
-        )
+        try:
+            # Wait briefly for all voters to cosign, in case a later verifier uses a stricter policy.
+            return await client.receipt(
+                message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
+            )
+        except NotFound as error:
+            if at is None:
+                raise
+            failure = service_failure(error)
+            failure.remedy = "check the offset; it must be less than the SIZE shown by `replicad-cli status`"
+            raise failure from error
 
     text, record = run_with_client(session, fetch, timeout_s=timeout_s)
     show_receipt(Output(session), text, record, payload_out, bare=bare)

@@ -165,7 +165,8 @@ class Address(Text):
     """HOST:PORT. IPv6 addresses must be in brackets."""
 
     def read(self, value: object) -> str:
-        text = super().read(value)
+        # A bare port needs a host, so the usual advice to quote a number would not help.
+        text = str(value) if type(value) is int and 1 <= value <= 65535 else super().read(value)
         if split_address(text) is None:
             remedy = "use an address such as 127.0.0.1:50052 or [::1]:50052, with a port from 1 to 65535"
             raise BadValue(f"{shown(text)} is not in HOST:PORT format", remedy)

@@ -170,7 +170,7 @@ def start(launch: Launch, *, name: str, directory: Path) -> int:
         _say(text)
         down = [other.name for other in cluster.nodes if cluster.pid(other.name) is None]
         if down:
-            _say(f"not running: {', '.join(down)}; to start it: {_start_command(cluster, down[0])}")
+            _say(f"not running: {', '.join(down)}; to start {down[0]}: {_start_command(cluster, down[0])}")
 
     cluster.start(node.name, say=say)
     print(f"{node.name} is ready on {node.address} (pid {cluster.pid(node.name)})")

@@ -32,6 +32,7 @@ MAX_LINES = 1000  # key and group lines; 31 nodes need 157 during a key rotation
 CACHED_POLICIES = 4  # callers pass the same policy text with every receipt
 CACHED_CHECKPOINTS = 4  # per policy; concurrent receipts share a few checkpoints
 
+_REMEDY = "generate a policy with `replicad-cli policy`"
 _VOTERS = "replicad/voters"  # the group of all voters; cannot collide with a node name
 
 
@@ -214,11 +215,9 @@ def _parse_text(text: str) -> Policy:
         try:
             parser.add(words)
         except KeyFileError as exc:
-            raise KeyFileError(f"invalid policy: line {number}: {exc}") from exc
+            raise KeyFileError(f"invalid policy: line {number}: {exc}; {_REMEDY}") from exc
     if not parser.logs or not parser.quorum:
-        raise KeyFileError(
-            "invalid policy: missing `log` or `quorum` line; generate a policy with `replicad-cli policy`"
-        )
+        raise KeyFileError(f"invalid policy: missing `log` or `quorum` line; {_REMEDY}")
     return Policy(tuple(parser.logs), parser.witnesses, parser.groups, parser.quorum)
 
 

@@ -114,6 +114,7 @@ def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: 
     (tmp_path / "policy").write_text(cli.succeeds("policy").out)
     [posted] = cli.objects("post", "--receipt", "receipt", "--header", "kind=order", "pay 100 EUR")
     assert cli.objects("receipt", posted["id"], "--bare")[0]["headers"] is None
+    assert cli.fails(5, "receipt", "--offset", "999999999")["remedy"].startswith("check the offset")
     verify = ("verify-receipt", "receipt", "--policy", "policy", "--payload", "/dev/stdin")
     lines = offline.succeeds(*verify, stdin=b"pay 100 EUR").out.splitlines()
     assert lines[0].startswith(f"content NOT CHECKED (headers): offset {posted['offset']} of replicad/dev/")

@@ -311,7 +311,7 @@ async def test_structurally_corrupt_file_is_rebuilt_offline(cluster: DevCluster,
     cli = CommandLine.of(cluster)
     rebuild = ("rebuild", "--config", str(node.config_file))
     error = await asyncio.to_thread(cli.fails, 3, *rebuild[:2], str(cluster.master.config_file))
-    assert "is held by" in error["message"] or "in use" in error["message"]
+    assert "in use" in error["message"]
     before, earlier = (node.data_dir / "log.db").read_bytes(), set(node.data_dir.glob("log.db.damaged-*"))
     for name in ("node-1", "node-3"):
         await asyncio.to_thread(cluster.stop, name)

@@ -161,6 +161,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "unheard-of key": (sample(zzz=1), "zzz: no such key", "remove it; valid keys are cluster"),
     "key that is no text": (sample(**{"log": {True: 1}}), "log.true: no such key", "level, format"),
     "YAML on": (sample(cluster=True), "cluster: must be a string, not true (YAML reads on", "put the value in quotes"),
+    "port without a host": (sample(listen=5000), "listen: '5000' is not in HOST:PORT format", "127.0.0.1:50052"),
     "number for a text": (sample(node=12), "node: must be a string, not 12", "put the value in quotes"),
     "no value": (sample(node=None), "node: key has no value", "set a value"),
     "empty text": (sample(data_dir=" "), "data_dir: value is empty", "set a value"),

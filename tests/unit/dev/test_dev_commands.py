@@ -248,7 +248,7 @@ def test_a_start_that_waits_for_other_nodes_suggests_a_command(dev: Callable[...
     start = dev("start", "node-1")
     read_until(start.stdout, "node-1 is not ready yet: reading the log")
     command = f"replicad dev start node-3 --dir {tmp_path}"
-    assert read_until(start.stdout, "not running") == f"not running: node-3; to start it: {command}\n"
+    assert read_until(start.stdout, "not running") == f"not running: node-3; to start node-3: {command}\n"
 
 
 def test_start_without_a_cluster_says_how_to_make_one(dev: Callable[..., Dev]) -> None:
