@@ -8,6 +8,7 @@ import re
 import sqlite3
 from collections.abc import Mapping
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import problem_text
 from tests.support.stored_blocks import corrupt_block, edit_record, execute, stored_row
+from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 RECORDS, BATCH = 1500, 100
@@ -116,8 +118,13 @@ async def payload_on(node: DevNode, offset: int) -> bytes:
 async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(cluster: DevCluster, scene: Scene) -> None:
     offsets, numbers = await scene.fill(), (203, 634, 635, 1100)
     for node in (cluster.node("node-2"), cluster.master):
-        edit_config(node, limits={"scrub_rate": "64MiB"})
+        # Enabling the scrub also makes the indexer reread the log. If both reach the same corrupt block, it is reported
+        # twice, so let the indexer finish its startup check and keep it idle afterwards.
+        set_tuning(node.config_file, {"index_idle_s": 3600})
         await scene.flip(node, *numbers)
+        await eventually(partial(has_indexed, cluster, node, offsets[numbers[-1]]), what="the index is loaded")
+        edit_config(node, limits={"scrub_rate": "64MiB"})
+        await reload(cluster, node.name)
         eventually_true(lambda node=node: scene.logged(node, "repaired") == 3, what=f"{node.name} has repaired itself")  # type: ignore[misc]
         for number in numbers:
             assert await payload_on(node, offsets[number]) == scene.payload(number)
@@ -139,6 +146,11 @@ async def test_record_edited_on_running_node_is_repaired_and_served(cluster: Dev
         batches, _ = await asyncio.to_thread(archiving.stored_batches, archiver, offsets[900])
     assert scene.payload(900) in batches[0].body
     assert await payload_on(worker, offsets[900]) == scene.payload(900)
+
+
+async def has_indexed(cluster: DevCluster, node: DevNode, offset: int) -> bool:
+    status = await status_of(cluster, node.name)
+    return (status.indexed or 0) > offset
 
 
 async def looked_over(cluster: DevCluster, node: DevNode) -> bool:
