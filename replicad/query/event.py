@@ -23,7 +23,7 @@ from typing import Any
 from replicad.log.record import PART_HEADER
 from replicad.query.text import Payload
 from replicad.query.times import event_time_ms
-from replicad.wire.json_text import time_text
+from replicad.wire.output.json_text import time_text
 from replicad.wire.records import Record
 
 AUTHOR = "@author"
