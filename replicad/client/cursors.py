@@ -30,7 +30,8 @@ from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.v1 import log_pb2 as public
 from replicad.wire import rpcs
 from replicad.wire.filters import ALL_RECORDS, Filter
-from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, Page, record_of
+from replicad.wire.pages import Page
+from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, record_of
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1 import log_pb2
 

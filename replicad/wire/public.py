@@ -31,10 +31,7 @@ from replicad.wire.posts import (
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as internal
 
-PAGE_BYTES = (4 << 20) - 48  # space for records in a response: gRPC's default limit minus the other fields
 PAGE_RECORDS = 1000  # the default if the request does not specify a limit
-
-Page = pb.ListResponse | pb.TailResponse
 
 LEVEL_NUMBERS = {"committed": pb.LEVEL_COMMITTED, "local": pb.LEVEL_LOCAL, "linearizable": pb.LEVEL_LINEARIZABLE}
 _LEVELS = {pb.LEVEL_UNSPECIFIED: "committed"} | {number: name for name, number in LEVEL_NUMBERS.items()}
@@ -172,19 +169,6 @@ def _read_request(request: pb.ListRequest | pb.TailRequest | pb.CountRequest | p
     min_size = request.min_offset + 1 if request.HasField("min_offset") else 0
     before_offset = request.before_offset if request.HasField("before_offset") else MAX_INT64
     return replace(read, min_size=min_size, before_offset=before_offset)
-
-
-def set_record(message: pb.Record, record: Record) -> None:
-    """Fill an empty message with the record."""
-    message.offset = record.offset
-    message.id = record.id
-    message.author = record.author
-    message.epoch = record.epoch
-    message.payload = record.payload
-    message.committed = record.committed
-    if record.headers:
-        message.headers.update(record.headers)
-    message.time.FromMilliseconds(record.time_ms)
 
 
 def record_of(record: pb.Record) -> Record:

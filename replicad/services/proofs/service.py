@@ -49,7 +49,7 @@ from replicad.transport.call import Call, Methods
 from replicad.transport.forwarding import RETRY_S
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
-from replicad.wire.public import set_record
+from replicad.wire.pages import set_record
 from replicad.wire.records import Record, committed_record
 from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 

@@ -50,7 +50,8 @@ from replicad.services.search.threads import in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCK_NUMBERS
 from replicad.wire.hints import Hint, HintCode
-from replicad.wire.public import Page, ReadRequest
+from replicad.wire.pages import Page
+from replicad.wire.public import ReadRequest
 
 MAX_HINTS = 4  # applies separately to syntax hints and type hints
 

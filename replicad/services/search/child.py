@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import gc
 import os
 import signal
 import socket
@@ -27,6 +28,7 @@ CLEANUP_S = 0.5  # a deleted split occupies disk space until it is unmapped
 def main(socket_fd: int) -> None:
     """Run tasks until the node closes the socket."""
     _bind_to_node()
+    gc.freeze()  # parsing JSON triggers frequent collections, which need not revisit the imported modules
     channel = Channel(socket.socket(fileno=socket_fd))
     try:
         _Worker(channel).serve()

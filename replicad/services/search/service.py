@@ -26,6 +26,7 @@ from replicad.services.service import Service, run_together
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public, rpcs
+from replicad.wire.pages import Page
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 IDLE_PROCESS_S = 600.0  # an idle query process exits after this time
@@ -179,13 +180,13 @@ class SearchService(Service):
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
 
 
-def _trace_page(call: Call, page: public.Page) -> None:
+def _trace_page(call: Call, page: Page) -> None:
     """Report the page's records for read auditing."""
     only_system = all(record.id.startswith(RESERVED_ID_PREFIX) for record in page.records)
     call.trace.returned(len(page.records), _ranges_of(page), only_system=only_system)
 
 
-def _ranges_of(page: public.Page) -> Iterator[range]:
+def _ranges_of(page: Page) -> Iterator[range]:
     """Yield the offset ranges of a non-empty page."""
     records = page.records
     lowest, highest = sorted((records[0].offset, records[-1].offset))

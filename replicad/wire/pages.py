@@ -1,0 +1,23 @@
+"""Pages of records in the public API. Search processes import this module, so it must not load gRPC."""
+
+from __future__ import annotations
+
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.records import Record
+
+PAGE_BYTES = (4 << 20) - 48  # space for records in a response: gRPC's default limit minus the other fields
+
+Page = pb.ListResponse | pb.TailResponse
+
+
+def set_record(message: pb.Record, record: Record) -> None:
+    """Fill an empty message with the record."""
+    message.offset = record.offset
+    message.id = record.id
+    message.author = record.author
+    message.epoch = record.epoch
+    message.payload = record.payload
+    message.committed = record.committed
+    if record.headers:
+        message.headers.update(record.headers)
+    message.time.FromMilliseconds(record.time_ms)
