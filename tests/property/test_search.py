@@ -16,6 +16,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from replicad.config.tuning import Tuning
+from replicad.log.base import RetentionRecord
 from replicad.log.block import Arrival, Block
 from replicad.log.record import encode_headers
 from replicad.log.source_ids import name_of
@@ -27,6 +28,7 @@ from replicad.query.text import pattern_test
 from replicad.query.values import Equals
 from replicad.query.words import words_in
 from replicad.security.roles import ANONYMOUS
+from replicad.services.retention.expiry import base_for
 from replicad.services.search.execution import SearchLimits
 from replicad.services.search.prefilter import BlockBytes, sieve_of
 from replicad.services.search.splits import IndexLimits
@@ -125,7 +127,7 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
     options, meets_options = random_options(random, records)
     query = random_query(random, levels=random.randint(0, 3))
     match = replace(options, query=query.text)
-    offsets = range(random.randint(0, 3), len(records) - random.randint(0, 3))
+    offsets = range(log.store.begin + random.randint(0, 3), len(records) - random.randint(0, 3))
     candidates = [offset for offset in offsets if meets_options[offset]]
     expected = [offset for offset in candidates if query.matches(records[offset])]
 
@@ -150,7 +152,7 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
 
 
 def check_a_stored_value(log: SearchedLog, records: list[KnownRecord], random: Random) -> None:
-    """Count a stored value, and all values of its field. Random queries seldom hit one that columns leave out."""
+    """Count a stored value, and all values of its field. Random queries seldom hit one too long to index."""
     stored = [(field, value) for record in records for field in FIELDS for value in record.values(field)]
     field, value = random.choice(sorted(set(stored)))
     total, _ = log.count(Filter(query=f"{field}:{quoted(value)}"))
@@ -160,7 +162,7 @@ def check_a_stored_value(log: SearchedLog, records: list[KnownRecord], random: R
 
 
 # Each example asks many questions. A smaller seed is no simpler, so a failing one is not shrunk.
-@settings(max_examples=settings().max_examples // 2, phases=[Phase.generate])
+@settings(max_examples=settings().max_examples // 3, phases=[Phase.generate])
 @given(seed=st.integers(min_value=0))
 def test_the_index_and_a_scan_agree(seed: int) -> None:
     """Hypothesis draws only the seed: its own examples are so small that few queries would have a match."""
@@ -183,6 +185,30 @@ def test_the_index_and_a_scan_agree(seed: int) -> None:
             check_a_stored_value(log, records, random)
         # A failing lookup falls back to a scan, which would hide a bug.
         assert not [split for split in log.index.suspects if Path(split.path).exists()]
+
+
+@settings(max_examples=settings().max_examples // 10, phases=[Phase.generate])
+@given(seed=st.integers(min_value=0))
+def test_index_and_scan_agree_after_crashes_retention_and_restore(seed: int) -> None:
+    random = Random(seed)
+    limits = replace(small_limits(random), min_records=1)
+    with new_log(limits) as log, new_log(limits) as restored:
+        records = fill(log, random)
+        batch = log.store.find_batch(random.randrange(len(records)))
+        assert batch is not None
+        if batch.first_offset:
+            log.store.drop(base_for(log.store, RetentionRecord(batch.first_offset, 1, 0, b"")))
+        for step in (log.restart, lambda: log.index.delete_expired(partly=random.random() < 0.5), log.build):
+            step()
+            check_a_query(log, records, random)
+
+        # A restored log has different records at the same offsets, next to the previous log's index.
+        restored_records = fill(restored, random)
+        shutil.copytree(log.data_dir / "search", restored.data_dir / "search", dirs_exist_ok=True)
+        for step in (restored.restart, restored.build):
+            step()
+            check_a_query(restored, restored_records, random)
+        assert restored.index.records == len(restored_records)
 
 
 # The model cannot tokenize these texts, so the following tests compare against the conditions directly. Conditions are

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager
 from functools import lru_cache
-from pathlib import Path
 
 from tantivy import Index, Order, Query, Searcher
 
@@ -39,7 +39,7 @@ _Row = tuple[int, tuple[str | None, ...], int]  # time bucket, field values and 
 def close_deleted_splits() -> None:
     """Unmap the splits that the node has deleted, which releases their disk space."""
     for path in list(_searchers):
-        if not Path(path).exists():
+        if not os.access(path, os.R_OK):
             del _searchers[path]
             _lookup_for.cache_clear()
 

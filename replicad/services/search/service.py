@@ -38,7 +38,11 @@ class SearchService(Service):
 
     METRICS = (
         Metric("indexed_records", "Records in this node's search index. Searches scan any other committed records."),
-        Metric("search_process_failures_total", "Search processes that crashed, hung or could not be started."),
+        Metric(
+            "search_process_failures_total",
+            "Search processes that crashed, hung or could not be started.",
+            kind="counter",
+        ),
     )
 
     def __init__(self, node: NodeContext) -> None:

@@ -22,7 +22,7 @@ from tantivy import tantivy
 from replicad.config.model import SearchSettings
 from replicad.config.tuning import Tuning
 from replicad.errors import ReplicadError
-from replicad.files import write_new
+from replicad.files import is_dir, write_new
 from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
 
@@ -123,7 +123,7 @@ def checksum_of(path: Path) -> str:
 def disk_bytes(path: Path) -> int:
     """Return the size of a file or split, or 0 if it has been deleted."""
     try:
-        files = list(path.iterdir()) if path.is_dir() else [path]
+        files = list(path.iterdir()) if is_dir(path) else [path]
         return sum(file.stat().st_size for file in files)
     except FileNotFoundError:
         return 0
@@ -132,7 +132,7 @@ def disk_bytes(path: Path) -> int:
 def delete(path: Path) -> None:
     """Delete a file or split if it exists. Raises OSError."""
     with suppress(FileNotFoundError):
-        if path.is_symlink() or not path.is_dir():
+        if path.is_symlink() or not is_dir(path):
             path.unlink()
             return
         # Rename it first, so that an interrupted deletion is not reported as corruption. That can fail on a full disk.
