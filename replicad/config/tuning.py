@@ -86,8 +86,9 @@ class Tuning:
     # --- search ---
     #: Maximum number of records in a split of the search index. Read only at startup.
     index_split_records: int = 1 << 17
-    #: A query process is killed if it sends no heartbeat for this long. Read only at startup.
-    search_hang_s: float = 15.0
+    #: A query process is killed if it sends no heartbeat for this long, which leaves time for a retry within a
+    #: client's default timeout. Read only at startup.
+    search_hang_s: float = 7.0
     #: How long the failure of a search process is reported as a problem.
     search_failed_s: float = 90.0
     #: Polling interval for new records to index.

@@ -49,9 +49,8 @@ class Reserve:
         if not self.size_bytes:
             self.is_disk_full = False
             return
-        required = self.size_bytes
-        if self.is_disk_full:  # 25% hysteresis prevents flapping at the threshold
-            required += self.size_bytes // 4
+        resume_bytes = self.size_bytes + self.size_bytes // 4  # hysteresis prevents flapping at the threshold
+        required = resume_bytes if self.is_disk_full else self.size_bytes
         free = shutil.disk_usage(self._directory).free
         need = self._checkpoint_growth_bytes()
         self.is_disk_full = free + self.reusable_bytes - need < required
@@ -59,6 +58,6 @@ class Reserve:
             text = (
                 f"{self._directory} has {free >> 20} MiB free, but the write-ahead log needs {need >> 20} MiB "
                 f"and limits.disk_reserve sets aside {self.size_bytes >> 20} MiB for the node's own state; "
-                "free some disk space"
+                f"free some disk space (posts resume once {(resume_bytes + need) >> 20} MiB are free)"
             )
             raise DiskFullError(f"{text}; {self.wal_obstacle}" if self.wal_obstacle else text)

@@ -143,9 +143,10 @@ class Tally(Collector):
                 self.add_row(bucket_ms, values, 1)
         except TooManyRows:
             record = event.record
+            other_count = "count by one field at a time" if len(grouping.by) > 1 else "count by another field"
             raise BadRequest(
                 f"the record {record.id} at offset {record.offset} has too many values to be counted by these fields;"
-                " count by one field at a time, or exclude the record with NOT @id:ID"
+                f" {other_count}, or exclude the record with NOT @id:ID"
             ) from None
         return True
 

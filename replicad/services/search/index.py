@@ -7,6 +7,7 @@ split can be deleted at any time.
 from __future__ import annotations
 
 import errno
+import re
 import threading
 from bisect import bisect_right
 from contextlib import suppress
@@ -31,7 +32,13 @@ from replicad.services.search.splits import (
 from replicad.storage.store import Store
 
 DIRECTORY_NAME = "search"
+DRAFT_NAME = "draft-split"
 LOOKUP_SPLITS = 32  # the maximum number of splits in one lookup step
+#: Splits, interrupted deletions, and the files of release 0.5. Nothing else is deleted, because an operator may have
+#: linked the directory to a disk that contains other data.
+_OWN_NAME = re.compile(
+    rf"{SPLIT_NAME.pattern}(\.deleted)?|{DRAFT_NAME}\.deleted|[0-9]{{10}}(\.open|\.compact|-[0-9a-f]{{64}}\.db)"
+)
 _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
 
@@ -52,7 +59,7 @@ class SearchIndex:
         self.settings = settings
         self.splits: tuple[Split, ...] = ()
         self.suspects: set[Split] = set()
-        self.draft = self._directory / "draft"
+        self.draft = self._directory / DRAFT_NAME
 
     @property
     def records(self) -> int:
@@ -113,8 +120,8 @@ class SearchIndex:
         """Return everything that :meth:`check` should examine, newest first, including splits that have vanished."""
         paths = {Path(split.path) for split in self.splits}
         if exists(self._directory):
-            paths.update(path for path in self._directory.iterdir() if path.name != "lost+found")
-        return sorted(paths - {self.draft}, reverse=True)
+            paths.update(path for path in self._directory.iterdir() if _OWN_NAME.fullmatch(path.name))
+        return sorted(paths, reverse=True)
 
     def check(self, path: Path, *, commit_size: int) -> str:
         """Use a split if it is intact and belongs to this log, and otherwise delete it.

@@ -60,6 +60,8 @@ from replicad.services.search.terms import PHRASE_COST, VALUE_COST, WALK_COST, S
 #: difference, it may look up only this many words, each once. It may not look up prefixes, which would reveal a word
 #: letter by letter.
 MAX_ISOLATED_WORDS = 16
+#: A writer can give one word millions of positions, which are read again each time that the word occurs in a phrase.
+MAX_REPEATED_PHRASE_WORDS = 4
 
 _WORD_FRAGMENT = re.compile(rb"[a-z0-9]{1,48}")
 
@@ -89,6 +91,7 @@ class Planner:
         self._terms = terms
         self._visible = terms.marked(Kind.RECORD) if query.streams.is_limited else ALL
         self._words_used: set[bytes] = set()
+        self._phrase_words: list[bytes] = []
 
     def plan(self) -> Bounds:
         """Return the bounds of the matches. Only records that the index can also group are considered sure."""
@@ -234,7 +237,11 @@ class Planner:
         elif test.is_prefix or self._query.is_isolated:  # tantivy's phrase prefix query silently omits matches
             raise TooExpensive
         else:
+            all_words = [*self._phrase_words, *words]
+            if len(all_words) - len(set(all_words)) > MAX_REPEATED_PHRASE_WORDS:
+                raise TooExpensive
             self._terms.spend(PHRASE_COST * len(words))
+            self._phrase_words = all_words
             query = Query.phrase_query(SCHEMA, WORDS, [word.decode() for word in words])
         return exactly(query) if test.ignores_punctuation and self._may_count_words else Bounds(NONE, query)
 

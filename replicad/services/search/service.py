@@ -30,7 +30,7 @@ from replicad.wire.pages import Page
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 IDLE_PROCESS_S = 600.0  # an idle query process exits after this time
-INDEXING_PATIENCE = 10  # multiplies the hang timeout, because tantivy sends no heartbeats while it merges and syncs
+INDEXING_PATIENCE = 20  # multiplies the hang timeout, because tantivy sends no heartbeats while it merges and syncs
 
 
 class SearchService(Service):

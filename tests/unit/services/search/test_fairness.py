@@ -166,3 +166,11 @@ def test_deep_field_names_do_not_inflate_the_index(log: SearchedLog) -> None:
     for depth in (0, 3, 4, 99, 100, 101):
         total, _ = log.count(Filter(query=f"k7{'.a' * depth}:*"))
         assert total == (depth <= 100)
+
+
+def test_phrase_that_repeats_a_word_is_evaluated_on_the_records(log: SearchedLog) -> None:
+    log.add([(b"x " * 32, {}), (b"x " * 31, {}), *BLOCK])
+    log.build()
+    with examined_offsets() as offsets:
+        total, _ = log.count(Filter.of(text="x " * 32))
+    assert (total, set(offsets)) == (1, {0, 1})

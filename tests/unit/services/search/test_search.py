@@ -147,6 +147,15 @@ def test_startup_deletes_superseded_splits_and_files_of_release_0_5(log: Searche
     assert (log.restart(), log.index.records, files_of(log)) == ([], 1064, current)
 
 
+def test_unrelated_files_in_the_index_directory_are_never_deleted(log: SearchedLog) -> None:
+    unrelated = [log.data_dir / "search" / name for name in ("2026.db", "draft", "lost+found")]
+    for path in unrelated:
+        path.mkdir()
+    log.restart()
+    log.index.evict(1 << 30)
+    assert files_of(log) == unrelated
+
+
 @pytest.mark.parametrize("pattern", ["split.json", "meta.json", "*.term", "*.idx", "*.pos", "*.fast"])
 def test_bit_flip_or_truncation_triggers_index_rebuild(log: SearchedLog, pattern: str) -> None:
     rng = random.Random(pattern)
