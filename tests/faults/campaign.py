@@ -20,7 +20,7 @@ from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
 from tests.faults.judge import Judge, Tally
 from tests.faults.lasting import LASTING_FAULTS, impossible
-from tests.faults.nemesis import SHORT_FAULTS, Fault, Nemesis, rolling_upgrade
+from tests.faults.nemesis import SHORT_FAULTS, Fault, Nemesis, keep_killing_searches, rolling_upgrade
 from tests.faults.records import ids_of
 from tests.faults.rollbacks import ROLLBACK_FAULTS
 from tests.faults.workload import POST_S, Workload
@@ -104,8 +104,10 @@ class Campaign:
             async with cluster.client(timeout_s=POST_S) as client, workload.running(), asyncio.TaskGroup() as tasks:
                 judge = Judge(cluster, workload, self.result.tally)
                 judging = tasks.create_task(judge.run())
+                killing = tasks.create_task(keep_killing_searches(cluster, self._history, random.Random(seed + 2)))
                 await self._faults(Nemesis(cluster, workload, client, judge, seed=seed + 1))
                 judging.cancel()
+                killing.cancel()
             await self._settled(cluster)
         except ExceptionGroup as group:
             violations = group.subgroup(Violation)

@@ -7,8 +7,9 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from types import TracebackType
@@ -47,6 +48,8 @@ RETENTION_TUNING = {
     "retention_settle_s": 0.0,
     "retention_overdue_s": 10**9,
 }
+#: Creates several splits per round, and keeps a killed search process from masking the next fault in the verdict.
+SEARCH_TUNING = {"index_split_records": 1024, "search_failed_s": 1.0}
 
 
 class FaultCluster:
@@ -179,7 +182,8 @@ class FaultCluster:
             clock = {"FAKETIME_TIMESTAMP_FILE": str(self._clock(name)), "FAKETIME_CACHE_DURATION": "1"}
             env |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_DONT_FAKE_MONOTONIC": "1", **clock}
             env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # otherwise timed waits return immediately and threads spin
-        set_tuning(node.config_file, RETENTION_TUNING if self.has_retention else {})
+        tuning = SEARCH_TUNING if self._code[name] == ROOT else {}  # release 0.5 lacks these settings
+        set_tuning(node.config_file, tuning | (RETENTION_TUNING if self.has_retention else {}))
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 self.network.command(name, *NODE_PROGRAM, "--config", str(node.config_file)),
@@ -217,8 +221,34 @@ class FaultCluster:
         return self._processes[name].pid
 
     def signal(self, name: str, number: signal.Signals) -> None:
-        if self.runs(name):
+        """Signal the node. SIGSTOP and SIGCONT also reach its search processes, which write to the same disk."""
+        if not self.runs(name):
+            return
+        if number in (signal.SIGSTOP, signal.SIGCONT):
+            os.killpg(self.pid(name), number)
+        else:
             self._processes[name].send_signal(number)
+
+    def search_pids(self, name: str) -> list[int]:
+        """Return the node's running search processes, including any that have outlived it."""
+        pids = []
+        for directory in Path("/proc").glob("[0-9]*"):
+            pid = int(directory.name)
+            with suppress(OSError):
+                if pid != self.pid(name) and os.getsid(pid) == self.pid(name):
+                    status = (directory / "status").read_text()
+                    if "(zombie)" not in status or "Threads:\t1\n" not in status:
+                        pids.append(pid)
+        return pids
+
+    def kill_search_processes(self, name: str) -> int:
+        """Kill the search processes of a running node, and return their number."""
+        killed = 0
+        for pid in self.search_pids(name) if self.runs(name) else []:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+                killed += 1
+        return killed
 
     def kill(self, name: str) -> None:
         """Kill the node with SIGKILL and wait for it to exit."""
@@ -235,12 +265,20 @@ class FaultCluster:
         return code
 
     def wait(self, name: str, timeout_s: float = STOP_S) -> int | None:
-        """Wait for the node to exit and return its exit code, or None on timeout."""
+        """Wait for the node and its search processes to exit. Return its exit code, or None on timeout."""
         process = self._processes.get(name)
+        if process is None:
+            return 0
         try:
-            return process.wait(timeout_s) if process else 0
+            code = process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             return None
+        deadline = time.monotonic() + STOP_S
+        while self.search_pids(name):  # they keep the disk busy
+            if time.monotonic() > deadline:
+                return None
+            time.sleep(0.01)
+        return code
 
     def kill_all(self) -> None:
         """Kill all nodes at the same time."""

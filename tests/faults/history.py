@@ -9,6 +9,7 @@ from itertools import pairwise, zip_longest
 
 from replicad.errors import Applied, ServiceError
 from replicad.log.checkpoint import Checkpoint
+from tests.faults.searches import Search
 
 RSS_MIB = 400  # a node must stay within this under any fault; several times its normal usage
 Logs = Mapping[str, Sequence[str]]  # each node's record IDs, in offset order
@@ -40,6 +41,8 @@ class History:
     linearizable_reads: int = 0
     roots: set[tuple[int, bytes]] = field(default_factory=set)  # size and root of each cosigned checkpoint
     proofs: Counter[str] = field(default_factory=Counter)  # number of verified receipts and checkpoints
+    searches: list[Search] = field(default_factory=list)
+    search_kills: int = 0  # number of search processes killed while their node was running
 
     def began(self, message_id: str) -> None:
         """Record the start of a post."""
@@ -122,6 +125,13 @@ class History:
         strange = [each for each in ids if each not in known and not each.startswith("replicad:")]
         if strange:
             raise Violation(f"{len(strange)} records that nobody posted: {strange[:5]}")
+        self._judge_searches(ids)
+
+    def _judge_searches(self, ids: Sequence[str]) -> None:
+        for search in self.searches:
+            expected = search.expected(ids)
+            if search.result != expected:
+                raise Violation(f"{search} should have returned {expected}")
 
     def longest_gap_s(self, since: float, until: float) -> float:
         """Return the longest interval in which no post was acknowledged by a majority."""

@@ -19,7 +19,7 @@ from replicad.client import AsyncClient, Status
 from replicad.errors import ExitCode, ServiceError
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from tests.faults.cluster import SPARE, FaultCluster
-from tests.faults.history import Violation
+from tests.faults.history import History, Violation
 from tests.faults.judge import Judge
 from tests.faults.network import run
 from tests.faults.workload import Workload
@@ -30,6 +30,8 @@ SHORT_S, LONG_S = (0.3, 1.5), (3.0, 4.5)  # fault durations: below timeouts.fail
 SWITCHOVER_S = 8.0
 START_S = 30.0  # time allowed for a starting node to respond, or to exit if it is expected to fail
 RECOVERED_S = 120.0  # time allowed after a fault until all nodes acknowledge a post
+SEARCH_KILLS = 4  # per "search processes killed" fault
+SEARCH_KILL_S = 10.0  # mean interval between kills of search processes during all other faults
 CUT_TO = (0.4, 0.95)  # fraction of the file to keep; the promise is near the start, new records at the end
 
 
@@ -138,6 +140,31 @@ async def restart(nemesis: Nemesis) -> str:
     await nemesis.call(nemesis.cluster.stop, name)
     nemesis.cluster.start(name)
     return name
+
+
+async def kill_searches(nemesis: Nemesis) -> str:
+    """Kill a node's search processes during searches and posts. Every search must succeed, and indexing must resume."""
+    name = nemesis.master_or_any()
+    workload = nemesis.workload
+    async with nemesis.cluster.client(name, timeout_s=START_S) as client:
+        for _ in range(SEARCH_KILLS):
+            workload.burst(0.1)
+            await workload.search(name, client)  # starts a process
+            searching = asyncio.create_task(workload.search(name, client))
+            await asyncio.sleep(nemesis.rng.uniform(0, 0.01))
+            workload.history.search_kills += nemesis.cluster.kill_search_processes(name)
+            await searching
+        committed = workload.history.committed
+        while ((await client.status()).indexed or 0) < committed:  # noqa: ASYNC110 - another process
+            await asyncio.sleep(0.5)
+    return name
+
+
+async def keep_killing_searches(cluster: FaultCluster, history: History, rng: random.Random) -> None:
+    """Kill search processes at random until canceled, so that the kills coincide with other faults."""
+    while True:
+        await asyncio.sleep(rng.uniform(0, 2 * SEARCH_KILL_S))
+        history.search_kills += cluster.kill_search_processes(rng.choice(cluster.names))
 
 
 # --- the network ----------------------------------------------------------------------------------------------------
@@ -483,6 +510,7 @@ SHORT_FAULTS: dict[str, Fault] = {
     "kill -9 of all": kill_all,
     "SIGSTOP": pause,
     "restart": restart,
+    "search processes killed": kill_searches,
     "node cut off": cut_off,
     "network cut in two": cut_in_two,
     "one-way partition": one_way,

@@ -31,6 +31,9 @@ def lines(results: Sequence[Result]) -> Iterator[str]:
     yield f"{sum(result.tally.kills for result in results):>8} voters killed after the verdict had called one spare"
     for kind, count in sum((each.history.proofs for each in results if each.lost is not None), Counter[str]()).items():
         yield f"{count:>8} {kind} were compared with the logs of all nodes"
+    yield f"{sum(history.search_kills for history in histories):>8} search processes killed"
+    searches = sum(len(result.history.searches) for result in results if result.lost is not None)
+    yield f"{searches:>8} search results were compared with the log"
     checked = sum(len(result.history.safe) for result in results if result.lost is not None)
     yield f"{checked:>8} posts acknowledged by a majority were looked up in the logs of all nodes"
     yield f"{sum(result.lost or 0 for result in results):>8} of them lost"

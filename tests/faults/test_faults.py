@@ -23,6 +23,7 @@ from tests.faults.lasting import impossible
 from tests.faults.network import Network
 from tests.faults.release import ROOT, previous_release
 from tests.faults.report import lines
+from tests.faults.searches import Search
 
 SEED = 20_261_218
 NETWORK, CAMPAIGN = 250, 251  # one number a test: they may run side by side
@@ -91,6 +92,16 @@ def test_history_detects_two_masters_in_an_epoch_and_a_falling_commit_size() -> 
     with pytest.raises(Violation, match="commit size of n1 fell from 10 to 9"):
         history.status("n1", epoch=5, commit_size=9, is_open=False)
     history.status("n1", epoch=5, commit_size=0, is_open=False, disk=1)
+
+
+@pytest.mark.parametrize(("correct", "wrong"), [(2, 1), (2, 3), ([0, 3], [0]), ([0, 3], [0, 1, 3])])
+def test_history_detects_a_wrong_search_result(correct: int | list[int], wrong: int | list[int]) -> None:
+    ids = ["event-3", "event-4", "post-6", "event-9", "event-12"]
+    history = History(weak=set(ids), searches=[Search("n1", "user:anna", range(4), correct)])
+    history.judge({"n1": ids})
+    history.searches.append(Search("n1", "user:anna", range(4), wrong))
+    with pytest.raises(Violation, match="should have returned"):
+        history.judge({"n1": ids})
 
 
 def test_post_missing_from_one_log_counts_as_lost() -> None:
@@ -290,3 +301,5 @@ def test_no_fault_loses_a_message(tmp_path: Path) -> None:
     assert result.tally.kills
     assert result.history.safe
     assert result.history.linearizable_reads
+    assert result.history.searches
+    assert result.history.search_kills

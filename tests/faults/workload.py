@@ -1,4 +1,4 @@
-"""The client workload for fault injection: posts at every write concern, reads, a tail and status requests."""
+"""The client workload for fault injection: posts at every write concern, reads, searches and status requests."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
+from tests.faults.searches import EVENT_PREFIX, QUERIES, Search, event_payload
 
 POSTERS: tuple[str | int, ...] = (
     ("majority",) * 8 + (1,) * 2 + ("all",) * 2
@@ -29,6 +30,8 @@ STEADY_S = 0.2  # interval of the steady poster, which sets the resolution of ou
 READ_S = 0.7  # interval between reads, per reader
 LOOK_S = 1.5
 PROVE_S = 0.3
+SEARCH_S = 0.4
+RECENT_RECORDS = 100  # few enough that retention has rarely deleted them
 
 
 def reports_rollback(status: Status) -> bool:
@@ -66,6 +69,7 @@ class Workload:
                 tail = group.create_task(self._tail(clients[0]))
                 group.create_task(self._prove(clients[1]))
                 group.create_task(self._read(own))
+                group.create_task(self._search_steadily(own))
                 group.create_task(self._look(own))
                 try:
                     yield
@@ -77,7 +81,12 @@ class Workload:
     async def post(self, client: AsyncClient, concern: str | int, *, size_bytes: int = 0) -> bool:
         """Post a message, record the outcome, and return whether it was acknowledged."""
         loop, history, rng = asyncio.get_running_loop(), self.history, self._rng
-        message_id, payload = f"post-{next(self._numbers)}", rng.randbytes(size_bytes or rng.choice((10, 100, 1000)))
+        if size_bytes or rng.random() < 0.5:
+            message_id = f"post-{next(self._numbers)}"
+            payload = rng.randbytes(size_bytes or rng.choice((10, 100, 1000)))
+        else:
+            message_id = f"{EVENT_PREFIX}{next(self._numbers)}"
+            payload = event_payload(message_id)
         history.began(message_id)
         try:
             posted = await client.post(payload, id=message_id, write_concern=concern)
@@ -86,6 +95,28 @@ class Workload:
             return False
         history.acknowledged(message_id, posted.offset, by_majority=concern != 1, now=loop.time())
         return True
+
+    async def search(self, name: str, client: AsyncClient) -> None:
+        """Count or list the matches of a random query on one node, and record the result. Raises ServiceError."""
+        stop = self.history.committed
+        start = self._rng.choice((0, self._rng.randrange(stop), max(0, stop - RECENT_RECORDS)))
+        query = self._rng.choice(list(QUERIES))
+        result: int | list[int]
+        with suppress(OffsetExpired):
+            if self._rng.random() < 0.5:
+                result = (await client.count(query, from_offset=start, before_offset=stop, min_offset=stop - 1)).total
+            else:
+                records = client.list(start, query=query, before_offset=stop, min_offset=stop - 1)
+                result = [record.offset async for record in records]
+            self.history.searches.append(Search(name, query, range(start, stop), result))
+
+    async def _search_steadily(self, own: dict[str, AsyncClient]) -> None:
+        while not self._over.is_set():
+            name = self._rng.choice(list(own))
+            if self.history.committed:
+                with suppress(ServiceError):  # the node is unreachable or behind
+                    await self.search(name, own[name])
+            await asyncio.sleep(SEARCH_S)
 
     async def _post_steadily(self, client: AsyncClient) -> None:
         while not self._over.is_set():
