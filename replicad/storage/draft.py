@@ -15,6 +15,8 @@ from replicad.storage.errors import translated
 from replicad.storage.lock import LOCK_NAME, DirectoryLock
 from replicad.storage.sqlite import database
 
+INDEX_NAME = "search"  # the search index's subdirectory of a data directory
+
 
 def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
     """Raise DiskFullError if ``directory`` has too little free space for a copy of the database ``source``."""
@@ -23,12 +25,29 @@ def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
             free = shutil.disk_usage(directory).free
         except FileNotFoundError as exc:
             raise DataDirectoryError(f"{directory} does not exist; create it or use a different directory") from exc
-        # Allow for the copy's write-ahead log, which may occupy twice its normal size.
-        needed = source.stat().st_size + 2 * database.WAL_BYTES
+        needed = _copy_bytes(source)
     if free < needed:
         raise DiskFullError(
             f"{directory} has only {free >> 20} MiB free, but {needed >> 20} MiB may be needed; {remedy}"
         )
+
+
+def make_room(source: Path, data_dir: Path) -> None:
+    """Delete the search index if ``data_dir`` has too little free space for a copy of the database ``source``.
+
+    The caller must hold the directory's lock. The node rebuilds the index after it starts.
+    """
+    index = data_dir / INDEX_NAME
+    with translated(f"check free space in {data_dir}"):
+        # Applying the source's write-ahead log can enlarge both the source and the copy.
+        needed = _copy_bytes(source) + 2 * database.wal_bytes(source)
+        if shutil.disk_usage(data_dir).free < needed and not index.is_mount():
+            shutil.rmtree(index, ignore_errors=True)  # never follows symlinks
+
+
+def _copy_bytes(source: Path) -> int:
+    # Allow for the copy's write-ahead log, which may occupy twice its normal size.
+    return source.stat().st_size + 2 * database.WAL_BYTES
 
 
 @contextmanager

@@ -20,7 +20,7 @@ from pathlib import Path
 from replicad.errors import CorruptionError, PromiseLostError
 from replicad.files import sync_directory
 from replicad.storage.data_dir import open_log
-from replicad.storage.draft import draft_directory
+from replicad.storage.draft import draft_directory, make_room
 from replicad.storage.errors import translated
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock, Owner, set_owner
 from replicad.storage.openers import check_unopened, replacing
@@ -96,12 +96,15 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
 def _locked(data_dir: Path) -> Iterator[None]:
     """Lock the data directory in order to replace its log. A newly created lock file remains even on failure.
 
+    The search index is deleted if its space may be needed for the new log or for quarantined records.
+
     Raises DirectoryInUseError up front if another program has the log open, rather than failing later in :func:`_swap`.
     """
     with closing(DirectoryLock(data_dir)):
         with translated(f"write to {data_dir}"):
             _copy_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
         check_unopened(database.database_path(data_dir))
+        make_room(database.database_path(data_dir), data_dir)
         yield
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from replicad.dev import DevNode
+from replicad.services.search.index import DIRECTORY_NAME
 
 DISK_BYTES = 16 << 20
 INODES = 200
@@ -47,6 +49,14 @@ def fill(node: DevNode, *, left: int = LEFT_BYTES) -> None:
     """Fill the node's disk until only ``left`` bytes are free."""
     with ballast(node).open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, free_bytes(node) - left)
+
+
+def fill_with_index(data_dir: Path) -> None:
+    """Fill the disk with a file in the search index's directory."""
+    split = data_dir / DIRECTORY_NAME / "draft"
+    split.mkdir(parents=True)
+    with (split / "ballast").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(data_dir).free - 4096)
 
 
 def free_bytes(node: DevNode) -> int:

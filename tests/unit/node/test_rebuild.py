@@ -19,11 +19,13 @@ from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.node.rebuild import Rebuilt, rebuild
+from replicad.services.search.index import DIRECTORY_NAME
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import decode_batch
 from tests.support.builders import vkey
+from tests.support.small_disk import fill_with_index, small_disk
 from tests.support.storage_log import CLUSTER, NODE, LogMaker
 
 pytestmark = pytest.mark.usefixtures("full_wal")
@@ -100,6 +102,21 @@ def diverged_log(old: Old, *counts: int, epoch: int = 2) -> list[Append]:
     other.rewind(old.fork_at)
     other.epoch = epoch
     return [*old.common, *other.appends(*counts)]
+
+
+async def test_rebuild_keeps_the_search_index_if_there_is_room(old: Old) -> None:
+    (old.data_dir / DIRECTORY_NAME).mkdir()
+    await old.rebuilt(Others(None))
+    assert (old.data_dir / DIRECTORY_NAME).exists()
+
+
+async def test_rebuild_and_reset_reclaim_space_from_the_search_index(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data"):
+        old = Old(tmp_path / "data")
+        fill_with_index(old.data_dir)
+        assert (await old.rebuilt(Others(None))).size == COMMON + TAIL
+        fill_with_index(old.data_dir)
+        assert (await followed(old, Others(old.common))).quarantined == TAIL
 
 
 async def test_a_divergent_tail_is_left_out(old: Old) -> None:

@@ -25,6 +25,7 @@ from replicad.storage.sqlite.offline import OfflineLog
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
+from tests.support.small_disk import fill_with_index
 from tests.support.stored_blocks import corrupt_block, edit_record
 
 COMMITTED = 40
@@ -413,6 +414,18 @@ def test_rejected_restore_leaves_a_lock_that_the_daemon_can_open(node: Node, out
     with pytest.raises(DataDirectoryError, match="is not empty"):
         restored(outside / "one", data_dir)
     assert (data_dir / "lock").stat().st_uid == 4321
+
+
+def test_restore_reclaims_space_from_a_leftover_search_index(
+    node: Node, outside: Path, small_disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("replicad.storage.sqlite.database.WAL_BYTES", 1 << 16)
+    backup_of(node, outside / "one")
+    data_dir = small_disk / "data"
+    data_dir.mkdir(mode=0o700)
+    fill_with_index(data_dir)
+    restored(outside / "one", data_dir)
+    assert names(data_dir) == ["lock", "log.db"]
 
 
 def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
