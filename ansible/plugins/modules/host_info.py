@@ -8,7 +8,7 @@ import re
 import shutil
 
 from ..module_utils import credentials
-from ..module_utils.data_dir import data_dir_of, log_id_of
+from ..module_utils.data_dir import data_dir_of, log_id_of, old_index_of
 from ..module_utils.host import CA, CONFIG, TOKENS, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.paths import data_dir_problem, directory_problem
@@ -46,6 +46,7 @@ status_text: {description: The unit's status line., type: str}
 has_firewall: {description: Whether replicad-firewall.service is installed., type: bool}
 has_log: {description: Whether the data directory contains a log., type: bool}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
+old_index: {description: A 0.5 search index's C(size_bytes) and its disk's C(free_bytes); else empty., type: dict}
 principals: {description: "The name of each installed token, by fingerprint.", type: dict}
 revoked: {description: The fingerprints of revoked tokens and CAs., type: list}
 has_history: {description: Whether the node keeps a credential history yet., type: bool}
@@ -84,6 +85,7 @@ def host_info(host, *, data_dir, archive_dir):
         "has_firewall": host.path("/etc/systemd/system/replicad-firewall.service").exists(),
         "has_log": (directory / "log.db").exists(),
         "log_id": log_id_of(configured_dir / "log.db") or log_id_of(directory / "log.db"),
+        "old_index": old_index_of(configured_dir),
         "principals": credentials.principals_of(host.text(TOKENS)),
         "revoked": sorted(credentials.revoked_credentials(host)),
         "has_history": host.path(credentials.HISTORY).exists(),

@@ -46,7 +46,7 @@ class Policy:
 POLICIES = {
     "deploy": Policy((*_ROLLING, rules.changed_nodes), generates=("operator", "archiver", "id_key")),
     "restore": Policy((*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver")),
-    "upgrade": Policy((*_ROLLING, rules.unusable_tls_keys)),
+    "upgrade": Policy((*_ROLLING, rules.unusable_tls_keys, rules.no_room_for_index)),
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),

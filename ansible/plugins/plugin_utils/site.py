@@ -28,6 +28,7 @@ class Settings:
     new_log: bool = False
     new_id_key: bool = False
     roll_anyway: bool = False
+    ignore_index_space: bool = False
     reinstate: list = field(default_factory=list)
     unrelated_groups: list = field(default_factory=list)
 

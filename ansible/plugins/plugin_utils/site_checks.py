@@ -16,6 +16,8 @@ from .site import is_generated
 
 CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
 GUIDE = "docs/operate/fleet.md"
+INDEX_GROWTH = 3  # the typical size of the search index, relative to release 0.5
+INDEX_HEADROOM_BYTES = 512 << 20  # with the default limits.disk_reserve, indexing pauses below this much free space
 SEPARATE = (
     "Each cluster needs its own fleet directory, not a copy: set replicad_fleet_dir to this cluster's directory or to"
     " a new one"
@@ -378,6 +380,25 @@ def unusable_tls_keys(site):
             f"This release cannot use the TLS key type of {listed(hosts)}. Set replicad_tls_certificate and"
             " replicad_tls_key to an RSA, ECDSA P-256 or ECDSA P-384 pair, and run replicad.cluster.deploy first"
         )
+
+
+def no_room_for_index(site):
+    """An upgraded node deletes its 0.5 search index and builds a larger one."""
+    if site.settings.ignore_index_space:
+        return
+    for host, survey in site.members.items():
+        index = survey["old_index"]
+        if not index or host not in site.in_run:
+            continue
+        needed_bytes = (INDEX_GROWTH - 1) * index["size_bytes"] + INDEX_HEADROOM_BYTES
+        if index["free_bytes"] < needed_bytes:
+            yield (
+                f"{host} has {index['free_bytes'] >> 20} MiB free on its data disk but needs {needed_bytes >> 20} MiB,"
+                f" because its search index ({index['size_bytes'] >> 20} MiB) will become about {INDEX_GROWTH} times"
+                " larger. Grow the disk, or index less data with replicad_search; see docs/operate/upgrade.md. To"
+                " upgrade anyway, add -e replicad_ignore_index_space=true. The node then indexes only what fits, so"
+                " searches are slower but still complete"
+            )
 
 
 def unusable_directories(site):

@@ -441,6 +441,23 @@ def test_unusable_tls_key_blocks_only_the_upgrade(cluster: Cluster) -> None:
         preflight.preflight(site, "upgrade")
 
 
+@pytest.mark.parametrize("name", ["0000000001-abc.db", "0000000002.open"])
+def test_upgrade_requires_room_for_the_larger_index(cluster: Cluster, name: str) -> None:
+    index = cluster.hosts["n1"].path("/srv/log/search")
+    (index / "draft").mkdir(parents=True)
+    (index / name).write_bytes(b"small")
+    cluster.check("upgrade")
+
+    os.truncate(index / name, shutil.disk_usage(index).free)  # a sparse file
+    cluster.rejects("upgrade", r"^n1 has \d+ MiB free .* -e replicad_ignore_index_space=true")
+    cluster.check("upgrade", ignore_index_space=True)
+    cluster.check("upgrade", limit=["n2"])
+    cluster.check("deploy")
+
+    (index / name).rename(index / "draft/segment.idx")  # an index in the new format does not grow
+    cluster.check("upgrade")
+
+
 def test_upgrade_cannot_skip_a_release(cluster: Cluster) -> None:
     site = cluster.site(limit=["n1"])
     site.reached["n1"]["versions"] = {"replicad": "0.5.0", "replicad-cli": "0.10.0"}

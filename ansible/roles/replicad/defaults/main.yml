@@ -66,6 +66,7 @@ replicad_sync_timeout: 600
 # Rolling changes.
 replicad_downgrade: false
 replicad_roll_anyway: false
+replicad_ignore_index_space: false
 replicad_majority_timeout: 60
 
 # Preflight check overrides.

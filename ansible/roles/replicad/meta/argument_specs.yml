@@ -310,6 +310,10 @@ argument_specs:
         description: Whether to restart a node even if the cluster loses its majority. Posts are then blocked until it is back.
         type: bool
         default: false
+      replicad_ignore_index_space:
+        description: Whether replicad.cluster.upgrade may upgrade a 0.5 node whose disk has no room for the larger search index.
+        type: bool
+        default: false
       replicad_new_id_key:
         description: >-
           Install the fleet directory's id.key even though the cluster uses another key or none, and generate the file
