@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from replicad.log.block import BLOCK_RECORDS
 from tests.packaging.lab import Host
 from tests.support.waiting import eventually_true
 
@@ -89,6 +90,23 @@ def post(host: Host, text: str, *, w: int) -> None:
 def listed(host: Host, name: str, *, at_least: int = 0) -> list[str]:
     """Return the payloads stored by node ``name`` on ``host``."""
     return Caller(host, ADDRESSES).listed(name, at_least=at_least)
+
+
+def node_status(host: Host, name: str = MASTER) -> dict[str, Any]:
+    """Return the row of `replicad-cli status` for node ``name`` on ``host``."""
+    lines = host.output(f"replicad-cli status --address {ADDRESSES[name]} --output json; true").splitlines()
+    rows: list[dict[str, Any]] = [json.loads(line) for line in lines]
+    return next(row for row in rows if row["node"] == name)
+
+
+def wait_for_index(host: Host, name: str = MASTER) -> None:
+    """Wait until node ``name`` on ``host`` has indexed all of its complete blocks."""
+
+    def has_caught_up() -> bool:
+        status = node_status(host, name)
+        return bool(status["size"] - (status["indexed"] or 0) < BLOCK_RECORDS)
+
+    eventually_true(has_caught_up, what=f"the search index of {name}")
 
 
 def start_one_node(host: Host) -> str:

@@ -10,7 +10,17 @@ from contextlib import contextmanager
 import pytest
 
 from replicad.process.events import EVENTS
-from tests.packaging.cluster import MASTER, NAMES, WORKERS, Instances, listed, post
+from tests.packaging.cluster import (
+    ADDRESSES,
+    MASTER,
+    NAMES,
+    WORKERS,
+    Instances,
+    listed,
+    node_status,
+    post,
+    wait_for_index,
+)
 from tests.packaging.lab import properties
 from tests.support.waiting import eventually_true
 
@@ -126,6 +136,37 @@ def test_a_node_restarts_after_kill_9_without_loss(single: Instances, role: int)
     single.wait_for_master()
     assert listed(single.host, name)[: len(before)] == before
     post(single.host, f"after {name} died", w=3)
+
+
+def test_search_works_in_the_sandbox_and_survives_killed_processes(single: Instances) -> None:
+    host = single.host
+    name = single.wait_for_master()
+    pid = main_pid(single, name)
+    address = f"--address {ADDRESSES[name]}"
+
+    def index_and_count() -> int:
+        host.ssh(f"seq --format 'needle %g' 200 | replicad-cli post {address} --lines")
+        wait_for_index(host, name)
+        return int(host.output(f"replicad-cli count {address} needle"))
+
+    assert index_and_count() == 200
+    assert node_status(host, name)["problems"] == []
+    children = host.output(f"pgrep --parent {pid} --exact replicad-search").split()
+    assert len(children) >= 2  # for indexing and for queries
+    assert {host.output(f"cat /proc/{child}/oom_score_adj") for child in children} == {"1000"}
+
+    # systemd detects OOM kills only with cgroup v2, which test hosts may lack, so check the policy and send the signal.
+    for unit in ("replicad", single.unit(name)):
+        assert properties(host, unit)["OOMPolicy"] == "continue"
+    host.ssh(f"kill -KILL {' '.join(children)}")
+    assert index_and_count() == 400
+    assert (state(single, name), main_pid(single, name)) == ("active", pid)
+    status = node_status(host, name)
+    assert status["problems"] == ["search_failed"]
+    assert (status["in_sync"], status["health"]) == (True, "HEALTHY")  # the playbooks wait for in_sync
+
+    host.ssh(f"systemctl restart {single.unit(name)}")  # clears the problem for the following tests
+    single.wait_for_master()
 
 
 def test_a_hanging_daemon_is_killed_by_the_watchdog_and_restarted(single: Instances) -> None:
