@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from textwrap import dedent
+from typing import Any
 
 import pytest
 
@@ -111,6 +112,18 @@ def cluster(machine: Machine, clone: Path) -> Iterator[Cluster]:
 def test_messages_are_posted_and_read_in_the_containers(cluster: Cluster) -> None:
     assert "hello, log" in cluster.payloads()
     assert "event=open" in cluster.sh("docker compose logs master")
+
+
+def test_records_are_indexed_and_searched_in_the_containers(cluster: Cluster) -> None:
+    cli = "docker compose exec -T master replicad-cli"
+    cluster.sh(f"seq --format 'needle %g' 200 | {cli} post --lines --write-concern all")
+
+    def rows() -> list[dict[str, Any]]:
+        return [json.loads(line) for line in cluster.sh(f"{cli} status --output json").splitlines()]
+
+    eventually_true(lambda: all((row.get("indexed") or 0) >= 192 for row in rows()), what="the search indexes")
+    assert cluster.sh(f"{cli} count --level linearizable 'needle NOT 77'") == "199"
+    assert [row["problems"] for row in rows()] == [[]] * len(NODES)
 
 
 def test_the_archiver_runs_from_its_image(cluster: Cluster) -> None:

@@ -6,11 +6,11 @@ import shutil
 
 import pytest
 
-from tests.packaging.cluster import start_one_node
+from tests.packaging.cluster import start_one_node, wait_for_index
 from tests.packaging.conftest import BUILD
 from tests.packaging.lab import ReleaseLab, properties
 from tests.packaging.repository import Repository
-from tests.packaging.user import readme_command
+from tests.packaging.user import readme_block
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
@@ -29,6 +29,7 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     host.ssh("DEBIAN_FRONTEND=noninteractive apt-get install --yes replicad")
     text = start_one_node(host)
     host.ssh("seq 1000 | replicad-cli post --lines")
+    wait_for_index(host)
     before = host.output("replicad-cli list | grep -v replicad:"), host.output("replicad --version")
 
     repository.publish_release()
@@ -40,13 +41,18 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     assert host.output("replicad-cli list").startswith(before[0])
     assert host.ssh("cat /etc/replicad.yaml").stdout == text
     host.ssh("replicad-cli post 'after the upgrade'")
+    wait_for_index(host)
+    assert host.output("find /var/lib/replicad/search -maxdepth 1 -type f") == ""  # the old index is gone
+    assert host.output("replicad-cli count 777") == "1"
     host.ssh("apt-get autoremove --yes && python3 -c 'import replicad.client'")  # users' programs keep their library
 
     shutil.copytree(previous, host.root / "root/old")
-    go_back = readme_command("apt install --allow-downgrades", page="docs/operate/upgrade.md")
-    host.ssh(f"cd old && {go_back} --yes")
+    go_back = readme_block("apt install --allow-downgrades", page="docs/operate/upgrade.md")
+    host.ssh(f"set -e; cd old; {go_back.replace('apt install', 'apt install --yes')}")
     assert host.output("replicad --version") == before[1]
     assert host.output(f"readlink /proc/{properties(host, 'replicad')['MainPID']}/exe").startswith("/usr/bin/python3")
     assert "after the upgrade" in host.output("replicad-cli list")
+    wait_for_index(host)
+    assert host.output("replicad-cli count 777") == "1"
     host.ssh("replicad-cli post 'after going back' && systemctl stop replicad")
     host.ssh("replicad-cli verify --config /etc/replicad.yaml")

@@ -60,6 +60,13 @@ tests:
           - {labels: '{alertname="ReplicadAcceptsNoPosts"}', value: 1}
           - {labels: '{alertname="ReplicadNodeProblem"}', value: 1}
 
+  - name: search processes keep failing
+    interval: 1m
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="search_failed"}', values: 1x3 stale}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeProblem"}', value: 1}]}
+
   - name: a fork has its own alert
     interval: 1m
     input_series:
