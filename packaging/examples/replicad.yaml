@@ -204,11 +204,11 @@ metrics:
 
 # The search index, stored in the search subdirectory of data_dir.
 search:
-  # Whether to index the words in payloads. Disabling this makes the index much smaller, but a text search must then
-  # read every record that matches its other filters. Default: true.
+  # Whether to index the words in payloads. Disabling this makes the index smaller, but a text search must then read
+  # every record that matches its other filters. Default: true.
   words: true
-  # Whether to index field values. Disabling this halves the index size, but a count must then read every record that
-  # might match. Default: true.
+  # Whether to index field values. Disabling this makes the index smaller, but a search that uses payload fields or
+  # event times must then read every record that matches its other filters. Default: true.
   fields: true
   # Fields that contain the event time, such as [created_at]. They are tried in order, before the built-in fields. Use
   # the same list on all nodes. Default: [].
