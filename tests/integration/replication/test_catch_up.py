@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import time
 from collections.abc import Iterator
 
@@ -35,8 +36,7 @@ async def test_wiped_worker_catches_up_and_verifies(cluster: DevCluster, logs: L
     size = (await wait_in_sync(logs)).size
     node = cluster.node("node-2")
     await asyncio.to_thread(cluster.stop, node.name)
-    for path in node.data_dir.iterdir():
-        path.unlink()
+    shutil.rmtree(node.data_dir)
 
     await asyncio.to_thread(cluster.start, node.name)
     level = await wait_in_sync(logs, size=size)
