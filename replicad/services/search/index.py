@@ -29,9 +29,9 @@ from replicad.services.search.splits import (
     read_manifest,
     verify_file,
 )
+from replicad.storage.draft import INDEX_NAME
 from replicad.storage.store import Store
 
-DIRECTORY_NAME = "search"
 DRAFT_NAME = "draft-split"
 LOOKUP_SPLITS = 32  # the maximum number of splits in one lookup step
 #: Splits, interrupted deletions, and the files of release 0.5. Nothing else is deleted, because an operator may have
@@ -52,7 +52,7 @@ class SearchIndex:
     """
 
     def __init__(self, data_dir: Path, store: Store, limits: IndexLimits, settings: SearchSettings) -> None:
-        self._directory = data_dir.absolute() / DIRECTORY_NAME
+        self._directory = data_dir.absolute() / INDEX_NAME
         self._store = store
         self._lock = threading.Lock()
         self.limits = limits

@@ -19,7 +19,7 @@ from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.node.rebuild import Rebuilt, rebuild
-from replicad.services.search.index import DIRECTORY_NAME
+from replicad.storage.draft import INDEX_NAME
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
 from replicad.storage.sqlite import SqliteStore
@@ -105,9 +105,9 @@ def diverged_log(old: Old, *counts: int, epoch: int = 2) -> list[Append]:
 
 
 async def test_rebuild_keeps_the_search_index_if_there_is_room(old: Old) -> None:
-    (old.data_dir / DIRECTORY_NAME).mkdir()
+    (old.data_dir / INDEX_NAME).mkdir()
     await old.rebuilt(Others(None))
-    assert (old.data_dir / DIRECTORY_NAME).exists()
+    assert (old.data_dir / INDEX_NAME).exists()
 
 
 async def test_rebuild_and_reset_reclaim_space_from_the_search_index(tmp_path: Path) -> None:
