@@ -18,6 +18,7 @@ from pathlib import Path
 from replicad import __version__
 from replicad.errors import ReplicadError
 from replicad.query.scanning import AFTER_STEP
+from replicad.services.search import execution  # noqa: F401 - load it now rather than during the first query
 from replicad.services.search.channel import CANCEL, REPORT_OFFSET, Channel, Crash, Progress, Reply
 from replicad.services.search.lookup import close_deleted_splits
 

@@ -134,6 +134,9 @@ class Search(Generic[CollectorT]):
         if self.query.streams.is_limited:
             self._deadline = time.monotonic() + self._limits.limited_s
 
+    def extend_deadline(self, seconds: float) -> None:
+        self._deadline += seconds
+
     def set_candidates(self, candidates: Sequence[int], *, within: range) -> None:
         """Declare that only these candidates can match in ``within``, which is a prefix of the remaining offsets."""
         self.candidates = candidates

@@ -7,6 +7,7 @@ copy of its arguments, the caller can simply retry it.
 
 from __future__ import annotations
 
+import os
 import signal
 import socket
 import subprocess
@@ -82,6 +83,14 @@ class ProcessPool:
         if isinstance(result, Exception):
             raise result
         return cast(T, result)
+
+    def warm_up(self) -> float:
+        """Start a process unless one is idle, and return the seconds that this took. Raises ProcessFailed."""
+        if self._idle:
+            return 0.0
+        started = time.monotonic()
+        self.run(os.getpid)
+        return time.monotonic() - started
 
     def _run(self, task: Callable[[], object]) -> object:
         process = self._acquire()

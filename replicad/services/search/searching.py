@@ -7,9 +7,10 @@ holds a database snapshot open. See :mod:`replicad.services.search.execution` fo
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
+from typing import TypeVar
 
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock
@@ -30,6 +31,8 @@ from replicad.services.search.planner import IndexQuery
 from replicad.services.search.process import ProcessFailed, ProcessPool
 from replicad.services.search.splits import Split
 from replicad.services.search.threads import in_thread
+
+T = TypeVar("T")
 
 MAX_IDS = 16  # the maximum number of IDs that a search looks up in the ID index
 EVALUATION_ATTEMPTS = 3  # the first attempt does not report offsets, and blaming a record takes two that agree
@@ -171,8 +174,7 @@ class Searching:
             return search, splits[0]
         for attempt in (splits, splits[:1]):  # retrying with a single split shows whether that one is the cause
             with suppress(ProcessFailed):
-                run = partial(self._pool.run, partial(search.look_up, attempt))
-                search, broken = await in_thread(self._runtime, run, principal)
+                search, broken = await self._in_child(search, partial(search.look_up, attempt), principal)
                 break
         else:
             broken = splits[0]
@@ -205,11 +207,11 @@ class Searching:
     async def _evaluate_in_child(
         self, search: Search[CollectorT], blocks: list[EncodedBlock], principal: str
     ) -> Search[CollectorT]:
-        run = partial(self._pool.run, partial(search.evaluate, blocks, max_s=self._limits.pause_s))
+        step = partial(search.evaluate, blocks, max_s=self._limits.pause_s)
         failures = []
         for _ in range(EVALUATION_ATTEMPTS):
             try:
-                return await in_thread(self._runtime, run, principal)
+                return await self._in_child(search, step, principal)
             except ProcessFailed as failure:
                 failures.append(failure)
                 search.reports_offsets = True
@@ -221,6 +223,16 @@ class Searching:
                 " and search the offsets before and after it separately"
             )
         raise Unavailable(f"the search failed repeatedly: {last}; check the node's log for search_failed")
+
+    async def _in_child(self, search: Search[CollectorT], step: Callable[[], T], principal: str) -> T:
+        """Run a step of the search in a search process. Raises ProcessFailed."""
+
+        def run() -> T:
+            # Starting a process can take longer than the entire time limit of a search for hints.
+            search.extend_deadline(self._pool.warm_up())
+            return self._pool.run(step)
+
+        return await in_thread(self._runtime, run, principal)
 
     async def _read_backwards(self, share: Share, candidates: Sequence[range]) -> list[EncodedBlock]:
         """Return blocks newest first, including the one with the first candidate. There may be gaps after that one.

@@ -19,7 +19,7 @@ from replicad.errors import BadRequest, Forbidden
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
 from replicad.security.roles import ANONYMOUS
-from replicad.services.search import execution, lookup, planner, queries, recent_fields
+from replicad.services.search import execution, lookup, planner, process, queries, recent_fields
 from replicad.services.search.answers import Question, question_of
 from replicad.services.search.documents import WORDS
 from replicad.services.search.execution import SearchLimits
@@ -264,3 +264,22 @@ def test_abandoned_grouping_is_not_repeated_and_does_not_shorten_pages(log: Sear
         with patch.object(lookup.Lookup, "_rows", side_effect=slow_failure) as grouping:
             assert log.pages(pb.CountResponse, by_both, None) == expected
     assert (len(expected), grouping.call_count) == (3, 1)
+
+
+def test_slow_process_startup_does_not_suppress_hints(log: SearchedLog) -> None:
+    def start_slowly(task: Any) -> Any:
+        if not clock.monotonic():
+            clock.monotonic.return_value = 5
+        return run(task)
+
+    add(log, [("billing", {})] * 10)
+    log.add([(b"not indexed", {})] * 200)
+    run = log.query_pool.run
+    clock = Mock(monotonic=Mock(return_value=0), thread_time=Mock(return_value=0))
+    with (
+        patch.object(execution, "time", clock),
+        patch.object(process, "time", clock),
+        patch.object(log.query_pool, "run", start_slowly),
+    ):
+        [page] = log.responses(pb.ListResponse, request(stream="typo"))
+    assert [hint.code for hint in page.explanation.hints] == ["empty_stream"]
