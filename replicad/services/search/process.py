@@ -46,6 +46,13 @@ class ProcessFailed(Exception):
         self.offset = offset
 
 
+class InstallationChanged(ProcessFailed):
+    """No process can be started because the node's Python or code was replaced, as happens during an upgrade."""
+
+    def __init__(self, cause: str) -> None:
+        super().__init__(f"could not be started ({cause}); if replicad was upgraded, restart the node")
+
+
 class ProcessPool:
     """Runs tasks in child processes, one for each thread that is currently in :meth:`run`.
 
@@ -117,6 +124,8 @@ class ProcessPool:
                 self._idle.pop().close()
             try:
                 process = self._idle.pop() if self._idle else _Process(self._hang_s)
+            except FileNotFoundError as exc:
+                raise InstallationChanged(f"{sys.executable} does not exist") from exc
             except OSError as exc:
                 raise ProcessFailed(f"could not be started: {exc}") from exc
             self._busy.add(process)
@@ -184,14 +193,17 @@ class _Process:
             if not self._is_ready:
                 version = self._await_reply(START_S)
                 if version != __version__:
-                    raise ProcessFailed(f"is version {version}, but the node is {__version__} and needs a restart")
+                    raise InstallationChanged(f"version {version} is installed, but the node runs {__version__}")
                 self._is_ready = True
             self._channel.send(task)
             return self._await_reply(self._hang_s)
         except TimeoutError:
             raise ProcessFailed("stopped responding and was killed", self._offset) from None
         except OSError:
-            raise ProcessFailed(self.exit_reason(), self._offset) from None
+            reason = self.exit_reason()
+            if not self._is_ready and self._popen.returncode == 1:  # an import has failed
+                raise InstallationChanged(f"Python {reason}") from None
+            raise ProcessFailed(reason, self._offset) from None
         finally:
             self._used_at = time.monotonic()
 

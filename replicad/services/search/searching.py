@@ -28,7 +28,7 @@ from replicad.services.search.execution import CollectorT, Search, SearchLimits
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.offsets import covering_ranges, cut_at_multiples, part_within
 from replicad.services.search.planner import IndexQuery
-from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.services.search.process import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.services.search.splits import Split
 from replicad.services.search.threads import in_thread
 
@@ -173,9 +173,13 @@ class Searching:
         if (splits[0], search.query) in self._fatal_lookups:
             return search, splits[0]
         for attempt in (splits, splits[:1]):  # retrying with a single split shows whether that one is the cause
-            with suppress(ProcessFailed):
+            try:
                 search, broken = await self._in_child(search, partial(search.look_up, attempt), principal)
                 break
+            except InstallationChanged:
+                return search, splits[0]
+            except ProcessFailed:
+                continue
         else:
             broken = splits[0]
             self._fatal_lookups.append((broken, search.query))
@@ -212,6 +216,9 @@ class Searching:
         for _ in range(EVALUATION_ATTEMPTS):
             try:
                 return await self._in_child(search, step, principal)
+            except InstallationChanged:
+                # Keep serving queries until the upgrade restarts the node. Evaluating records does not involve tantivy.
+                return await in_thread(self._runtime, step, principal)
             except ProcessFailed as failure:
                 failures.append(failure)
                 search.reports_offsets = True

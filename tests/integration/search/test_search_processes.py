@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -92,8 +93,20 @@ def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list
 
 def test_query_fails_clearly_if_no_process_can_start(log: SearchedLog) -> None:
     log.add(ORDINARY)
-    with patch.object(process, "CHILD_MODULE", "missing"), pytest.raises(Unavailable, match="exited with status 1"):
+    with patch("subprocess.Popen", side_effect=BlockingIOError), pytest.raises(Unavailable, match="not be started"):
         log.search(Filter(query="ordinary"))
+
+
+@pytest.mark.parametrize(("module", "name"), [(sys, "executable"), (process, "CHILD_MODULE"), (process, "__version__")])
+def test_node_scans_by_itself_during_an_upgrade(
+    log: SearchedLog, failures: list[ProcessFailed], module: object, name: str
+) -> None:
+    log.add(ORDINARY)
+    log.build()
+    with patch.object(module, name, "replaced"):
+        assert log.count(Filter(query="ordinary")) == (100, {(0,): 100})
+    assert "restart the node" in str(failures[0])
+    assert not log.index.suspects
 
 
 async def test_slow_query_delays_no_other_and_is_canceled_cooperatively(
