@@ -75,6 +75,10 @@ class PageFiller(Collector):
     def has_enough(self) -> bool:
         return len(self._page.records) >= self._limit or self._size_bytes >= self._enough_bytes
 
+    @property
+    def missing_records(self) -> int:
+        return self._limit - len(self._page.records)
+
     def write(self, page: Message) -> None:
         """Update the original page, in case this collector is a copy that was filled in another process."""
         if page is not self._page:

@@ -190,8 +190,12 @@ class Searching:
 
     async def _read(self, search: Search[CollectorT], share: Share) -> Search[CollectorT]:
         """Read about a megabyte of candidates and evaluate them."""
-        first = search.candidates[0]
-        ranges = covering_ranges(search.candidates, step=search.remaining.step)
+        candidates = search.candidates
+        if isinstance(search.collector, PageFiller) and not isinstance(candidates, range):
+            # Candidates from an index usually match, and each one may require decompressing another block.
+            candidates = candidates[: max(search.collector.missing_records, BLOCK_RECORDS)]
+        first = candidates[0]
+        ranges = covering_ranges(candidates, step=search.remaining.step)
         if search.remaining.step > 0:
             blocks = await self._reader.blocks(share, first, ranges)
         else:
