@@ -158,7 +158,7 @@ def main(argv: list[str]) -> int:
     try:
         with ExitStack() as stack:
             trees = [stack.enter_context(checkout(what)) for what in (options.old, options.new)]
-            print(report(run(trees, rounds=options.rounds, options=sys.argv[cut + 1 :])))
+            print(report(run(trees, rounds=options.rounds, options=argv[cut + 1 :])))
     except CompareError as error:
         print(f"compare: {error}", file=sys.stderr)
         return 1

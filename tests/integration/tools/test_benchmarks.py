@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 import signal
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from benchmarks import SUBCOMMANDS, wrk
+from benchmarks import SUBCOMMANDS, compare, wrk
 from benchmarks.others.postgresql import PostgreSql
 from replicad.dev import DevCluster, load
 from tests.support.commandline import CommandLine, read_lines
@@ -130,3 +131,9 @@ def test_an_existing_cluster_is_measured_without_stopping_a_node(cluster: DevClu
 def test_an_unusable_directory_is_reported(tmp_path: Path) -> None:
     error = CommandLine({}, module="benchmarks").fails(3, "--dir", str(tmp_path / "missing"))
     assert "choose another --dir" in error["message"]
+
+
+def test_compare_passes_on_only_the_options_after_the_separator() -> None:
+    with patch.object(compare, "run", side_effect=compare.CompareError("stop")) as run:
+        assert compare.main([str(compare.ROOT), "--rounds", "1", "--", "--workload", "W1"]) == 1
+    assert run.call_args.kwargs == {"rounds": 1, "options": ["--workload", "W1"]}
