@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shutil
 import stat
 from collections.abc import Iterator
@@ -16,6 +17,11 @@ from replicad.storage.lock import LOCK_NAME, DirectoryLock
 from replicad.storage.sqlite import database
 
 INDEX_NAME = "search"  # the search index's subdirectory of a data directory
+#: Splits, the draft, interrupted deletions, and the files of release 0.5. Nothing else in the index directory is ever
+#: deleted, because an operator may have put it on a disk that contains other data.
+INDEX_ENTRY = re.compile(
+    r"([0-9]{20}-[0-9]{20}-[0-9a-f]{64}|draft-split)(\.deleted)?|[0-9]{10}(\.open|\.compact|-[0-9a-f]{64}\.db)"
+)
 
 
 def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
@@ -41,8 +47,24 @@ def make_room(source: Path, data_dir: Path) -> None:
     with translated(f"check free space in {data_dir}"):
         # Applying the source's write-ahead log can enlarge both the source and the copy.
         needed = _copy_bytes(source) + 2 * database.wal_bytes(source)
-        if shutil.disk_usage(data_dir).free < needed and not index.is_mount():
-            shutil.rmtree(index, ignore_errors=True)  # never follows symlinks
+        if shutil.disk_usage(data_dir).free >= needed or index.is_mount():
+            return
+    with contextlib.suppress(OSError):
+        _delete_index(index)
+
+
+def _delete_index(index: Path) -> None:
+    """Delete the index's own files without following symlinks, because root may run this in the daemon's directory."""
+    descriptor = os.open(index, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        for name in filter(INDEX_ENTRY.fullmatch, os.listdir(descriptor)):  # noqa: PTH208 - not a path
+            if stat.S_ISDIR(os.lstat(name, dir_fd=descriptor).st_mode):
+                shutil.rmtree(name, dir_fd=descriptor)
+            else:
+                os.unlink(name, dir_fd=descriptor)
+    finally:
+        os.close(descriptor)
+    index.rmdir()  # fails if it contains other files
 
 
 def _copy_bytes(source: Path) -> int:

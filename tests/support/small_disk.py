@@ -53,7 +53,7 @@ def fill(node: DevNode, *, left: int = LEFT_BYTES) -> None:
 
 def fill_with_index(data_dir: Path) -> None:
     """Fill the disk with a file in the search index's directory."""
-    split = data_dir / INDEX_NAME / "draft"
+    split = data_dir / INDEX_NAME / "draft-split"
     split.mkdir(parents=True)
     with (split / "ballast").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(data_dir).free - 4096)

@@ -7,7 +7,6 @@ split can be deleted at any time.
 from __future__ import annotations
 
 import errno
-import re
 import threading
 from bisect import bisect_right
 from contextlib import suppress
@@ -29,16 +28,11 @@ from replicad.services.search.splits import (
     read_manifest,
     verify_file,
 )
-from replicad.storage.draft import INDEX_NAME
+from replicad.storage.draft import INDEX_ENTRY, INDEX_NAME
 from replicad.storage.store import Store
 
 DRAFT_NAME = "draft-split"
 LOOKUP_SPLITS = 32  # the maximum number of splits in one lookup step
-#: Splits, interrupted deletions, and the files of release 0.5. Nothing else is deleted, because an operator may have
-#: linked the directory to a disk that contains other data.
-_OWN_NAME = re.compile(
-    rf"{SPLIT_NAME.pattern}(\.deleted)?|{DRAFT_NAME}\.deleted|[0-9]{{10}}(\.open|\.compact|-[0-9a-f]{{64}}\.db)"
-)
 _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
 
@@ -120,7 +114,8 @@ class SearchIndex:
         """Return everything that :meth:`check` should examine, newest first, including splits that have vanished."""
         paths = {Path(split.path) for split in self.splits}
         if exists(self._directory):
-            paths.update(path for path in self._directory.iterdir() if _OWN_NAME.fullmatch(path.name))
+            paths.update(path for path in self._directory.iterdir() if INDEX_ENTRY.fullmatch(path.name))
+            paths.discard(self._directory / DRAFT_NAME)
         return sorted(paths, reverse=True)
 
     def check(self, path: Path, *, commit_size: int) -> str:

@@ -424,8 +424,10 @@ def test_restore_reclaims_space_from_a_leftover_search_index(
     data_dir = small_disk / "data"
     data_dir.mkdir(mode=0o700)
     fill_with_index(data_dir)
+    (data_dir / "search/notes.txt").touch()
     restored(outside / "one", data_dir)
-    assert names(data_dir) == ["lock", "log.db"]
+    assert names(data_dir) == ["lock", "log.db", "search"]
+    assert names(data_dir / "search") == ["notes.txt"]
 
 
 def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
