@@ -16,7 +16,7 @@ from .site import is_generated
 
 CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
 GUIDE = "docs/operate/fleet.md"
-INDEX_GROWTH = 3  # the typical size of the search index, relative to release 0.5
+INDEX_GROWTH = 4  # the index size relative to release 0.5; the benchmark measures 3.1
 INDEX_HEADROOM_BYTES = 512 << 20  # with the default limits.disk_reserve, indexing pauses below this much free space
 SEPARATE = (
     "Each cluster needs its own fleet directory, not a copy: set replicad_fleet_dir to this cluster's directory or to"
@@ -394,7 +394,7 @@ def no_room_for_index(site):
         if index["free_bytes"] < needed_bytes:
             yield (
                 f"{host} has {index['free_bytes'] >> 20} MiB free on its data disk but needs {needed_bytes >> 20} MiB,"
-                f" because its search index ({index['size_bytes'] >> 20} MiB) will become about {INDEX_GROWTH} times"
+                f" because its search index ({index['size_bytes'] >> 20} MiB) may become {INDEX_GROWTH} times"
                 " larger. Grow the disk, or index less data with replicad_search; see docs/operate/upgrade.md. To"
                 " upgrade anyway, add -e replicad_ignore_index_space=true. The node then indexes only what fits, so"
                 " searches are slower but still complete"
