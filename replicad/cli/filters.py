@@ -26,7 +26,8 @@ if TYPE_CHECKING:  # the client imports gRPC, which is slow
 QUERY_HELP = """\
 QUERY uses a subset of Lucene syntax. Enclose it in single quotes.
   anna  "order 4711"  ann*      words in the payload, case-insensitive
-  user.name:anna  uri:/api/*    the entire value of a JSON field or header
+  user.name:anna  uri:/api/*    the entire value of a field, case-insensitive
+  user:="Anna"  cmd:/^rm -r/    an exact value; a regular expression
   code:>=400  ip:10.0.0.0/8     a numeric range; a network
   a b  a OR b  NOT a  (a)       both; either; not; a group
   verb:(get OR list)  user:*    one of several values; any value"""
@@ -146,6 +147,12 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
             show_default=True,
             help="Which timestamp to use. arrival is when the master received the record; event is when the event "
             "occurred, according to the record's fields.",
+        ),
+        click.option(
+            "--extract",
+            metavar="REGEX",
+            help="Apply this regular expression to the text of each matching record. Its named groups, such as "
+            "(?P<client>[0-9.]+), become fields for grouping and output.",
         ),
         click.option(
             "--include-system/--no-include-system",

@@ -143,7 +143,7 @@ def command(
         raise click.UsageError(FROM_AND_LAST_ERROR)
     output = Output(session)
     hints = HintPrinter(output, read_options)
-    printer = RecordPrinter(output, fields=fields, full=full)
+    printer = RecordPrinter(output, fields=fields, full=full, extract=read_options["extract"])
     read_options["query"] = printer.query_for(read_options["query"])
     encryption = find_encryption(key_file)
 

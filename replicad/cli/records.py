@@ -54,7 +54,9 @@ class RecordPrinter:
     The header row is not printed until the first records arrive, so that an early failure produces no output.
     """
 
-    def __init__(self, output: Output, *, fields: Sequence[str], full: bool) -> None:
+    def __init__(self, output: Output, *, fields: Sequence[str], full: bool, extract: str | None = None) -> None:
+        if extract and not fields and not output.json:
+            raise click.UsageError("--extract requires --fields with the names of its groups, or --output json")
         self._output = output
         self._fields = fields
         self._summary = None if full else journal_line

@@ -491,6 +491,8 @@ class AsyncClient:
                 * ``clock``: Whether ``since`` and ``until`` refer to "arrival" time (the default) or "event" time.
                 * ``include_system``: Include replicad's system records; without them, offsets have gaps. Filtering on
                   a "replicad:" ID or header, or on a "node:" author, always includes them.
+                * ``extract``: An RE2 regular expression to apply to the text of each match. Its named groups are
+                  returned in ``Record.extracted``, and :meth:`count` can group by them.
 
         Yields:
             Each matching record. A client with encryption keys decrypts it and sets ``decrypted``. If no key matches or

@@ -16,8 +16,8 @@ from replicad.errors import ErrorVariant, OffsetExpired, ServiceError, Unavailab
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import CLOCKS, Filter
-from replicad.wire.hints import Hint, HintCode, hint_json, hints_in
+from replicad.wire.filters import CLOCKS, Filter, depends_on_query_version
+from replicad.wire.hints import CAVEAT_CODES, Hint, HintCode, hint_json, hints_in
 
 PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot delay the result for long
 
@@ -29,7 +29,7 @@ _UNDATED = HintCode.UNDATED.hint(
     "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
 )
 _EXACT_VALUES = HintCode.EXACT_VALUES.hint(
-    "field values are case-sensitive, must match in full and end at the first unquoted space; try field:*part*,"
+    "field values must match in full and end at the first unquoted space; try field:*part*,"
     ' field:"two words", or the word without a field name'
 )
 _WHOLE_WORDS = HintCode.WHOLE_WORDS.hint(
@@ -98,7 +98,7 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
             "all nodes use the same setting",
             variant=ErrorVariant.EVENT_TIME_DIFFERS,
         )
-    explanation = _without_refuted(explanation, message)
+    explanation = _with_caveats(_without_refuted(explanation, message), message)
     if message.has_undated and not explanation.has_undated:  # the flag covers only this response's offsets
         return with_hints(replace(explanation, has_undated=True), [_UNDATED])
     return explanation
@@ -144,7 +144,7 @@ def _without_refuted(explanation: Explanation, message: pb.Explanation) -> Expla
     later_hints = hints_in(message)
 
     def still_applies(hint: Hint) -> bool:
-        if hint.text in explanation.node_notes:
+        if hint.text in explanation.node_notes and hint.code not in CAVEAT_CODES:
             return any(_may_be_same(hint, later) for later in later_hints)
         return hint.code != HintCode.UNKNOWN_FIELD or hint.values["field"] in still_unknown
 
@@ -154,6 +154,13 @@ def _without_refuted(explanation: Explanation, message: pb.Explanation) -> Expla
         unknown_fields=tuple(name for name in explanation.unknown_fields if name in still_unknown),
         node_notes=tuple(note for note in explanation.node_notes if note in remaining.notes),
     )
+
+
+def _with_caveats(explanation: Explanation, message: pb.Explanation) -> Explanation:
+    """Add the hints about the records in this response's offset range."""
+    added = [hint for hint in hints_in(message) if hint.code in CAVEAT_CODES and hint not in explanation.hints]
+    node_notes = (*explanation.node_notes, *(hint.text for hint in added))
+    return with_hints(replace(explanation, node_notes=node_notes), added)
 
 
 def _may_be_same(first: Hint, second: Hint) -> bool:
@@ -222,6 +229,12 @@ def check_explained(match: pb.Filter, response: Response) -> None:
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
+    if not response.explanation.query_version and (match.extract or depends_on_query_version(response)):
+        raise Unavailable(
+            "the node or its master runs release 0.5, which matches fields and times differently and does not support"
+            " extract; upgrade the nodes, or use a 0.5 client until then",
+            variant=ErrorVariant.OLD_RELEASE,
+        )
 
 
 def old_release_error() -> Unavailable:
@@ -319,12 +332,12 @@ async def _unsearchable_hint(
     if not all(field.startswith("@header.") for field in explanation.fields):
         query = "@encrypted:true OR @unparsed:true"
         records = "encrypted or unparsed records, whose fields cannot be searched"
-    elif explanation.has_words:
+    elif explanation.has_words or match.extract:
         query = "@encrypted:true"
         records = "encrypted records, whose text cannot be searched"
     else:
         return None
-    probe = replace(match, query=query, texts=())
+    probe = replace(match, query=query, texts=(), extract="")
     if match.clock == "event":  # the event time of such records is unreadable too
         probe = replace(probe, since_ms=0, until_ms=MAX_INT64)
     has_match = await _has_match(probe, offsets, read_page)

@@ -338,7 +338,7 @@ def _needs_search(read_range: Range) -> bool:
     """Return whether the read must use a search because a bulk read cannot apply its filter or sort order."""
     match = read_range.filter
     has_conditions = match.query or match.id or match.author or match.headers or match.texts or match.streams.is_limited
-    if has_conditions or match.clock == "event" or read_range.newest_first:
+    if has_conditions or match.extract or match.clock == "event" or read_range.newest_first:
         return True
     # A bulk read can skip ahead by arrival time, but not in a tail. Nor may it skip with ``scan=True``, which requires
     # every record to be examined.

@@ -31,6 +31,7 @@ class FilterOptions(TypedDict, total=False):
     until: datetime | str | None
     clock: str
     include_system: bool
+    extract: str | None
 
 
 class Filters(FilterOptions, total=False):

@@ -12,6 +12,8 @@ from hashlib import sha256
 from replicad.config.model import Config
 
 EVENT_TIME_GROUP = "search.event_time"
+QUERY_VERSION_GROUP = "query_version"  # 0.5 nodes do not send it
+QUERY_VERSION = 1  # see Explanation.query_version in log.proto
 
 
 def digests_of(config: Config) -> tuple[str, ...]:
@@ -53,6 +55,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "id_key_fingerprint": config.id_key_fingerprint,
         "audit.events": sorted(set(config.audit.events)),  # readers could otherwise pick an unaudited node
         EVENT_TIME_GROUP: config.search.event_time,
+        QUERY_VERSION_GROUP: QUERY_VERSION,
     }
     if config.this_node.voter:  # a non-voter may retain the entire log
         retention = config.retention

@@ -221,6 +221,7 @@ paths:
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
         - $ref: "#/components/parameters/clock"
+        - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
@@ -282,6 +283,7 @@ paths:
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
         - $ref: "#/components/parameters/clock"
+        - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
@@ -306,6 +308,7 @@ paths:
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
         - $ref: "#/components/parameters/clock"
+        - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
@@ -507,6 +510,7 @@ paths:
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
         - $ref: "#/components/parameters/clock"
+        - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
@@ -631,6 +635,14 @@ components:
         Prefix the ID with this stream name and a colon, unless it already has that prefix. Cannot be combined with
         `offset`.
       schema: {$ref: "#/components/schemas/Stream"}
+    extract:
+      name: extract
+      in: query
+      description: >-
+        An RE2 regular expression to apply to the text of each matching record. Its named groups are returned in
+        `extracted`, and can be used in `by` and `fields`.
+      schema: {type: string, minLength: 1, maxLength: 1024}
+      example: "rip=(?P<client>[0-9.]+)"
     clock:
       name: clock
       in: query
@@ -801,6 +813,7 @@ components:
         stream: {type: string, description: The part of the ID before the first colon. Empty if that is not a valid stream name.}
         author: {type: string, description: The name of the token or certificate that posted it.}
         headers: {type: object, additionalProperties: {type: string}}
+        extracted: {type: object, additionalProperties: {type: string}, description: "The groups that `extract` matched, if any."}
         committed: {type: boolean, description: Can be false only with level=local.}
         encrypted: {type: boolean, description: True if the writer encrypted the payload.}
         decrypted: {type: boolean, description: "Always false, because the gateway holds no decryption keys."}

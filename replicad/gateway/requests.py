@@ -63,7 +63,7 @@ _OURS = re.compile("replicad-", re.IGNORECASE)
 _HEADER_NAME = re.compile("[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.1
 _SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]{1,4096}")
-_FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "clock", "include_system")
+_FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "clock", "include_system", "extract")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
 
 
@@ -309,6 +309,8 @@ def list_options(request: web.BaseRequest) -> ListOptions:
         filter=record_filter.encode(),
     )
     columns = _columns(options, request.query.getall("field", []))
+    if record_filter.extract and page_format == "csv" and not columns:
+        raise BadRequest("CSV includes the groups of `extract` only as columns; list their names in `fields`")
     return ListOptions(query, page_format == "csv", columns, wants_fields(request))
 
 
@@ -554,6 +556,7 @@ def _options_and_filter(
         text=request.query.getall("text", None),
         since=_time(options, "since"),
         until=_time(options, "until"),
+        extract=options.get("extract"),
         clock=options.get("clock", "arrival")[:32],
         include_system=_flag(options, "include_system"),
     )

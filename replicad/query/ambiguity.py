@@ -24,21 +24,27 @@ _DASHES = "\u2010\u2011\u2013\u2014\u2212"  # word processors substitute these f
 #: Patterns to reject in an unquoted token, each with its error message. The first match wins.
 _FOREIGN_SYNTAX = (
     (r"[{}]", "braces are not supported; write field:value, field:[1 TO 5] or field:(>1 AND <5)"),
-    (r"[=!|]~|\^|^\.\*", "regular expressions and boosts are not supported; write a pattern such as field:abc*"),
+    (r"[=!|]~|\^|^\.\*", "a regular expression must be between slashes; write field:/^abc/, with \\/ for a slash"),
     (r"&&|^&$", "& is not an operator; use AND"),
     (r"\|", "| is not an operator; use OR for alternatives, or the count command for statistics"),
     (r"!=|<>|^!", "unsupported operator; to negate a condition, write NOT field:value"),
     (r"[<>]", "a comparison requires a field name and a colon; write field:>5"),
     (r"=|\uff1a", "unsupported operator; write field:value"),
-    (r"\?", "? is not a wildcard; use * to match any characters"),
     (r"~", "fuzzy and proximity searches are not supported; write a pattern such as abc*"),
     (r"^\+", "+ is not an operator; omit it, because all conditions are required by default"),
     (rf"^[{_DASHES}]", "a dash is not an operator; use NOT"),
 )
 _FOREIGN_COMPARISON = re.compile(r'([\w@.-]++)(==?|!=|<>|[<>]=?)("[^"]*+"|[\w@.:/*-]++)(?![^\s)])')
 _OUR_COMPARISONS = {"=": "{}:{}", "==": "{}:{}", "!=": "NOT {}:{}", "<>": "NOT {}:{}"}
-_REGEX = re.compile(r"/(?>(?:\\.|[^\\/])+)/(?![^\s)])", re.DOTALL)  # may span several tokens
-_ENDS_WITH_ROOT_PATH = re.compile(r" (?:AND|OR|NOT) (?:[\w@.-]++:)?\(?/$")  # `f:(/a OR /)` is not a regex
+#: Text between two slashes that is more likely to be a path than a regular expression.
+_DIRECTORY_NAME = re.compile(r"(?:[\w.@~-]|\\[ -])++(?:(?<!\.)\*)?")
+_BETWEEN_PATHS = re.compile(
+    r"""
+    .* [ ](?:AND|OR|NOT)[ ] (?:[\w@.-]++:)? \(? \Z                     # as in src:/etc OR dst:/
+    | [\w.@~*-]*+ \)*+ (?=\s) .*? \s (?: (?:AND|OR|NOT)\s | [-(]*+[\w@.-]++:(?!\s) | \Z )
+    """,
+    re.VERBOSE | re.DOTALL,
+)
 _REGEX_WILDCARD = re.compile(r"[^\\*]*[^\W\d]\.\*[^\\]+")  # as in failed.*root
 _DOTTED_RANGE = re.compile(r"(\*|-?\d[\d:TZ-]*+(?:\.\d+)?)\.\.(\*|-?\d[\d.:TZ-]*+)")
 _LIKE_A_NETWORK = re.compile(r"(?:\d{1,3}(?:\.\d{1,3}){2,3}|[0-9a-fA-F:]{0,39}::[0-9a-fA-F:]{0,39})/\d{1,3}")
@@ -62,15 +68,27 @@ def check_token(token: Token, previous: Token | None, query: str) -> None:
     """Run the checks that apply to a token anywhere in a query."""
     if previous is not None and previous.end == token.start and previous.kind in _VALUE_ENDS:
         _check_neighbors(previous, token)
-    regex = _REGEX.match(query, token.start)
-    if regex and not _ENDS_WITH_ROOT_PATH.search(regex[0]):
-        raise ambiguous(token, "regular expressions are not supported; use a wildcard pattern such as *abc*")
+    if token.kind == "REGEX":
+        _check_not_a_path(token)
+        return
     _check_escapes(token)
     if token.kind in ("TEXT", "FIELD"):
-        if previous is None or previous.kind != "FIELD":
+        if previous is None or previous.kind not in ("FIELD", "EXACT"):
             _check_no_option(token)
             _check_foreign_comparison(token, query)
         _check_characters(token)
+
+
+def _check_not_a_path(regex: Token) -> None:
+    body = regex.source[1:-1]
+    if _DIRECTORY_NAME.fullmatch(body):
+        as_path = f"\\{excerpt(regex.source)}" if "*" in body else in_quotes(excerpt(regex.text))
+    elif _BETWEEN_PATHS.match(body):
+        as_path = f"\\{excerpt(regex.source)}"
+    else:
+        return
+    remedy = f"write {as_path} for a path, or /({excerpt(body)})/ for a regular expression"
+    raise invalid_query(regex.start, f"ambiguous slashes; {remedy}")
 
 
 def check_field(name: Token, value: Token) -> None:
@@ -94,9 +112,9 @@ def check_field(name: Token, value: Token) -> None:
 
 def check_field_name(name: Token) -> None:
     """Reject wildcards in a field name."""
-    if len(name.pieces) > 1:
+    if not name.is_quoted and (wildcard := re.search(r"[*?]", name.masked)):
         raise invalid_query(
-            name.start + name.masked.index("*"),
+            name.start + wildcard.start(),
             "field names cannot contain wildcards; combine complete field names with OR, or search for the value "
             "without a field",
         )

@@ -7,12 +7,24 @@ from collections.abc import Sequence
 from datetime import timedelta
 
 from replicad.log.limits import MAX_INT64
+from replicad.query.addresses import parse_address
+from replicad.query.case import has_case
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Not, Or
-from replicad.query.event import ID
-from replicad.query.text import IpAddress
+from replicad.query.event import ID, is_builtin_field
+from replicad.query.text import IpAddress, Regex
 from replicad.query.times import EPOCH, YEAR_10000_MS, is_date
-from replicad.query.tokens import EXISTS, FOREIGN_KEYWORDS, KEYWORDS, is_capitalized_boolean
-from replicad.query.values import Equals, InNetwork, NumberRange, Pattern, TimeRange, ValueTest
+from replicad.query.tokens import EXISTS, FOREIGN_KEYWORDS, KEYWORDS
+from replicad.query.values import (
+    Equals,
+    EqualsAddress,
+    EqualsIgnoringCase,
+    InNetwork,
+    MatchesRegex,
+    NumberRange,
+    Pattern,
+    TimeRange,
+    ValueTest,
+)
 
 _RESERVED_WORDS = {*KEYWORDS, *FOREIGN_KEYWORDS, "NULL"}
 _PLAIN_VALUE = re.compile(r"\w++(?>(?:[.@-]\w++)*)")
@@ -34,9 +46,9 @@ def canonical_query(condition: Condition) -> str:
             return _alternatives(parts)
         case Not(part):
             return f"NOT {_operand(part)}"
-        case HasText(IpAddress(text) as address) if address.is_network:
-            return text
         case HasText(test):
+            if isinstance(test, Regex) or (isinstance(test, IpAddress) and test.is_network):
+                return test.text
             return quote_text(test.pieces)
     return _field_condition(condition)
 
@@ -47,8 +59,8 @@ def quote_field(name: str) -> str:
 
 
 def quote_value(value: str) -> str:
-    """Return a term that matches exactly this value, quoted if necessary."""
-    means_more = value.upper() in _RESERVED_WORDS or is_date(value) or is_capitalized_boolean(value)
+    """Return a term that matches this value literally, quoted if necessary."""
+    means_more = value.upper() in _RESERVED_WORDS or is_date(value)
     if _PLAIN_VALUE.fullmatch(value) and not means_more:
         return value
     return in_quotes(value)
@@ -97,7 +109,7 @@ def _field_condition(leaf: HasValue | HasField | HasId | During) -> str:
         case HasValue(field, InNetwork(text)) if _IPV6_GROUP.fullmatch(field):
             return f"{quote_field(field)}:({text})"  # otherwise the name could be parsed as part of the address
         case HasValue(field, test):
-            return f"{quote_field(field)}:{_value(test)}"
+            return f"{quote_field(field)}:{_exact_operator(field, test)}{_value(test)}"
         case HasField(field):
             return f"{quote_field(field)}:*"
         case HasId(record_id):
@@ -106,13 +118,25 @@ def _field_condition(leaf: HasValue | HasField | HasId | During) -> str:
             return _period(leaf)
 
 
-def _value(test: ValueTest) -> str:
+def _exact_operator(field: str, test: ValueTest) -> str:
+    """Return "=" if the value would otherwise be compared without regard to case."""
     match test:
         case Equals(value):
-            return quote_value(value)
+            text = value
+        case Pattern(pieces, ignores_case=False):
+            text = "".join(pieces)
+        case _:
+            return ""
+    return "=" if not is_builtin_field(field) and has_case(text) else ""
+
+
+def _value(test: ValueTest) -> str:
+    match test:
+        case Equals(value) | EqualsIgnoringCase(value):
+            return in_quotes(value) if parse_address(value) else quote_value(value)
         case Pattern(pieces):
             return quote_pattern(pieces)
-        case NumberRange(text) | TimeRange(text) | InNetwork(text):
+        case NumberRange(text) | TimeRange(text) | InNetwork(text) | EqualsAddress(text) | MatchesRegex(text):
             return text
     raise TypeError(f"cannot express {test!r} as a query")
 

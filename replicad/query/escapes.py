@@ -4,8 +4,7 @@ A payload does not declare how it is escaped: ``\n`` is a newline in JSON, but n
 examines all of these readings:
 
 1. The raw payload.
-2. The payload with only JSON escapes decoded. The index relies on this reading containing every field value. The
-   payload need not be valid JSON, since it may be a fragment of a large entry.
+2. The payload with only JSON escapes decoded. It need not be valid JSON, since it may be a fragment of a large entry.
 3. Up to ESCAPE_LEVELS further readings, each of which decodes one more level of all escape types.
 
 A reading is never longer than the payload. If you change the decoding, increment FORMAT in services/search/splits.py.
@@ -59,6 +58,19 @@ def readings_of(payload: bytes) -> Iterator[bytes]:
         yield decoded
         outer = reading
         reading = decoded
+
+
+def decode_backslashes(text: str) -> str:
+    r"""Decode the backslash escapes in the content of a quoted string.
+
+    Text with an invalid escape, such as ``C:\Users\tina``, is returned unchanged, because its writer did not escape it.
+    """
+    if "\\" not in text:
+        return text
+    content = text.encode()
+    if b"\\" in _ESCAPE_IN_STRING.sub(b"", content):
+        return text
+    return replace_matches(_ESCAPE_IN_STRING, _backslash_escape, content).decode(errors="replace")
 
 
 def may_have_escapes(payload: bytes) -> bool:

@@ -1,28 +1,25 @@
 """Extract a record's fields and event time.
 
-Each header is a field. If the payload is a single JSON object, its values are fields too, named by their dot-separated
-paths. Array indexes are not part of a path, so a field can have several values. All values are strings: numbers and
-booleans keep their source text, and ``null`` is treated as absent.
+Each header is a field, and so is everything that :mod:`replicad.query.formats` finds in the payload. The values of a
+payload that is a JSON object are its *own* fields; those found in text or in an envelope's message are *extracted*.
 
 Built-in fields start with "@" and are set by the node. Payloads and headers cannot override them.
 
-If you change these rules, increment FORMAT in services/search/splits.py, because the search index stores the extracted
-values. Also update gateway/static/payload-fields.js, which the web UI uses to check the values.
+If you change these rules, increment FORMAT in services/search/splits.py, because the search index stores the values.
 """
 
 from __future__ import annotations
 
 import json
-import re
-from codecs import BOM_UTF8
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
-from functools import partial
-from typing import Any
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 
 from replicad.log.record import PART_HEADER
+from replicad.query.formats.json_objects import JSON, element_fields, parse_json
+from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Layer, extracted_fields, parse_layers
+from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, TEXT, Fields, ObjectArray, Values
 from replicad.query.text import Payload
-from replicad.query.times import event_time_ms
+from replicad.query.times import event_time_ms, yearless_time
 from replicad.wire.output.json_text import time_text
 from replicad.wire.records import Record
 
@@ -30,6 +27,9 @@ AUTHOR = "@author"
 ID = "@id"
 STREAM = "@stream"  # absent if the record is not in a stream
 HEADER_PREFIX = "@header."  # selects only the header, not a payload field of the same name
+FORMAT = "@format"  # the payload's outermost format; absent if it is encrypted
+ARRAYS = "@arrays"  # the paths of JSON arrays with several objects
+ASSUMED_YEAR = "@assumed_year"  # present only if the event's timestamp has no year
 TIME = "@time"  # arrival time
 EVENT_TIME = "@event_time"
 TIME_FIELDS = (TIME, EVENT_TIME)  # numeric, and not included in Event.fields
@@ -40,7 +40,7 @@ UNPARSED = "@unparsed"  # the payload may contain fields that cannot be searched
 UNDATED = "@undated"  # no event time was found
 FLAGS = (SYSTEM, ENCRYPTED, UNPARSED, UNDATED)  # always present, as "true" or "false"
 
-BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, *TIME_FIELDS, *FLAGS})
+BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, FORMAT, ARRAYS, ASSUMED_YEAR, *TIME_FIELDS, *FLAGS})
 # These two are output columns only and cannot be queried.
 OFFSET_COLUMN = "@offset"
 PAYLOAD_COLUMN = "@payload"
@@ -55,34 +55,27 @@ USUAL_TIME_FIELDS = (
     "time",
     "eventTime",
     "ts",
-    "observed_time",
+    "published",  # Okta
+    "CreationTime",  # Microsoft 365
+    "activityDateTime",  # Entra audit logs
+    "createdDateTime",  # Entra sign-ins
+    "TimeGenerated",  # Azure Monitor
+    "id.time",  # Google Workspace
+    "created_at",  # GitHub
+    "eventtime",  # FortiGate
+    # Windows events, whose field names depend on the exporter
+    "UtcTime",
+    "TimeCreated",
+    "EventTime",
+    "System.TimeCreated.SystemTime",
+    "Event.System.TimeCreated.SystemTime",
+    "Event.System.TimeCreated.@SystemTime",
+    "Event.System.TimeCreated.#attributes.SystemTime",
+    "Event.System.TimeCreated_attributes.SystemTime",
 )
-
-MAX_JSON_BYTES = 1 << 20  # the parser holds the GIL
-MAX_NAME_CHARS = 256  # nested names repeat their prefix, so a small payload could expand to gigabytes
-MAX_FIELDS = 2048  # per payload; all field names must fit in one response
-#: Maximum nesting depth. Python's own limit depends on the call stack, so the index and a scan could disagree.
-MAX_DEPTH = 100
-#: Maximum number of objects and arrays. A payload could hold half a million, which would occupy the parser and the
-#: garbage collector long enough to delay heartbeats.
-MAX_CONTAINERS = 1 << 16
-#: Objects with more keys are processed last, so that user-defined labels cannot crowd out the event's other fields.
-WIDE_OBJECT_KEYS = 128
-
-Values = tuple[str, ...]  # distinct
-Fields = dict[str, Values]
+_READ_TIME_FIELDS = ("observed_time",)  # when OpenTelemetry read the line, so any time in the line is more accurate
 
 _FLAG_VALUES = {True: ("true",), False: ("false",)}
-#: Prefixes that loggers add to an object: whitespace, byte order marks, the RFC 7464 separator and the CEE cookie.
-_BEFORE_OBJECT = re.compile(rb"(?>(?:[\s\x1e]+|%b|@cee:){0,8})(?=\{)" % BOM_UTF8)
-_INNER_OBJECT = re.compile(rb'\{\s*+"[^"{]*+"\s*+:')
-#: journalctl encodes values that contain control characters, such as color codes, as byte arrays. Treat them as text.
-_JOURNAL_BYTES = re.compile(r'"([A-Z0-9_]++)": ?\[\s*+[0-9]')
-_BYTES = {str(byte): byte for byte in range(256)}  # int() would also accept true, "1_0" and non-ASCII digits
-_UTF_16_STARTS = (b"\xff\xfe", b"\xfe\xff", b"{\0", b"\0{", b"[\0", b"\0[")
-_SURROGATE = re.compile("[\ud800-\udfff]")
-# Decode objects as tuples of pairs to preserve duplicate keys, and keep the source text of numbers.
-_JSON = json.JSONDecoder(object_pairs_hook=tuple, parse_int=str, parse_float=str, parse_constant=str, strict=False)
 
 
 def is_builtin_field(name: str) -> bool:
@@ -101,13 +94,15 @@ _DEFAULT_TIME_FIELDS = time_fields_with()
 class Event:
     """A searchable view of a record. The payload is parsed lazily and at most once."""
 
-    __slots__ = ("_event_ms", "_fields", "_payload", "_time_fields", "record")
+    __slots__ = ("_arrays", "_event_ms", "_extracted", "_fields", "_payload", "_time_fields", "record")
 
     def __init__(self, record: Record, time_fields: Sequence[str] = _DEFAULT_TIME_FIELDS) -> None:
         self.record = record
         self._time_fields = time_fields
         self._payload: Payload | None = None
         self._fields: Fields | None = None
+        self._extracted: Fields = {}
+        self._arrays: list[ObjectArray] = []
         self._event_ms = record.time_ms
 
     @property
@@ -121,6 +116,13 @@ class Event:
     def fields(self) -> Fields:
         """All fields that have a value, including built-in fields other than TIME_FIELDS."""
         return self._fields or self._parse()
+
+    @property
+    def extracted(self) -> Fields:
+        """The subset of ``fields`` that was found in text or in an envelope's message."""
+        if self._fields is None:
+            self._parse()
+        return self._extracted
 
     def values(self, name: str) -> Values:
         """Return the values of a field, if any."""
@@ -137,7 +139,41 @@ class Event:
         if name.startswith(HEADER_PREFIX):
             value = record.headers.get(name.removeprefix(HEADER_PREFIX))
             return () if value is None else (value,)
-        return self.fields.get(name, ())
+        return (record.extracted[name],) if name in record.extracted else self.fields.get(name, ())
+
+    def texts(self) -> list[str]:
+        """Return the messages of a JSON envelope, or else the entire payload, without a final line break."""
+        payload = self._readable_payload()
+        envelope = parse_json(payload)
+        messages = [text for name in MESSAGE_FIELDS for text in envelope.keys.get(name, ())] if envelope else []
+        if payload and not messages:
+            messages = [payload.decode(errors="replace")]
+        return [text.rstrip("\r\n") for text in messages]
+
+    def combinations(self, names: Sequence[str]) -> Iterator[tuple[str | None, ...]]:
+        """Yield the distinct combinations of the fields' values, with None for an absent field.
+
+        Fields that are inside the same array are combined only within each of its elements.
+        """
+        columns = list(map(self.values, names))
+        parents = shared_parents(names) if self._arrays else ()
+        arrays = [array for array in self._arrays if array.path in parents]
+        if not arrays or not any(columns):
+            yield from _product(columns)
+            return
+        known = list(map(set, columns))  # an element can contain fields that exceeded a limit
+        unpaired = list(map(set, columns))
+        seen = set[tuple[str | None, ...]]([(None,) * len(names)])
+        for element in element_fields(arrays):
+            group = [values.intersection(element.get(name, ())) for name, values in zip(names, known, strict=True)]
+            for remaining, values in zip(unpaired, group, strict=True):
+                remaining.difference_update(values)
+            for combination in _product(group):
+                if combination not in seen:
+                    seen.add(combination)
+                    yield combination
+        if any(unpaired):  # from a header, or from a key of the same name outside the arrays
+            yield from _product(unpaired)
 
     def time_ms(self, name: str) -> int:
         """Return the value of a field in TIME_FIELDS, in Unix milliseconds.
@@ -155,7 +191,7 @@ class Event:
         return map(self._cell, names)  # lazy, because each cell can be as large as the payload
 
     def _cell(self, name: str) -> Values:
-        """Return a column's values. Nested fields are combined into a single JSON value."""
+        """Return a column's values. Nested fields form one JSON value, unless they only repeat a message."""
         if name == OFFSET_COLUMN:
             return (str(self.record.offset),)
         if name == PAYLOAD_COLUMN:
@@ -171,7 +207,7 @@ class Event:
             for path, values in self.fields.items()
             if path.startswith(prefix)
         }
-        if not inside:
+        if not inside or (name in self.fields and all(prefix + path in self._extracted for path in inside)):
             return self.values(name)
         return (*self.values(name), json.dumps(inside, ensure_ascii=False, separators=(",", ":")))
 
@@ -182,15 +218,36 @@ class Event:
     def _parse(self) -> Fields:
         """Extract and cache the fields and the event time."""
         record = self.record
-        fields, is_complete = _payload_fields(self._readable_payload())
+        layers = parse_layers(self._readable_payload())
+        outermost = layers[0].parsed
+        fields = _without_builtin(outermost.keys) if outermost.format == JSON else {}
         for key, value in record.headers.items():
             fields[HEADER_PREFIX + key] = (value,)
             known = fields.get(key, ())
             if value not in known and not is_builtin_field(key):
                 fields[key] = (value, *known)
-        event_ms = _first_time_ms(fields, self._time_fields)
+        extracted, is_complete = extracted_fields(layers, taken=fields)
+        self._extracted = _without_builtin(extracted)
+        event_ms, assumed_year = self._find_time(fields, layers)
+        for name, value in record.extracted.items():
+            self._extracted[name] = (value,)
+        fields |= self._extracted
         if event_ms is not None:
             self._event_ms = event_ms
+        if assumed_year is not None:
+            fields[ASSUMED_YEAR] = (str(assumed_year),)
+        for parsed, prefix in layers:
+            is_complete &= parsed.is_complete
+            self._arrays += [ObjectArray(prefix + path, items) for path, items in parsed.arrays]
+        if self._arrays:
+            paths = tuple(dict.fromkeys(array.path for array in self._arrays))
+            if len(paths) > MAX_FIELDS:
+                self._arrays = []
+                is_complete = False
+            else:
+                fields[ARRAYS] = paths
+        if record.decrypted or not record.encrypted:
+            fields[FORMAT] = (next((parsed.format for parsed, _ in layers if parsed.format != TEXT), TEXT),)
         fields[AUTHOR] = (record.author,)
         fields[ID] = (record.id,)
         if stream := record.stream:
@@ -202,6 +259,44 @@ class Event:
         self._fields = fields
         return fields
 
+    def _find_time(self, own_fields: Fields, layers: list[Layer]) -> tuple[int | None, int | None]:
+        """Return the outermost layer's time in Unix milliseconds, and the year if that had to be assumed."""
+        # An operator can prefer a time inside the message by configuring its full name, such as message.time.
+        prefixed = {name: values for name, values in self._extracted.items() if name.startswith(MESSAGE_PREFIXES)}
+        time_ms = _first_time_ms(own_fields | prefixed if prefixed else own_fields, self._time_fields)
+        if time_ms is not None:
+            return time_ms, None
+        for parsed, _ in layers:
+            if parsed.timestamp:
+                if assumed := yearless_time(parsed.timestamp, arrival_ms=self.record.time_ms):
+                    return assumed
+                time_ms = event_time_ms(parsed.timestamp)
+            elif parsed.keys:
+                time_ms = _first_time_ms(_without_builtin(parsed.keys), self._time_fields)
+            if time_ms is not None:
+                return time_ms, None
+        return _first_time_ms(own_fields, _READ_TIME_FIELDS), None
+
+
+def shared_parents(names: Sequence[str]) -> list[str]:
+    """Return the paths under which all of the fields are nested, or [] if there are fewer than two fields."""
+    if len(names) <= 1 or any(map(is_builtin_field, names)):
+        return []
+    first = names[0][:MAX_NAME_CHARS]
+    parents = [first[:index] for index, character in enumerate(first) if character == "."]
+    return [parent for parent in parents if all(name.startswith(f"{parent}.") for name in names)]
+
+
+def _product(columns: Iterable[Iterable[str]]) -> Iterator[tuple[str | None, ...]]:
+    return product(*[values or (None,) for values in columns])
+
+
+def _without_builtin(fields: Fields) -> Fields:
+    """Return a copy without the names that a payload is not allowed to use."""
+    if "@" not in "".join(fields):  # much faster than testing each name
+        return dict(fields)
+    return {name: values for name, values in fields.items() if not is_builtin_field(name)}
+
 
 def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
     """Return the first valid timestamp in ``time_fields``, considering only the first value of each field."""
@@ -209,118 +304,3 @@ def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
         if name in fields and (time_ms := event_time_ms(fields[name][0])) is not None:
             return time_ms
     return None
-
-
-def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
-    """Return the payload's fields and whether the extraction is known to be complete."""
-    start = _BEFORE_OBJECT.match(payload, 0, MAX_JSON_BYTES)
-    if start is None:
-        return {}, not _has_other_json(payload)
-    if len(payload) > MAX_JSON_BYTES:
-        return {}, False
-    if len(payload) > MAX_CONTAINERS and _count_containers(payload) > MAX_CONTAINERS:
-        return {}, False
-    # Loggers copy invalid UTF-8 into their JSON, which must not make the other fields unsearchable.
-    text = payload[start.end() :].decode(errors="replace")
-    has_escapes = "\\" in text
-    walk = _Walk(may_have_surrogates=has_escapes and ("\\ud" in text or "\\uD" in text))
-    try:
-        members = _JSON.decode(text)
-        if '"__CURSOR":' in text and (binary_keys := set(_JOURNAL_BYTES.findall(text))):
-            members = [(key, _journal_text(value) if key in binary_keys else value) for key, value in members]
-        walk.add_object(members)
-    except (ValueError, RecursionError):
-        return {}, False
-    fields = walk.fields()
-    if "@" in text or (has_escapes and "\\u0040" in text):
-        for name in list(filter(is_builtin_field, fields)):
-            del fields[name]
-    return fields, walk.is_complete
-
-
-def _has_other_json(payload: bytes) -> bool:
-    """Return whether the payload appears to contain JSON whose fields cannot be extracted.
-
-    This detects objects that are inside an array, embedded in text or encoded as UTF-16.
-    """
-    return payload.startswith(_UTF_16_STARTS) or _INNER_OBJECT.search(payload, 0, MAX_JSON_BYTES) is not None
-
-
-def _journal_text(value: Any) -> Any:
-    """Decode a journalctl byte array to text. Any other value is returned unchanged."""
-    if isinstance(value, list):
-        with suppress(TypeError, KeyError):
-            text = bytes(_BYTES[item] for item in value).decode(errors="replace")
-            # journalctl always writes plain text as a string, and the index relies on this to find values by word.
-            if not (text.isascii() and text.isprintable()):
-                return text
-    return value
-
-
-def _count_containers(payload: bytes) -> int:
-    """Return the number of objects and arrays in JSON, without parsing it."""
-    # Ignore brackets inside strings. Otherwise anyone who controls a string could make the event's fields unsearchable.
-    without_escaped_quotes = payload.replace(b"\\\\", b"").replace(b'\\"', b"")
-    outside_of_strings = without_escaped_quotes.decode("latin-1").split('"')[::2]
-    structure = "".join(outside_of_strings)
-    return structure.count("{") + structure.count("[")
-
-
-class _Walk:
-    """Collects the fields of parsed JSON."""
-
-    __slots__ = ("_first", "_further", "_may_have_surrogates", "_wide_objects", "is_complete")
-
-    def __init__(self, *, may_have_surrogates: bool) -> None:
-        self._may_have_surrogates = may_have_surrogates
-        self._first: Fields = {}  # most fields have a single value and do not need a list
-        self._further: dict[str, list[str]] = {}
-        self._wide_objects: list[Callable[[], None]] = []  # deferred _add_members calls
-        self.is_complete = True
-
-    def add_object(self, members: Iterable[tuple[str, Any]]) -> None:
-        """Add the top-level object. Raises RecursionError."""
-        self._add_members(members, prefix="", depth=1)
-        while self._wide_objects:
-            waiting = self._wide_objects
-            self._wide_objects = []
-            for add in waiting:
-                add()
-
-    def _add_members(self, members: Iterable[tuple[str, Any]], *, prefix: str, depth: int) -> None:
-        """Add a JSON object's members as fields. Raises RecursionError if the nesting exceeds MAX_DEPTH."""
-        if depth > MAX_DEPTH:
-            raise RecursionError
-        if self._may_have_surrogates:
-            members = [(_without_surrogates(key), _without_surrogates(value)) for key, value in members]
-        first = self._first
-        for key, value in members:
-            name = prefix + key
-            kind = type(value)
-            if kind is str or kind is bool:
-                text = value if kind is str else _FLAG_VALUES[value][0]
-                if name in first:
-                    self._further.setdefault(name, []).append(text)
-                elif len(name) <= MAX_NAME_CHARS and len(first) < MAX_FIELDS:
-                    first[name] = (text,)
-                else:
-                    self.is_complete = False
-            elif value:
-                name = name[: MAX_NAME_CHARS + 1]  # still over the limit, but cheap to copy
-                if kind is tuple and len(value) > WIDE_OBJECT_KEYS:
-                    self._wide_objects.append(partial(self._add_members, value, prefix=f"{name}.", depth=depth + 1))
-                elif kind is tuple:
-                    self._add_members(value, prefix=f"{name}.", depth=depth + 1)
-                else:
-                    self._add_members((("", item) for item in value), prefix=name, depth=depth + 1)
-
-    def fields(self) -> Fields:
-        fields = self._first
-        for name, further in self._further.items():
-            fields[name] = tuple(dict.fromkeys([*fields[name], *further]))
-        return fields
-
-
-def _without_surrogates(value: Any) -> Any:
-    """Replace lone surrogates, which JSON allows but which cannot be encoded in a UTF-8 response."""
-    return _SURROGATE.sub("\N{REPLACEMENT CHARACTER}", value) if isinstance(value, str) else value

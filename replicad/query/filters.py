@@ -26,7 +26,7 @@ from replicad.query.conditions import (
 from replicad.query.event import AUTHOR, EVENT_TIME, HEADER_PREFIX, ID, STREAM, SYSTEM, TIME
 from replicad.query.parser import MAX_QUERY_CHARS, parse_query, query_hints
 from replicad.query.text import IpAddress, literal_test
-from replicad.query.values import Equals, Pattern, ValueTest
+from replicad.query.values import Equals, MatchesRegex, Pattern, ValueTest
 from replicad.wire.filters import Filter
 from replicad.wire.hints import Hint, HintCode
 
@@ -144,6 +144,8 @@ def _targets_prefix(test: ValueTest, prefix: str) -> bool:
 
     For example, both the value ``node:a`` and the pattern ``node*`` target the prefix "node:".
     """
+    if isinstance(test, MatchesRegex):
+        return prefix.removesuffix(":") in test.text
     if isinstance(test, Pattern):
         start = test.pieces[0]
         if (start and prefix.startswith(start)) or test.accepts(prefix):

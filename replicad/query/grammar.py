@@ -21,6 +21,8 @@ all: clause (AND? clause)*
        | FIELD value                                -> field
        | value
 ?value: (TEXT | QUOTED)                             -> term
+      | EXACT (TEXT | QUOTED)                       -> exact
+      | REGEX                                       -> regex
       | COMPARE (TEXT | QUOTED)                     -> comparison
       | "[" (TEXT | QUOTED) TO (TEXT | QUOTED) "]"  -> range
       | "(" any ")"                                 -> group
@@ -31,6 +33,8 @@ NOT.3: /NOT(?![^\s("])/
 TO.3: /TO(?!\S)/
 MINUS.3: /-(?=["(]|(?!-)(\\.|[^\\\s"():])+:[^\s)])/s
 COMPARE.3: /[<>]=?/
+EXACT.3: /=(?![\s=~])/
+REGEX.3: /\/(\\.|[^\\\/])+\/(?![^\s)])/s
 FIELD.2: /(\\.|[^\\\s"()\[\]:])+:(?=[^\s)])/s
 TEXT: /(\\.|[^\\\s"()\[\]])+/s
 QUOTED: /"(\\.|[^"\\])*"/s
@@ -106,7 +110,7 @@ def _syntax_error(query: str, accepted: list[Token]) -> BadRequest:
         offset = unclosed.start
         message = "parenthesis is not closed; add ), or put the text in quotes"
     else:
-        missing = "a number or a time" if accepted[-1].kind == "COMPARE" else "a condition"
+        missing = {"COMPARE": "a number or a time", "EXACT": "a single value"}.get(accepted[-1].kind, "a condition")
         message = f"expected {missing} after {excerpt(accepted[-1].source)}; add one, or put the text in quotes"
     return invalid_query(offset, message)
 

@@ -18,11 +18,13 @@ from replicad.query.conditions import Condition, Not, Or, all_of
 from replicad.query.event import FLAGS, TIME_FIELDS
 from replicad.query.grammar import Node, syntax_tree
 from replicad.query.ranges import range_condition
+from replicad.query.regexes import MAX_REGEXES
 from replicad.query.terms import (
     check_no_flag,
     field_condition,
     network_of,
     quoted_value_hint,
+    regex_condition,
     text_condition,
     value_condition,
 )
@@ -69,6 +71,7 @@ class _Walk:
     def __init__(self) -> None:
         self.hints: list[Hint] = []
         self._leaves = 0
+        self._regexes = 0
         self._negations = 0  # the number of negations enclosing the current node
 
     def alternatives(self, node: Node, field: Token | None, level: int) -> Condition:
@@ -115,6 +118,11 @@ class _Walk:
         self._leaves += 1
         if self._leaves > MAX_CONDITIONS:
             raise invalid_query(token.start, f"the query has more than {MAX_CONDITIONS} conditions; split the query")
+        if node.rule == "regex" or node.tokens[-1].has_single_wildcard:
+            self._regexes += 1
+        if self._regexes > MAX_REGEXES:
+            problem = f"the query has more than {MAX_REGEXES} regular expressions and patterns with ?; split the query"
+            raise invalid_query(token.start, problem)
         if field and (hint := quoted_value_hint(token, prefix=field.source)):
             self.hints.append(hint)
         return _leaf(node, field)
@@ -129,19 +137,27 @@ def _next_level(level: int, token: Token) -> int:
 def _leaf(node: Node, field: Token | None) -> Condition:
     """Compile a term, comparison or range."""
     token = node.tokens[0]
+    if field is None and node.rule == "regex":
+        return regex_condition(None, token)
     if field is None or field.source == f"{EXISTS}:":
         if node.rule != "term":
-            remedy = "write field:>5 or field:[1 TO 5], or put the text in quotes"
-            raise invalid_query(token.start, f"{token.source} must follow a field name and a colon; {remedy}")
+            examples = 'field:value or field:="Value"' if node.rule == "exact" else "field:>5 or field:[1 TO 5]"
+            remedy = f"write {examples}, or put the text in quotes"
+            raise invalid_query(token.start, f"{excerpt(token.source)} must follow a field name and a colon; {remedy}")
         if field is None:
             return text_condition(token)
         check_field_name(token)
         return field_condition(token.text, token)
+    return _field_leaf(field.text.removesuffix(":"), node)
 
-    name = field.text.removesuffix(":")
-    if node.rule == "term":
-        return value_condition(name, token)
+
+def _field_leaf(name: str, node: Node) -> Condition:
+    token = node.tokens[0]
+    if node.rule in ("term", "exact"):
+        return value_condition(name, node.tokens[-1], is_exact=node.rule == "exact")
     check_no_flag(name, token)
+    if node.rule == "regex":
+        return regex_condition(name, token)
     if node.rule == "comparison":
         low = node.tokens[1] if token.source.startswith(">") else None
         high = node.tokens[1] if token.source.startswith("<") else None
@@ -202,12 +218,12 @@ def _check_values_end(conjunction: Node, *, is_negated: bool) -> None:
         may_have_spaces = field.text.removesuffix(":") not in (*FLAGS, *TIME_FIELDS)
         words = list(takewhile(lambda token: token.start in bare_starts, first_tokens[index + 1 :]))
         if words and may_have_spaces:
-            value = operand.children[0].tokens[0]
+            value = operand.children[0].tokens[-1]
             check_words_after_value(field, value, words, is_negated=is_negated or clause.rule == "negation")
 
 
 def _is_unquoted_term(node: Node) -> bool:
-    return node.rule == "term" and not node.tokens[0].is_quoted
+    return node.rule in ("term", "exact") and not node.tokens[-1].is_quoted
 
 
 def _without_not(clause: Node) -> Node:
@@ -229,9 +245,10 @@ def _check_or(operator: Token, *, left: Node, right: Node, field: Token | None) 
     before = _with_colon_as_text(_without_not(left.children[-1]), field)
     after = _with_colon_as_text(right.children[0], field)
     term = after.tokens[0]
-    if before.rule == "field" and before.children[0].rule == "term" and after.rule == "term" and term.source != "*":
+    has_single_value = before.rule == "field" and before.children[0].rule in ("term", "exact", "regex")
+    if has_single_value and after.rule in ("term", "regex") and term.source != "*":
         prefix = excerpt(before.tokens[0].source)
-        value = excerpt(before.children[0].tokens[0].source)
+        value = excerpt("".join(token.source for token in before.children[0].tokens))
         text = excerpt(term.source)
         remedy = f"write {prefix}({value} OR {text}), or ... OR ({text}) to search in the payload"
         raise invalid_query(term.start, f"the field name does not apply to the term after OR; {remedy}")

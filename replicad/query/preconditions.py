@@ -76,7 +76,7 @@ def needs_of(condition: Condition) -> list[Need]:
             return [condition]
         case HasValue(field, test):
             needs = [HasField(field), need_of_value(field)]
-            if kind := _kind_of(test):
+            if kind := kind_of(test):
                 needs.append(HasValue(field, kind))
             return needs
         case And(parts):
@@ -100,7 +100,7 @@ def wrong_type_hint(need: Need) -> Hint | None:
     return None
 
 
-def _kind_of(test: ValueTest) -> _Kind | None:
+def kind_of(test: ValueTest) -> _Kind | None:
     match test:
         case NumberRange():
             return _AnyNumber()

@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
+from functools import partial
 from ipaddress import ip_network
 
 from replicad.query.addresses import Network, parse_address, parse_network
 from replicad.query.ambiguity import check_network, check_quoted_text, check_text, check_value
 from replicad.query.canonical import in_quotes, quote_field, quote_pattern
-from replicad.query.conditions import EVERYTHING, Condition, HasField, HasId, HasText, HasValue, Or
-from replicad.query.event import EVENT_TIME, FLAGS, ID, TIME, TIME_FIELDS, UNDATED
+from replicad.query.case import has_case
+from replicad.query.conditions import EVERYTHING, Condition, HasField, HasId, HasText, HasValue
+from replicad.query.event import AUTHOR, EVENT_TIME, FLAGS, ID, STREAM, TIME, TIME_FIELDS, UNDATED, is_builtin_field
 from replicad.query.ranges import at_time
-from replicad.query.text import pattern_test, quoted_test
+from replicad.query.regexes import compile_regex, escape
+from replicad.query.text import Regex, pattern_test, quoted_test
 from replicad.query.times import is_date, time_ns
-from replicad.query.tokens import Token, excerpt, invalid_query, is_capitalized_boolean
-from replicad.query.values import Equals, InNetwork, Pattern
+from replicad.query.tokens import ESCAPE, Token, excerpt, invalid_query
+from replicad.query.values import Equals, EqualsAddress, EqualsIgnoringCase, InNetwork, MatchesRegex, Pattern, ValueTest
+from replicad.query.words import fold_text
 from replicad.wire.hints import Hint, HintCode
 from replicad.wire.visible import printable
 
 _ONLY_A_WILDCARD = ("", "")
+_WILDCARDS = {"*": ".*", "?": "."}
+_PATTERN_PART = re.compile(r"[*?]|(?:\\.|[^\\*?])+", re.DOTALL)
+_WORD_START = r"(?:\A|[^\pL\pN])"
+_WORD_END = r"(?:\z|[^\pL\pN])"
 
 
 def text_condition(term: Token) -> Condition:
@@ -29,14 +39,47 @@ def text_condition(term: Token) -> Condition:
         check_quoted_text(term)
     elif network_of(term) is None:
         check_text(term)
+    if term.has_single_wildcard:
+        return _text_with_single_wildcard(term)
     try:
         return HasText(quoted_test(term.text) if term.is_quoted else pattern_test(pieces))
     except ValueError as exc:
         raise invalid_query(term.start, f"{excerpt(term.source)}: {exc}") from exc
 
 
-def value_condition(field: str, term: Token) -> Condition:
-    """Return the condition for ``field:term``. Raises BadRequest."""
+def _text_with_single_wildcard(term: Token) -> Condition:
+    if not term.masked.strip("*?"):
+        raise invalid_query(term.start, r"the pattern contains only wildcards; add some text, or write *\?* for a ?")
+    regex = _pattern_regex(term, lambda text: escape(fold_text(text).decode()))
+    if len(term.pieces) == 1:  # without *, the pattern stands for whole words
+        regex = (_WORD_START if term.text[0].isalnum() or term.masked[0] == "?" else "") + regex + _WORD_END
+    return HasText(Regex(term.source, _checked_regex(f"(?s){regex}", term), is_folded=True))
+
+
+def _pattern_regex(term: Token, escape_text: Callable[[str], str]) -> str:
+    parts = _PATTERN_PART.findall(term.source)
+    return "".join(_WILDCARDS.get(part) or escape_text(ESCAPE.sub(r"\1", part)) for part in parts)
+
+
+def _checked_regex(regex: str, token: Token) -> str:
+    try:
+        compile_regex(regex)
+    except ValueError as exc:
+        remedy = "use RE2 syntax, which has no lookaround or backreferences, or put literal text in quotes"
+        raise invalid_query(token.start, f"invalid regular expression ({excerpt(str(exc))}); {remedy}") from exc
+    return regex
+
+
+def regex_condition(field: str | None, token: Token) -> Condition:
+    """Return the condition for a REGEX token, which applies to the payload if there is no field. Raises BadRequest."""
+    if field in TIME_FIELDS:
+        raise invalid_query(token.start, f"{field} is not text; use a range such as {field}:>=2026-12-01")
+    regex = _checked_regex(token.source[1:-1], token)
+    return HasText(Regex(token.source, regex)) if field is None else HasValue(field, MatchesRegex(token.source, regex))
+
+
+def value_condition(field: str, term: Token, *, is_exact: bool = False) -> Condition:
+    """Return the condition for ``field:term`` or ``field:=term``. Raises BadRequest."""
     pieces = term.pieces
     if pieces == _ONLY_A_WILDCARD:
         return field_condition(field, term)
@@ -46,23 +89,34 @@ def value_condition(field: str, term: Token) -> Condition:
         check_value(term, prefix=f"{excerpt(quote_field(field))}:")
     if field in TIME_FIELDS:
         return at_time(field, term)
-    if len(pieces) > 1:
-        return HasValue(field, Pattern(pieces))
-    if field == ID:
+    is_pattern = len(pieces) > 1 or term.has_single_wildcard
+    if field == ID and not is_pattern:
         return HasId(term.text)
-    return HasValue(field, Equals(term.text)) if term.is_quoted else _unquoted_value_condition(field, term)
+    if not (is_pattern or is_exact or term.is_quoted) and (condition := _typed_condition(field, term)):
+        return condition
+    ignores_case = not is_exact and not is_builtin_field(field) and has_case(term.text)
+    return HasValue(field, _string_test(term, is_exact=is_exact, ignores_case=ignores_case))
 
 
-def _unquoted_value_condition(field: str, term: Token) -> Condition:
-    """Compile an unquoted value that contains no wildcards. The value may denote an IP network, date or boolean."""
+def _typed_condition(field: str, term: Token) -> Condition | None:
+    """Compile an unquoted value that denotes an IP address, network or date, or return None if it does not."""
     if network := network_of(term):
         return HasValue(field, InNetwork(term.text, network))
+    if ":" not in term.text and parse_address(term.text) and field not in (AUTHOR, STREAM):
+        return HasValue(field, EqualsAddress(term.text))
     if is_date(term.source) and time_ns(term.source) is not None:
         return at_time(field, term)
-    as_written = HasValue(field, Equals(term.text))
-    if is_capitalized_boolean(term.source):
-        return Or((as_written, HasValue(field, Equals(term.text.lower()))))
-    return as_written
+    return None
+
+
+def _string_test(term: Token, *, is_exact: bool, ignores_case: bool) -> ValueTest:
+    if term.has_single_wildcard:
+        regex = _pattern_regex(term, partial(escape, ignores_case=ignores_case))
+        text = f"={term.source}" if is_exact else term.source
+        return MatchesRegex(text, _checked_regex(rf"(?s)\A{regex}\z", term))
+    if len(term.pieces) > 1:
+        return Pattern(term.pieces, ignores_case)
+    return EqualsIgnoringCase(term.text) if ignores_case else Equals(term.text)
 
 
 def quoted_value_hint(term: Token, *, prefix: str) -> Hint | None:
@@ -127,8 +181,8 @@ def check_no_flag(field: str, token: Token) -> None:
 def network_of(term: Token) -> Network | None:
     """Parse a TEXT token as a CIDR range or IPv6 address, or return None if it is neither. Raises BadRequest.
 
-    An IPv6 address can be written in several ways, so it is returned as a single-host network. An IPv4 address has only
-    one form, so it is left to be matched as an exact value, which is faster to look up in the index.
+    An IPv6 address can be written in several ways, so it is returned as a single-host network. An IPv4 address is left
+    to EqualsAddress, which is faster to look up in the index.
 
     Escaping does not prevent a token from being parsed this way, because pySigma escapes the colons and slash in CIDR
     ranges.

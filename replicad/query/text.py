@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from replicad.query.addresses import AddressSet, Network, parse_address, parse_network
 from replicad.query.escapes import readings_of
-from replicad.query.scanning import matches_in, position_of
+from replicad.query.regexes import compile_regex
+from replicad.query.scanning import end_step, matches_in, position_of
 from replicad.query.words import fold, fold_text, word_line, words_in
 
 MAX_TERMS = 32  # per predicate; each term costs a lookup, and additional terms barely narrow the search
@@ -40,6 +41,7 @@ _ASCII_SEPARATOR = rb"[^a-z0-9\x80-\xff]"
 _WORD_IN_PIECE = re.compile(rb"(?<=%b)[a-z0-9]++(?![\x80-\xff])" % _ASCII_SEPARATOR)
 
 _NESTED_JSON_MEMBER = re.compile(r'\{? *(?:"[\w.-]+" *: *\{ *)+"[\w.-]+" *: *(?P<value>"[^"]*"|[\w.-]+)[ ,}]*')
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _OCTETS_AND_STARS = re.compile(r"(?:[0-9]{1,3}\.){1,3}\*(?:\.\*){0,2}")
 
 
@@ -308,6 +310,51 @@ class Contains(TextTest):
         return re.compile(_not_after([rb"\d", rb"\d\.", rb":\d\d:"], first_piece))
 
 
+@dataclass(frozen=True)
+class Date(TextTest):
+    """Matches a date, including at the start of an ISO timestamp, where the day and the hour form a single word."""
+
+    text: str
+
+    @property
+    def pieces(self) -> tuple[str, ...]:
+        return (self.text,)
+
+    def accepts(self, payload: Payload) -> bool:
+        start = b" " + self.text.encode().replace(b"-", b" ")
+        return payload.has_phrase(start + b" ") or payload.has_phrase(start + b"t")
+
+    def terms(self) -> list[Term]:
+        return Words(self.text, is_prefix=True).terms()
+
+
+@dataclass(frozen=True)
+class Regex(TextTest):
+    """Matches a payload that contains a match for an RE2 regex, either as written or after unescaping."""
+
+    text: str  # in query syntax, such as "/a+/" or "ann?"
+    regex: str
+    is_folded: bool = False  # whether the regex applies to the case-folded payload
+
+    @property
+    def pieces(self) -> tuple[str, ...]:
+        return ()  # it can be rebuilt only by parsing ``text``
+
+    def accepts(self, payload: Payload) -> bool:
+        if not payload.content:
+            return False
+        for reading in payload.readings() if self.is_folded else readings_of(payload.content):
+            end_step()
+            # RE2 cannot match across invalid UTF-8, which a writer could use to evade ".*".
+            valid = reading if reading.isascii() else reading.decode(errors="replace").encode()
+            if compile_regex(self.regex).search(valid):
+                return True
+        return False
+
+    def terms(self) -> list[Term]:
+        return []
+
+
 def literal_test(text: str) -> TextTest:
     """Build a predicate that matches wildcard-free text as an address, CIDR range or phrase. Raises ValueError."""
     bare = _bare_address(text)
@@ -323,7 +370,7 @@ def literal_test(text: str) -> TextTest:
             "nested JSON cannot be searched as text, because key order may vary; use the query "
             f"{field}:{member['value']}"
         )
-    return Words(text)
+    return Date(text) if _DATE.fullmatch(text) else Words(text)
 
 
 def quoted_test(text: str) -> TextTest:

@@ -1,7 +1,7 @@
 """Parse timestamps in event fields.
 
-A timestamp without a time zone is taken as UTC. Ambiguous formats are not recognized: dates without a year, dates such
-as ``01/02/2026``, and times with only a zone abbreviation such as ``CST``.
+A timestamp without a time zone is taken as UTC. Ambiguous formats are not recognized: dates such as ``01/02/2026``, and
+times with only a zone abbreviation such as ``CST``. Only :func:`yearless_time` accepts dates without a year.
 
 The search index stores the results, so increment FORMAT in services/search/splits.py if you change them.
 """
@@ -25,6 +25,7 @@ _NUMBER_UNTIL_NS = 4_102_444_800 * NS_PER_S
 _NS_DIGITS = (9, 6, 3, 0)  # the powers of ten that convert s, ms, µs and ns to ns
 
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+MONTH = f"(?:{'|'.join(_MONTHS)})"  # a regex
 _NUMBER = re.compile(r"(\d++)(?:\.(\d++))?(?:[eE]\+?(\d\d?))?", re.ASCII)
 _YEAR_FIRST = re.compile(
     r"""
@@ -43,7 +44,39 @@ _YEAR_FIRST = re.compile(
     re.ASCII | re.VERBOSE,
 )
 #: Access log dates ("01/Dec/2026:12:00:00 +0100") and HTTP dates ("Tue, 01 Dec 2026 11:00:00 GMT").
-_DAY_FIRST = re.compile(rf"(?:\w{{3}}, )?(\d\d?)[/ -]({'|'.join(_MONTHS)})[/ -](\d{{4}})[: ](.+)", re.ASCII)
+_DAY_FIRST = re.compile(rf"(?:\w{{3}}, )?(\d\d?)[/ -]({MONTH})[/ -](\d{{4}})[: ](.+)", re.ASCII)
+#: Syslog ("Dec  1 11:00:00"), CEF ("Dec 01 2026 11:00:00") and ctime ("Tue Dec  1 11:00:00 2026").
+_MONTH_FIRST = re.compile(
+    rf"(?:\w{{3}} )?(?P<month>{MONTH})  ?(?P<day>\d\d?) (?:(?P<year>\d{{4}}) )?"
+    r"(?P<time>\d\d:.+?)(?: (?P<final_year>\d{4}))?",
+    re.ASCII,
+)
+_POWERSHELL = re.compile(r"/Date\((\d{1,15})(?:[+-]\d{4})?\)/", re.ASCII)
+_DAY_MS = 86_400_000
+_MAX_LEAP_GAP_YEARS = 8
+
+
+def yearless_time(value: str, *, arrival_ms: int) -> tuple[int, int] | None:
+    """Parse a timestamp such as "Dec  1 11:00:00", or return None if it is invalid or includes a year.
+
+    Returns:
+        The time in Unix milliseconds and its year, which is the latest one that puts it at most a day after
+        ``arrival_ms``. The extra day allows for time zones and clock skew.
+    """
+    match = _MONTH_FIRST.fullmatch(value) if len(value) <= _MAX_CHARS else None
+    if match is None or match["year"] or match["final_year"]:
+        return None
+    latest_ms = min(arrival_ms + _DAY_MS, YEAR_10000_MS - 1)
+    latest_year = (EPOCH + timedelta(milliseconds=latest_ms)).year
+    for year in range(latest_year, latest_year - _MAX_LEAP_GAP_YEARS - 1, -1):
+        time_ms = event_time_ms(_iso_text(str(year), *match.group("month", "day", "time")))
+        if time_ms is not None and time_ms <= latest_ms:
+            return time_ms, year
+    return None
+
+
+def _iso_text(year: str, month: str, day: str, time_of_day: str) -> str:
+    return f"{year}-{_MONTHS.index(month) + 1:02}-{day:0>2}T{time_of_day}"
 
 
 def event_time_ms(value: str) -> int | None:
@@ -69,9 +102,17 @@ def time_ns(value: str) -> int | None:
     if match := _NUMBER.fullmatch(value):
         whole, fraction, exponent = match.groups("0")
         return _number_ns(int(whole + fraction), exponent=int(exponent) - len(fraction))
+    return _uncommon_time_ns(value)
+
+
+def _uncommon_time_ns(value: str) -> int | None:
     if match := _DAY_FIRST.fullmatch(value.removeprefix("[").removesuffix("]")):
         day, month, year, time_of_day = match.groups()
-        return time_ns(f"{year}-{_MONTHS.index(month) + 1:02}-{day:0>2}T{time_of_day}")
+        return time_ns(_iso_text(year, month, day, time_of_day))
+    if (match := _MONTH_FIRST.fullmatch(value)) and (year := match["year"] or match["final_year"]):
+        return time_ns(_iso_text(year, *match.group("month", "day", "time")))
+    if match := _POWERSHELL.fullmatch(value):
+        return int(match[1]) * NS_PER_MS
     return None
 
 

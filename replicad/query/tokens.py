@@ -53,6 +53,11 @@ class Token:
         return Token("TEXT", self.source[1:-1], self.start + 1)
 
     @property
+    def has_single_wildcard(self) -> bool:
+        """Whether the token is a pattern that contains "?"."""
+        return not self.is_quoted and "?" in self.masked
+
+    @property
     def pieces(self) -> tuple[str, ...]:
         """The text, split at its wildcards. ``**`` is one wildcard."""
         if self.is_quoted:
@@ -64,11 +69,6 @@ class Token:
             position = wildcard.end()
         sources.append(self.source[position:])
         return tuple(ESCAPE.sub(r"\1", source) for source in sources)
-
-
-def is_capitalized_boolean(text: str) -> bool:
-    """Return whether the text is a boolean in Python, Windows or SQL style rather than JSON's lowercase."""
-    return text in ("True", "TRUE", "False", "FALSE")
 
 
 def invalid_query(offset: int, message: str) -> BadRequest:

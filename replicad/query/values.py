@@ -7,8 +7,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import cached_property
 
 from replicad.query.addresses import Address, Network, parse_address
+from replicad.query.case import fold_case
+from replicad.query.regexes import compile_regex, escape
+from replicad.query.scanning import end_step
 from replicad.query.times import time_ns
 
 MAX_BOUND_EXPONENT = 999_999  # the largest exponent allowed in a query
@@ -16,6 +20,7 @@ MAX_BOUND_EXPONENT = 999_999  # the largest exponent allowed in a query
 _HUGE_EXPONENT = "99999999"
 
 _NUMBER = re.compile(r"[+-]?(?:\d++(?:\.\d++)?|\.\d++)(?:[eE][+-]?(?P<exponent>\d++))?", re.ASCII)
+_ASCII_RUN = re.compile(r"[\x00-\x7f]+")
 _ADDRESS = re.compile(
     r"""
     (?: ::ffff: )? (?P<ipv4> [\d.]{7,15}+ ) (?: :\d{1,5} )?
@@ -36,8 +41,17 @@ class ValueTest(ABC):
         """Return whether the value matches. Runs in linear time and never raises."""
 
     def needles(self) -> list[str]:
-        """Return substrings that every matching value contains."""
+        """Return substrings that every matching value contains, except for the case of ASCII letters."""
         return []
+
+    def term_regex(self) -> str | None:
+        """Return an equivalent regex for the entire value, which the index can evaluate, or None."""
+        return None
+
+    @property
+    def max_chars(self) -> int | None:
+        """The length of the longest matching value, or None if there is no limit."""
+        return None
 
 
 @dataclass(frozen=True)
@@ -54,20 +68,77 @@ class Equals(ValueTest):
 
 
 @dataclass(frozen=True)
+class EqualsIgnoringCase(ValueTest):
+    value: str
+
+    def accepts(self, value: str) -> bool:
+        return len(value) == len(self.value) and fold_case(value) == fold_case(self.value)
+
+    def needles(self) -> list[str]:
+        return _ASCII_RUN.findall(self.value)
+
+    def term_regex(self) -> str:
+        return escape(self.value, ignores_case=True)
+
+    @property
+    def max_chars(self) -> int:
+        return len(self.value)
+
+
+@dataclass(frozen=True)
+class EqualsAddress(ValueTest):
+    """Matches an IPv4 address, with or without a port or an IPv4-mapped prefix."""
+
+    text: str
+
+    def accepts(self, value: str) -> bool:
+        return self.text in value and re.fullmatch(self.term_regex(), value) is not None
+
+    def needles(self) -> list[str]:
+        return [self.text]
+
+    def term_regex(self) -> str:
+        address = rf"(?:::[fF]{{4}}:)?{re.escape(self.text)}"
+        return rf"(?:{address}|\[{address}\])(?::[0-9]{{1,5}})?"
+
+    @property
+    def max_chars(self) -> int:
+        return len(f"[::ffff:{self.text}]:65535")
+
+
+@dataclass(frozen=True)
+class MatchesRegex(ValueTest):
+    """Matches a value that contains a match for an RE2 regex."""
+
+    text: str  # in query syntax, such as "/a+/" or "ann?"
+    regex: str
+
+    def accepts(self, value: str) -> bool:
+        end_step()
+        return compile_regex(self.regex).search(value.encode()) is not None
+
+
+@dataclass(frozen=True)
 class Pattern(ValueTest):
     """A wildcard match, stored as the literal pieces between wildcards: ``a*b*`` is ``("a", "b", "")``."""
 
     pieces: tuple[str, ...]  # at least two
+    ignores_case: bool = False
+
+    @cached_property
+    def _compared_pieces(self) -> tuple[str, ...]:
+        return tuple(map(fold_case, self.pieces)) if self.ignores_case else self.pieces
 
     def accepts(self, value: str) -> bool:
-        first = self.pieces[0]
-        last = self.pieces[-1]
+        if self.ignores_case:
+            value = fold_case(value)
+        first, *middle, last = self._compared_pieces
         if not (value.startswith(first) and value.endswith(last)):
             return False
         position = len(first)
         end = len(value) - len(last)
         # The leftmost match leaves the most room for later pieces, so unlike a regex, this never needs to backtrack.
-        for piece in self.pieces[1:-1]:
+        for piece in middle:
             position = value.find(piece, position, end)
             if position < 0:
                 return False
@@ -75,7 +146,10 @@ class Pattern(ValueTest):
         return position <= end
 
     def needles(self) -> list[str]:
-        return [piece for piece in self.pieces if piece]
+        return [run for piece in self.pieces for run in _ASCII_RUN.findall(piece)]
+
+    def term_regex(self) -> str:
+        return ".*".join(escape(piece, ignores_case=self.ignores_case) for piece in self.pieces)
 
 
 @dataclass(frozen=True)

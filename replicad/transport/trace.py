@@ -77,6 +77,7 @@ def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False
         "headers": [f"{key}={value}" for key, value in sorted(match.headers.items())],
         "streams": match.streams.patterns,
         "count_by": count_by,
+        "extract": match.extract,
         "clock": "" if match.clock == "arrival" else match.clock,
     }
     return to_json({name: value for name, value in parts.items() if value})

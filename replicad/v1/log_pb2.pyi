@@ -131,8 +131,15 @@ class PostResult(_message.Message):
     def __init__(self, posted: _Optional[_Union[PostResponse, _Mapping]] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class Record(_message.Message):
-    __slots__ = ("offset", "id", "time", "author", "headers", "payload", "committed", "epoch")
+    __slots__ = ("offset", "id", "time", "author", "headers", "payload", "committed", "epoch", "extracted")
     class HeadersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    class ExtractedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -147,6 +154,7 @@ class Record(_message.Message):
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
+    EXTRACTED_FIELD_NUMBER: _ClassVar[int]
     offset: int
     id: str
     time: _timestamp_pb2.Timestamp
@@ -155,10 +163,11 @@ class Record(_message.Message):
     payload: bytes
     committed: bool
     epoch: int
-    def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: _Optional[bool] = ..., epoch: _Optional[int] = ...) -> None: ...
+    extracted: _containers.ScalarMap[str, str]
+    def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: _Optional[bool] = ..., epoch: _Optional[int] = ..., extracted: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Filter(_message.Message):
-    __slots__ = ("id", "author", "headers", "since", "until", "include_system", "text", "query", "clock", "streams")
+    __slots__ = ("id", "author", "headers", "since", "until", "include_system", "text", "query", "clock", "streams", "extract", "checks_query_version")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -176,6 +185,8 @@ class Filter(_message.Message):
     QUERY_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
+    EXTRACT_FIELD_NUMBER: _ClassVar[int]
+    CHECKS_QUERY_VERSION_FIELD_NUMBER: _ClassVar[int]
     id: str
     author: str
     headers: _containers.ScalarMap[str, str]
@@ -186,10 +197,12 @@ class Filter(_message.Message):
     query: str
     clock: Clock
     streams: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: _Optional[bool] = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ...) -> None: ...
+    extract: str
+    checks_query_version: bool
+    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: _Optional[bool] = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: _Optional[bool] = ...) -> None: ...
 
 class Explanation(_message.Message):
-    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams", "hints")
+    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams", "hints", "query_version")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -203,6 +216,7 @@ class Explanation(_message.Message):
     HAS_ARRIVAL_RANGE_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
     HINTS_FIELD_NUMBER: _ClassVar[int]
+    QUERY_VERSION_FIELD_NUMBER: _ClassVar[int]
     query: str
     clock: Clock
     fields: _containers.RepeatedScalarFieldContainer[str]
@@ -216,7 +230,8 @@ class Explanation(_message.Message):
     has_arrival_range: bool
     streams: _containers.RepeatedScalarFieldContainer[str]
     hints: _containers.RepeatedCompositeFieldContainer[Hint]
-    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ...) -> None: ...
+    query_version: int
+    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ...) -> None: ...
 
 class Hint(_message.Message):
     __slots__ = ("code", "text", "values")

@@ -6,6 +6,7 @@ builds a filter from external input must also validate its ``texts`` with :func:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -23,6 +24,8 @@ from replicad.v1 import log_pb2 as pb
 CLOCK_NUMBERS = {"arrival": pb.CLOCK_ARRIVAL, "event": pb.CLOCK_EVENT}
 CLOCKS = {pb.CLOCK_UNSPECIFIED: "arrival"} | {number: name for name, number in CLOCK_NUMBERS.items()}
 
+#: Conditions in a canonical query that changed in release 0.6 but are not listed in ``Explanation.fields``.
+_CHANGED_CONDITION = re.compile(r'@(?:unparsed|format|arrays|assumed_year):|"\d{4}-\d\d-\d\d"|:\d+(?:\.\d+){3}')
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -46,6 +49,8 @@ class Filter:
     query: str = ""
     clock: str = "arrival"  # or "event"
     streams: Streams = ALL_STREAMS
+    extract: str = ""  # adds fields to the matches instead of selecting them
+    checks_query_version: bool = field(default=True, compare=False)  # false for 0.5 clients
 
     @classmethod
     def of(
@@ -61,12 +66,13 @@ class Filter:
         until: datetime | str | None = None,
         clock: str = "arrival",
         include_system: bool = True,
+        extract: str | None = None,
     ) -> Self:
         """Build a filter from user-supplied arguments. Raises BadRequest.
 
         If exactly one stream is specified, the stream's ``NAME:`` prefix is prepended to ``id``.
         """
-        for name, value in (("query", query), ("id", id), ("author", author)):
+        for name, value in (("query", query), ("id", id), ("author", author), ("extract", extract)):
             if value == "":  # probably an unset variable; it would match all records
                 raise BadRequest(f"the {name} filter is empty; specify a value or omit the filter")
         if clock not in CLOCKS.values():
@@ -92,11 +98,13 @@ class Filter:
                 since=_timestamp(since),
                 until=_timestamp(until),
                 include_system=include_system,
+                extract=extract,
+                checks_query_version=True,
             )
         except (TypeError, ValueError, AttributeError) as exc:
             raise BadRequest(
-                "invalid filter: query, stream, id, author and text must be strings, and headers must be a dict of "
-                "strings"
+                "invalid filter: query, stream, id, author, text and extract must be strings, and headers must be a "
+                "dict of strings"
             ) from exc
         if stream is not None and not message.streams:  # an empty list would match all streams
             raise BadRequest("the stream filter is empty; specify a value or omit the filter")
@@ -122,6 +130,8 @@ class Filter:
             query=message.query,
             clock=CLOCKS[message.clock],
             streams=_streams_of(message),
+            extract=message.extract,
+            checks_query_version=message.checks_query_version,
         )
 
     def encode(self) -> pb.Filter:
@@ -130,6 +140,8 @@ class Filter:
             id=self.id, author=self.author, headers=self.headers, text=self.texts, include_system=self.include_system
         )
         message.query = self.query
+        message.extract = self.extract
+        message.checks_query_version = self.checks_query_version
         message.streams.extend(self.streams.patterns)
         message.clock = CLOCK_NUMBERS[self.clock]
         if self.since_ms != 0:
@@ -145,6 +157,17 @@ class Filter:
 
 
 ALL_RECORDS = Filter()
+
+
+def depends_on_query_version(
+    response: pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsResponse,
+) -> bool:
+    """Return whether nodes of releases 0.5 and 0.6 could answer the same request differently."""
+    explanation = response.explanation
+    if isinstance(response, pb.FieldsResponse) or explanation.uses_event_time:
+        return True
+    has_payload_fields = not all(name.startswith("@header.") for name in explanation.fields)
+    return has_payload_fields or _CHANGED_CONDITION.search(explanation.query) is not None
 
 
 def _streams_of(message: pb.Filter) -> Streams:

@@ -31,10 +31,14 @@ class Hint:
 
 class HintCode(StrEnum):
     # Sent by nodes.
+    ARRAY_ELEMENTS = "array_elements"
+    ASSUMED_YEAR = "assumed_year"
     EMPTY_STREAM = "empty_stream"
+    FIELD_IN_ENVELOPE = "field_in_envelope"
     LITERAL_OPERATOR = "literal_operator"
     OUTSIDE_STREAMS = "outside_streams"
     QUOTED_VALUE = "quoted_value"
+    UNREADABLE_VALUES = "unreadable_values"
     WRONG_TYPE = "wrong_type"
 
     # Added by the client library.
@@ -57,6 +61,10 @@ class HintCode(StrEnum):
     def hint(self, text: str, **values: str | int) -> Hint:
         """Create a hint with this code."""
         return Hint(self.value, text, {name: str(value) for name, value in values.items()})
+
+
+#: These hints describe the records in one response's offset range, so a later response cannot refute them.
+CAVEAT_CODES = (HintCode.ARRAY_ELEMENTS, HintCode.ASSUMED_YEAR, HintCode.FIELD_IN_ENVELOPE, HintCode.UNREADABLE_VALUES)
 
 
 def hints_in(message: pb.Explanation) -> list[Hint]:

@@ -20,4 +20,6 @@ def set_record(message: pb.Record, record: Record) -> None:
     message.committed = record.committed
     if record.headers:
         message.headers.update(record.headers)
+    if record.extracted:
+        message.extracted.update(record.extracted)
     message.time.FromMilliseconds(record.time_ms)

@@ -186,6 +186,7 @@ def record_of(record: pb.Record) -> Record:
         record.payload,
         committed=record.committed,
         encrypted=ENCRYPTION_HEADER in headers,
+        extracted=dict(sorted(record.extracted.items())),
     )
 
 

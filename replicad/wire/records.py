@@ -31,7 +31,7 @@ from replicad.wire.v1 import log_pb2
 
 _COMMIT_SIZE_FIELD = log_pb2.ListResponse.COMMIT_SIZE_FIELD_NUMBER
 
-_NO_HEADERS: Mapping[str, str] = MappingProxyType({})
+_EMPTY: Mapping[str, str] = MappingProxyType({})
 
 
 class Record(NamedTuple):
@@ -48,6 +48,7 @@ class Record(NamedTuple):
         committed: False if the record may still be lost. Only reads at the "local" level return such records.
         encrypted: Whether the record is stored encrypted.
         decrypted: Whether the client decrypted the record, restoring the original payload and headers.
+        extracted: The named groups that the read's ``extract`` expression matched in this record.
 
     Example:
         >>> posted = await client.post({"total": 42}, headers={"kind": "order"})
@@ -66,10 +67,11 @@ class Record(NamedTuple):
     committed: bool
     encrypted: bool = False
     decrypted: bool = False
+    extracted: Mapping[str, str] = _EMPTY
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Support pickling by converting the read-only headers to a dict."""
-        return _restored, tuple(self._replace(headers=dict(self.headers)))
+        return _restored, tuple(self._replace(headers=dict(self.headers), extracted=dict(self.extracted)))
 
     @property
     def text(self) -> str | None:
@@ -216,7 +218,7 @@ def _zip_records(
         committed = repeat(offsets[-1] < commit_size)
     decoded_headers, encrypted = _headers_of(headers)
     not_decrypted = repeat(False)
-    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, strict=False)
+    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, repeat(_EMPTY), strict=False)
     return list(map(_make_record, rows))
 
 
@@ -227,7 +229,7 @@ _Columns = tuple[Sequence[int], Iterable[int], Iterable[int], Iterable[str], Ite
 def _headers_of(encoded: Sequence[bytes]) -> tuple[Iterable[Mapping[str, str]], Iterable[bool]]:
     """Return the headers of each record, and whether its payload is encrypted."""
     if not any(encoded):
-        return repeat(_NO_HEADERS), repeat(False)
+        return repeat(_EMPTY), repeat(False)
     # Records with equal headers share one mapping, which is why it is read-only.
     decoded = {data: MappingProxyType(decode_headers(data)) for data in set(encoded)}
     all_headers = [decoded[data] for data in encoded]

@@ -9,14 +9,15 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from replicad.config.digests import EVENT_TIME_GROUP
+from replicad.config.digests import EVENT_TIME_GROUP, QUERY_VERSION
 from replicad.config.principals import Principal
-from replicad.errors import ErrorVariant, OffsetExpired, Unavailable
+from replicad.errors import BadRequest, ErrorVariant, OffsetExpired, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.query.canonical import canonical_query
+from replicad.query.caveats import Caveat, caveats_of
 from replicad.query.conditions import (
     Condition,
     During,
@@ -31,14 +32,16 @@ from replicad.query.conditions import (
     required_parts,
     signed_leaves_of,
 )
-from replicad.query.event import BUILTIN_FIELDS, EVENT_TIME, FLAGS, STREAM, TIME, UNDATED
+from replicad.query.event import ASSUMED_YEAR, BUILTIN_FIELDS, EVENT_TIME, FLAGS, STREAM, TIME, UNDATED
+from replicad.query.extract import group_names
 from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
 from replicad.query.parser import MAX_QUERY_CHARS, parse_query
 from replicad.query.preconditions import Need, need_of_value, needs_of, wrong_type_hint
 from replicad.query.tokens import excerpt
-from replicad.query.values import Equals, Pattern
+from replicad.query.values import Equals, EqualsIgnoringCase, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
 from replicad.services.reading.reader import LogReader
+from replicad.services.search.caveat_search import CaveatSearch
 from replicad.services.search.collectors import FieldSummary, FirstMatch, Grouping, PageFiller, Tally
 from replicad.services.search.execution import CollectorT, SearchLimits
 from replicad.services.search.index import SearchIndex
@@ -73,6 +76,7 @@ class Question:
     undated: Condition | None
     query_leaves: list[Leaf]  # from the query string only, excluding other filter options
     may_read_all: bool  # the principal is not stream-limited
+    caveats: tuple[Caveat, ...]
 
     @property
     def inspects_log(self) -> bool:
@@ -84,7 +88,7 @@ class Question:
         """Whether the result can depend on the search.event_time setting."""
         fields = {leaf.field for leaf in self.query_leaves if isinstance(leaf, HasValue | During)}
         fields.update(self.grouping.by, [self.grouping.time_field])
-        return EVENT_TIME in fields or UNDATED in fields
+        return not fields.isdisjoint([EVENT_TIME, UNDATED, ASSUMED_YEAR])
 
 
 def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Question:
@@ -97,7 +101,9 @@ def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Quest
 
     query_leaves = list(leaves_of(parse_query(match.query))) if match.query else []
     hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
-    leaves = [*map(need_of_value, grouping.by), *query_leaves]
+    extracted = group_names(match.extract)
+    stored_by = [field for field in grouping.by if field not in extracted]
+    leaves = [*map(need_of_value, stored_by), *query_leaves]
     all_needs = dict.fromkeys(need for leaf in leaves for need in needs_of(leaf))
     needs = [need for need in all_needs if need.field not in BUILTIN_FIELDS]
 
@@ -107,7 +113,10 @@ def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Quest
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
-    return Question(request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all)
+    caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None)
+    return Question(
+        request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all, caveats
+    )
 
 
 def _authorize_condition(principal: Principal, condition: Condition) -> None:
@@ -128,7 +137,11 @@ def _has_event_range(condition: Condition) -> bool:
 
 
 def _is_exact_value(leaf: Leaf) -> bool:
-    return isinstance(leaf, HasValue) and isinstance(leaf.test, Equals | Pattern) and leaf.field not in FLAGS
+    return (
+        isinstance(leaf, HasValue)
+        and isinstance(leaf.test, Equals | EqualsIgnoringCase | Pattern)
+        and leaf.field not in FLAGS
+    )
 
 
 def _is_arrival_range(leaf: Leaf) -> bool:
@@ -171,7 +184,9 @@ def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, 
                 searched_records=unmet.searched_records,
                 is_object=HasField(field) not in unmet_needs,
             )
-    hints = [*question.hints, *list(dict.fromkeys(type_hints))[:MAX_HINTS]]
+    # If no value of a field is readable, the wrong_type hint says so, with the same values as unreadable_values.
+    hints = [hint for hint in question.hints if all(hint.values != other.values for other in type_hints)]
+    hints += list(dict.fromkeys(type_hints))[:MAX_HINTS]
     explanation.notes[:] = map(legacy_note, hints)
     del explanation.hints[:]
     for hint in hints:
@@ -199,13 +214,14 @@ class Answers:
         # A small stream's records can be far back in the log, and one request may need a dozen of these searches.
         far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
         self._recent_fields = RecentFields(runtime, self._searching.with_limits(far))
+        self._caveat_search = CaveatSearch(self._searching)
 
     async def question(self, request: ReadRequest, principal: Principal, share: Share) -> Question:
         """Parse and authorize a request. Raises BadRequest or Forbidden."""
         match = request.filter
         chars = sum(map(len, [match.id, match.author, *match.headers, *match.headers.values()]))
         # Parsing can block the event loop, because the parser and the Unicode tables are loaded on first use.
-        if match.query or match.texts or chars > MAX_QUERY_CHARS:
+        if match.query or match.texts or match.extract or chars > MAX_QUERY_CHARS:
             return await in_thread(self._runtime, partial(question_of, request, principal), share.principal)
         return question_of(request, principal)
 
@@ -218,6 +234,7 @@ class Answers:
         if question.uses_event_time:
             self._check_same_event_time()
         question = await self._with_empty_stream_hint(question, share)
+        question = await self._with_caveat_hints(question, offsets, share)
         unmet = await self._unmet_needs(question, share)
         _write_hints(response.explanation, question, unmet, shown=set())  # a page must leave room for them
         explained = await self._explain(response.explanation, question, offsets, share)
@@ -233,6 +250,7 @@ class Answers:
                 may_read_all=question.may_read_all,
                 scan=request.scan,
                 prefers_exact_id=has_id,
+                extract=request.filter.extract,
             )
 
         if isinstance(response, pb.CountResponse):
@@ -278,6 +296,16 @@ class Answers:
             share.give(share.held_bytes)
         return question
 
+    async def _with_caveat_hints(self, question: Question, offsets: range, share: Share) -> Question:
+        if question.caveats and offsets:
+            with suppress(Unavailable, OffsetExpired, BadRequest):  # the page itself may never reach the faulty record
+                hints = await self._caveat_search.hints(
+                    question.caveats, offsets, share, streams=question.streams, may_read_all=question.may_read_all
+                )
+                question = replace(question, hints=[*question.hints, *hints])
+            share.give(share.held_bytes)
+        return question
+
     async def _unmet_needs(self, question: Question, share: Share) -> Unmet:
         unmet = Unmet()
         if question.needs:
@@ -290,6 +318,7 @@ class Answers:
     async def _explain(self, explanation: pb.Explanation, question: Question, offsets: range, share: Share) -> range:
         """Fill the explanation, and return the prefix of ``offsets`` for which it is valid."""
         explanation.query = question.canonical
+        explanation.query_version = QUERY_VERSION
         explanation.streams.extend(question.streams.patterns)
         explanation.clock = CLOCK_NUMBERS[question.request.filter.clock]
         explanation.has_words = any(isinstance(leaf, HasText) for leaf in leaves_of(question.condition))

@@ -10,14 +10,14 @@ from collections import Counter
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import dataclass
-from itertools import product
 
 from google.protobuf.message import Message
 
 from replicad.errors import BadRequest
 from replicad.log.splice import field_bytes
 from replicad.query.conditions import Condition
-from replicad.query.event import HEADER_PREFIX, MAX_NAME_CHARS, TIME, TIME_FIELDS, Event, is_builtin_field
+from replicad.query.event import HEADER_PREFIX, TIME, TIME_FIELDS, Event, is_builtin_field
+from replicad.query.formats.parsed import MAX_NAME_CHARS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.pages import PAGE_BYTES, Page, set_record
 from replicad.wire.periods import period_start_ms
@@ -143,7 +143,7 @@ class Tally(Collector):
         bucket_ms = grouping.bucket_of(event.time_ms(grouping.time_field)) if grouping.every_ms else 0
         self.total += 1
         try:
-            for values in product(*[event.values(field) or (None,) for field in grouping.by]):
+            for values in event.combinations(grouping.by):
                 self.add_row(bucket_ms, values, 1)
         except TooManyRows:
             record = event.record

@@ -35,10 +35,10 @@ from replicad.query.event import (
     SYSTEM,
     TIME,
     Event,
-    Fields,
     is_builtin_field,
     time_fields_with,
 )
+from replicad.query.formats.parsed import Fields
 from replicad.query.words import spaced_words
 from replicad.services.search.splits import IndexLimits
 from replicad.wire.records import Record

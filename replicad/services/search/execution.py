@@ -31,6 +31,7 @@ from replicad.log.source_ids import KEY_CHARS, has_key, is_cut
 from replicad.log.streams import without_stream
 from replicad.query.conditions import EVERYTHING, HasId, leaves_of
 from replicad.query.event import Event, time_fields_with
+from replicad.query.extract import with_extracted
 from replicad.services.search.channel import REPORT_OFFSET
 from replicad.services.search.collectors import Collector, Tally
 from replicad.services.search.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
@@ -293,6 +294,8 @@ class Search(Generic[CollectorT]):
         if self.query.condition.matches(event):
             for key in self._cut_keys:
                 _check_whole_key(record, key)
+            if self.query.extract:
+                event = Event(with_extracted(event, self.query.extract), self._time_fields)
             self._is_full = not self.collector.add(event)
         return not self._is_full
 

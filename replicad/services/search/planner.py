@@ -21,11 +21,12 @@ from tantivy import Query
 from replicad.config.model import SearchSettings
 from replicad.log.streams import Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasText, HasValue, Leaf, Not, Or, flag
-from replicad.query.event import FLAGS, HEADER_PREFIX, ID, TIME, is_builtin_field
+from replicad.query.event import ARRAYS, FLAGS, ID, TIME, shared_parents
+from replicad.query.extract import group_names
 from replicad.query.preconditions import need_of_value
+from replicad.query.regexes import escape
 from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
-from replicad.query.values import Equals, Pattern, ValueTest
-from replicad.query.words import words_in
+from replicad.query.values import Equals, ValueTest
 from replicad.services.search.collectors import Grouping
 from replicad.services.search.documents import (
     MAX_PARENT_DEPTH,
@@ -46,7 +47,6 @@ from replicad.services.search.queries import (
     TooExpensive,
     any_term,
     difference,
-    escape,
     exactly,
     in_range,
     intersection,
@@ -54,7 +54,7 @@ from replicad.services.search.queries import (
     union,
 )
 from replicad.services.search.splits import Split
-from replicad.services.search.terms import PHRASE_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
+from replicad.services.search.terms import PHRASE_COST, SEEK_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
 
 #: Looking up a word takes longer if other streams contain it. To keep a stream-limited token from amplifying that
 #: difference, it may look up only this many words, each once. It may not look up prefixes, which would reveal a word
@@ -77,6 +77,7 @@ class IndexQuery:
     settings: SearchSettings
     value_chars: int  # see IndexLimits
     budget: float  # see SearchLimits.plan_budget
+    extract: str = ""  # see replicad.query.extract
 
     def is_indexed(self, field: str) -> bool:
         return field == TIME or is_metadata_field(field) or (self.settings.fields and field != ID)
@@ -107,19 +108,18 @@ class Planner:
 
     def _ungroupable(self) -> Query:
         grouping = self._query.grouping or Grouping()
-        if not all(map(self._query.is_indexed, grouping.fields)):
+        is_extracted = not group_names(self._query.extract).isdisjoint(grouping.by)
+        if is_extracted or not all(map(self._query.is_indexed, grouping.fields)):
             return ALL
-        return union(*(self._terms.marked(Kind.LONG_VALUE, field) for field in grouping.by))
+        too_long = [self._terms.marked(Kind.LONG_VALUE, field) for field in grouping.by]
+        # The index does not know which values belong to the same array element.
+        in_arrays = [self._bounds(HasValue(ARRAYS, Equals(path))).maybe for path in shared_parents(grouping.by)]
+        return union(*too_long, *in_arrays)
 
     def _bounds(self, condition: Condition) -> Bounds:
         match condition:
             case And(parts) | Or(parts):
-                combine = intersection if isinstance(condition, And) else union
-                operands = list(map(self._bounds, parts))
-                sure = combine(*(operand.sure for operand in operands))
-                if all(operand.is_exact for operand in operands):
-                    return exactly(sure)
-                return Bounds(sure, combine(*(operand.maybe for operand in operands)))
+                return self._combined(parts, is_conjunction=isinstance(condition, And))
             case Not(part):
                 operand = self._bounds(part)
                 sure = difference(ALL, operand.maybe)
@@ -131,6 +131,18 @@ class Planner:
         except TooExpensive:
             return UNDECIDED
 
+    def _combined(self, parts: tuple[Condition, ...], *, is_conjunction: bool) -> Bounds:
+        operands = []
+        for operand in map(self._bounds, parts):
+            if is_conjunction and operand.maybe is NONE:  # planning the other parts can be expensive
+                return operand
+            operands.append(operand)
+        combine = intersection if is_conjunction else union
+        sure = combine(*(operand.sure for operand in operands))
+        if all(operand.is_exact for operand in operands):
+            return exactly(sure)
+        return Bounds(sure, combine(*(operand.maybe for operand in operands)))
+
     def _leaf(self, leaf: Leaf) -> Bounds:
         terms = self._terms
         is_indexed = self._query.is_indexed
@@ -140,8 +152,6 @@ class Planner:
                 return self._text(test).or_maybe(unindexed)
             case HasValue(field) if is_indexed(field):
                 return self._value(leaf)
-            case HasValue(field, Equals(value)) if not is_builtin_field(field):
-                return self._value_by_words(field, value)
             case HasField(field) if self._query.settings.fields and field != ID:
                 return self._exists(field)
             case During(field, since_ms, until_ms) if is_indexed(field):
@@ -166,8 +176,11 @@ class Planner:
         present = terms.marked(Kind.HAS_VALUE, leaf.field)
         if present is NONE or leaf == need_of_value(leaf.field):
             return exactly(present)
+        max_chars = leaf.test.max_chars
+        may_be_long = max_chars is None or max_chars > self._query.value_chars
+        unindexed = terms.marked(Kind.LONG_VALUE, leaf.field) if may_be_long else NONE
         try:
-            return exactly(self._accepted(key, leaf.test)).or_maybe(terms.marked(Kind.LONG_VALUE, leaf.field))
+            return exactly(self._accepted(key, leaf.test)).or_maybe(unindexed)
         except TooExpensive:
             return Bounds(NONE, present)
 
@@ -175,9 +188,10 @@ class Planner:
         """Match the records with an indexed value that passes the test."""
         terms = self._terms
         # A regex is charged for the worst case. Leave half of the budget for long lists of patterns on small fields.
-        if isinstance(test, Pattern) and terms.budget > self._query.budget / 2:
+        pattern = test.term_regex()
+        if pattern is not None and terms.budget > self._query.budget / 2:
             with suppress(TooExpensive):
-                return terms.with_pattern(key, ".*".join(map(escape, test.pieces)))
+                return terms.with_pattern(key, pattern, cost=WALK_COST if test.max_chars is None else 2 * SEEK_COST)
         terms.spend(VALUE_COST)
         candidates = [term for term, _ in terms.values(key)]
         # The cost is known only after listing the values, so the last test may overdraw the budget.
@@ -186,15 +200,6 @@ class Planner:
             raise TooExpensive
         accepted = set(filter(test.accepts, set(map(value_of, candidates))))
         return any_term(VALUES, [term for term in candidates if value_of(term) in accepted])
-
-    def _value_by_words(self, field: str, value: str) -> Bounds:
-        """Narrow down an exact value when payload fields are not indexed."""
-        # Any other value could be tokenized differently in the payload, where it is escaped.
-        if not (value.isascii() and value.isprintable() and "\\" not in value):
-            return UNDECIDED
-        in_header = self._value(HasValue(HEADER_PREFIX + field, Equals(value)))
-        in_payload = self._with_words(list(map(Term, words_in(value))))
-        return in_header.or_maybe(union(in_payload, self._terms.marked(Kind.NO_WORDS)))
 
     # --- times ---
 

@@ -20,12 +20,14 @@ from replicad.log.source_ids import name_of
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Or
 from replicad.query.event import AUTHOR, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
+from replicad.query.formats.layers import MESSAGE_FIELDS
 from replicad.query.scanning import end_step
 from replicad.query.values import Equals
 from replicad.query.words import is_plain
 
 MAX_NEEDLES = 4  # per condition; only the longest are used, because each costs a pass over the block
 
+_MESSAGE_KEYS = {f'"{name.lower()}"'.encode() for name in MESSAGE_FIELDS}
 _HAS_SHORT_ESCAPE = re.compile(rb'["\\/\x00-\x1f]').search  # JSON escapes all other characters only as \uXXXX
 
 
@@ -48,25 +50,35 @@ class BlockBytes:
         if len(self.included) < block.count:
             block = block.only(self.included)
         self.block = block
-        self.content = block.content
+        self.content = block.content.lower()  # needles ignore case
         count = block.count
         borders = block.borders()
         self.ids = borders[: count + 1]
         self.headers = borders[count : 2 * count + 1]
         self.payloads = borders[2 * count :]
-        self._for_words: tuple[bytes, set[int]] | None = None
+        self._not_plain: set[int] | None = None
+        self._with_text: set[int] | None = None
 
-    def for_words(self) -> tuple[bytes, set[int]]:
-        """Return the lowercased content, and the indexes of payloads whose words may not appear in it literally."""
-        if self._for_words is None:
-            content = self.content
+    def with_text(self) -> set[int]:
+        """Return the indexes of payloads that are not JSON objects or may be envelopes."""
+        if self._with_text is None:
+            included = self.included
+            self._with_text = {index for index in included if not self.content.startswith(b"{", self.payloads[index])}
+            for key in _MESSAGE_KEYS:
+                self._with_text.update(_containing([key], self.content, self.payloads, included))
+        return self._with_text
+
+    def not_plain(self) -> set[int]:
+        """Return the indexes of payloads whose words may not appear in them literally."""
+        if self._not_plain is None:
+            content = self.block.content
             borders = self.payloads
             not_plain: set[int] = set()
             if not is_plain(content[borders[0] : borders[-1]]):
                 indexes = range(self.block.count)
                 not_plain = {index for index in indexes if not is_plain(content[borders[index] : borders[index + 1]])}
-            self._for_words = (content.lower(), not_plain)
-        return self._for_words
+            self._not_plain = not_plain
+        return self._not_plain
 
 
 Indexes = Sequence[int]  # ascending record positions within a block
@@ -116,13 +128,13 @@ def _field_sieve(field: str, in_value: Sequence[str]) -> Sieve:
     needles = _encoded(in_value)
     if field in (ID, STREAM):
         return partial(_in_ids, needles)
-    # A dot can separate two keys or be part of one. Either way, the text after the last dot appears in a key.
-    needles += _encoded([field.rpartition(".")[2]])
+    # A dot can separate two keys or be part of one. Either way, the text between the dots appears in keys.
+    needles += _encoded(field.removeprefix(HEADER_PREFIX).split("."))
     in_headers = partial(_in_headers, needles)
     if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
     escape = b"\\" if any(map(_HAS_SHORT_ESCAPE, needles)) else b"\\u"
-    sieves = [in_headers, partial(_in_payloads, needles), partial(_in_payloads, [escape])]
+    sieves = [_with_extracted_fields, in_headers, partial(_in_payloads, needles), partial(_in_payloads, [escape])]
     if field == field.upper():  # possibly a journal field, whose value can be encoded as a byte array
         sieves += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
     return partial(_through_any, sieves)
@@ -168,9 +180,14 @@ def _in_payloads(needles: Sequence[bytes], block: BlockBytes, indexes: Indexes) 
     return _containing(needles, block.content, block.payloads, indexes)
 
 
+def _with_extracted_fields(block: BlockBytes, indexes: Indexes) -> Indexes:
+    """Pass the records that may have extracted fields, whose names and values need not appear in the payload."""
+    return sorted(block.with_text().intersection(indexes))
+
+
 def _with_words(needles: Sequence[bytes], block: BlockBytes, indexes: Indexes) -> Indexes:
-    lower_case, not_plain = block.for_words()
-    with_needles = _containing(needles, lower_case, block.payloads, indexes)
+    not_plain = block.not_plain()
+    with_needles = _in_payloads(needles, block, indexes)
     return sorted(not_plain.intersection(indexes).union(with_needles)) if not_plain else with_needles
 
 
@@ -188,7 +205,7 @@ def _by_time(times: range, block: BlockBytes, indexes: Indexes) -> Indexes:
 
 def _containing(needles: Sequence[bytes], content: bytes, borders: Sequence[int], indexes: Indexes) -> Indexes:
     """Return the indexes whose values contain all needles. Value i is ``content[borders[i] : borders[i + 1]]``."""
-    for needle in needles:
+    for needle in map(bytes.lower, needles):
         end_step()
         if content.find(needle, borders[0], borders[-1]) < 0:  # the usual case in a scan
             return []

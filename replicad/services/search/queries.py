@@ -92,8 +92,3 @@ def regex(column: str, pattern: str) -> Query:
         return Query.regex_query(SCHEMA, column, f"(?s){pattern}")
     except ValueError as exc:  # tantivy limits the size of the automaton
         raise TooExpensive from exc
-
-
-def escape(text: str) -> str:
-    """Return a pattern for :func:`regex` that matches the text literally."""
-    return "".join(char if char.isascii() and char.isalnum() else f"\\x{{{ord(char):x}}}" for char in text)

@@ -71,6 +71,7 @@ class Searching:
         may_read_all: bool = False,
         scan: bool = False,
         prefers_exact_id: bool = False,
+        extract: str = "",
     ) -> tuple[CollectorT, range]:
         """Collect the matches in a prefix of ``offsets``.
 
@@ -83,6 +84,7 @@ class Searching:
             may_read_all: Whether the caller may read all streams, which allows lookups whose timing depends on them.
             scan: Whether to read all records instead of using any index.
             prefers_exact_id: Whether a record with exactly the requested ID hides those that have it as their key.
+            extract: A regular expression whose named groups are added to each match.
 
         Returns:
             The filled collector, and the offsets that remain to be searched.
@@ -104,6 +106,7 @@ class Searching:
             settings=self._index.settings,
             value_chars=self._index.limits.value_chars,
             budget=self._limits.plan_budget,
+            extract=extract,
         )
         commit_size = await self._runtime.visible_size("committed")
         search = Search(collector, query, offsets, self._limits, commit_size=commit_size)
@@ -275,6 +278,8 @@ def _is_unfiltered(condition: Condition) -> bool:
 def _is_cheaper_in_node(search: Search[CollectorT], blocks: Sequence[EncodedBlock]) -> bool:
     """Return whether a step parses no payload, and would cost the node more to send to a process than to perform."""
     query = search.query
+    if query.extract:
+        return False
     is_page = isinstance(search.collector, PageFiller)
     if is_page and _is_unfiltered(query.condition):
         return True

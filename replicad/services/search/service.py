@@ -9,8 +9,9 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from replicad.config.digests import QUERY_VERSION_GROUP
 from replicad.core.health import Problem, Reason
-from replicad.errors import NotMaster
+from replicad.errors import ErrorVariant, NotMaster, Unavailable
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.process.metric import Metric, Values
 from replicad.query.words import check_texts
@@ -26,11 +27,14 @@ from replicad.services.service import Service, run_together
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public, rpcs
+from replicad.wire.filters import depends_on_query_version
 from replicad.wire.pages import Page
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 IDLE_PROCESS_S = 600.0  # an idle query process exits after this time
 INDEXING_PATIENCE = 20  # multiplies the hang timeout, because tantivy sends no heartbeats while it merges and syncs
+
+_Response = pb.ListResponse | pb.CountResponse | pb.FieldsResponse
 
 
 class SearchService(Service):
@@ -112,9 +116,7 @@ class SearchService(Service):
     async def _fields(self, call: Call) -> bytes:
         return await self._answer(call, public.decode_fields(call.request), pb.FieldsResponse())
 
-    async def _answer(
-        self, call: Call, request: public.ReadRequest, response: pb.ListResponse | pb.CountResponse | pb.FieldsResponse
-    ) -> bytes:
+    async def _answer(self, call: Call, request: public.ReadRequest, response: _Response) -> bytes:
         """Search a prefix of the requested range, and return a response with the offset at which to continue."""
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter, count_by=request.by)
@@ -144,12 +146,24 @@ class SearchService(Service):
             response.next_offset = unsearched.start
             searched = range(start, response.next_offset)
         response.has_more = bool(unsearched)
+        if not request.filter.checks_query_version and _is_part_of_result(request, response):
+            self._check_same_query_version(response)
         response.stale = self._reader.is_stale(request.level)
         if isinstance(response, pb.ListResponse):
             _trace_page(call, response)
         else:  # the index counts records without reporting their offsets
             call.trace.returned(response.total, [searched], only_system=False)
         return response.SerializeToString()
+
+    def _check_same_query_version(self, response: _Response) -> None:
+        """Raise Unavailable if the client could combine this response with a differing one from a 0.5 node."""
+        old_nodes = self._runtime.monitor.nodes_without(QUERY_VERSION_GROUP)
+        if old_nodes and depends_on_query_version(response):
+            raise Unavailable(
+                f"release 0.5 on {', '.join(old_nodes)} matches fields differently, and this client could mix the"
+                " results; query a 0.5 node, upgrade the client, or retry once all nodes are upgraded",
+                variant=ErrorVariant.OLD_RELEASE,
+            )
 
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Tail: send pages of matches as the log grows, and empty pages while it does not."""
@@ -182,6 +196,11 @@ class SearchService(Service):
             # even though nothing new is readable, so sleep to avoid a busy loop.
             if has_more and await runtime.visible_size(request.level) <= offset:
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
+
+
+def _is_part_of_result(request: public.ReadRequest, response: _Response) -> bool:
+    """Return whether the response is one of several. Clients pin the log size in all requests but the first."""
+    return response.has_more or request.before_offset <= request.min_size
 
 
 def _trace_page(call: Call, page: Page) -> None:

@@ -7,9 +7,10 @@ import math
 from tantivy import Query, Searcher
 
 from replicad.log.streams import Streams
+from replicad.query.regexes import escape
 from replicad.query.scanning import end_step
 from replicad.services.search.documents import MARKS, VALUES, Kind, key_of
-from replicad.services.search.queries import ALL, NONE, TooExpensive, any_term, escape, regex, union
+from replicad.services.search.queries import ALL, NONE, TooExpensive, any_term, regex, union
 
 MAX_LISTED_STREAMS = 8  # with more streams in a split, one regex is faster than a lookup for each stream
 
@@ -55,11 +56,11 @@ class SplitTerms:
     def with_value(self, key: str, value: str) -> Query:
         return self._with_term(VALUES, key, value)
 
-    def with_pattern(self, key: str, pattern: str) -> Query:
+    def with_pattern(self, key: str, pattern: str, *, cost: float = WALK_COST) -> Query:
         """Match the records with a value that matches the regex."""
-        self.spend(WALK_COST)
+        self.spend(cost)
         scopes = "|".join(map(_scope_pattern, self._prefixes))
-        return regex(VALUES, f"{escape(key)}(?:{scopes}){pattern}")
+        return regex(VALUES, f"{escape(key)}(?:{scopes})(?:{pattern})")
 
     def values(self, key: str, within: Query = ALL) -> list[tuple[str, int]]:
         """Return the terms that occur in the given records, with their record counts. See :func:`value_of`."""

@@ -7,7 +7,8 @@ from codecs import BOM_UTF8
 from collections.abc import Iterator
 from random import Random
 
-from replicad.query.event import MAX_DEPTH, MAX_FIELDS, MAX_JSON_BYTES, MAX_NAME_CHARS, WIDE_OBJECT_KEYS
+from replicad.query.formats.json_objects import MAX_DEPTH, WIDE_OBJECT_KEYS
+from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES
 
 _PREFIXES = (b"", b"", b" \v\x1e\n", b"@cee: ", BOM_UTF8 * 8, BOM_UTF8 * 9, b"\xc2\xa0", b"\x1c", b"[")
 _KEYS = (b"a", b"a.a", b"", b"A", b"A", b"__CURSOR", b"__proto__", b"@id", rb"\u0040header.a", rb"\ud800", b"\xff")
@@ -26,7 +27,7 @@ def odd_payloads() -> Iterator[bytes]:
         yield json.dumps({**dict.fromkeys(map(str, range(MAX_FIELDS - 1 + excess)), 1), "a": 2}).encode()
         yield json.dumps({"\U0001f600" * (MAX_NAME_CHARS + excess): 1}).encode()
         yield b'{"a":' * (MAX_DEPTH + excess) + b"2" + b"}" * (MAX_DEPTH + excess)
-        yield b'{"a":"%b"}' % (rb"\/" * (MAX_JSON_BYTES // 2 - 4 + excess))
+        yield b'{"a":"%b"}' % (rb"\/" * (MAX_PARSED_BYTES // 2 - 4 + excess))
     yield b'{"a":' + b"[" * 100_000
     yield b'{"a":"' + rb"\"" * 100_000
     yield from (b'{"__CURSOR":"","A":%b}' % value for value in _VALUES)

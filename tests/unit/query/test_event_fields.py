@@ -8,15 +8,12 @@ import pytest
 
 from replicad.log.record import PART_HEADER
 from replicad.query.event import (
-    MAX_DEPTH,
-    MAX_FIELDS,
-    MAX_JSON_BYTES,
-    MAX_NAME_CHARS,
     Event,
-    Fields,
     is_builtin_field,
     time_fields_with,
 )
+from replicad.query.formats.json_objects import MAX_DEPTH
+from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES, Fields
 from replicad.query.parser import parse_query
 from tests.support.queries import NOON_MS, event_with
 
@@ -71,7 +68,7 @@ def test_an_encrypted_record_has_only_its_headers() -> None:
 
 def test_a_record_with_fields_that_no_query_sees_is_unparsed() -> None:
     too_many = dict.fromkeys(range(MAX_FIELDS + 1), 1)
-    too_large = {"a": "x" * MAX_JSON_BYTES}
+    too_large = {"a": "x" * MAX_PARSED_BYTES}
     for payload in (b'{"a": 1', b'{"a": 1}\n{"a": 2}', b'[{"a": 1}]', too_many, too_large):
         assert matches("@unparsed:true NOT a:*", event_with(payload))
     in_utf_16 = ['{"a": 1}'.encode(encoding) for encoding in ("utf-16", "utf-16-le", "utf-16-be")]

@@ -17,7 +17,7 @@ from replicad.config.tuning import Tuning
 from replicad.net.quota import Quota, Share
 from replicad.query import text
 from replicad.query.escapes import readings_of
-from replicad.query.event import MAX_CONTAINERS
+from replicad.query.formats.json_objects import MAX_CONTAINERS
 from replicad.services.search import pacing
 from replicad.services.search.answers import question_of
 from replicad.services.search.execution import SearchLimits

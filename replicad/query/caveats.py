@@ -1,0 +1,136 @@
+"""Derive the reasons why a result may be incomplete even though it has matches.
+
+A *caveat* pairs a hint with a condition. The hint applies if any record in the searched range satisfies the condition.
+Each condition includes the unaffected parts of the query, so that unrelated records do not cause hints.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from replicad.query.conditions import (
+    And,
+    Condition,
+    During,
+    HasField,
+    HasValue,
+    Leaf,
+    Not,
+    Or,
+    all_of,
+    leaves_of,
+    required_parts,
+)
+from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, is_builtin_field, shared_parents
+from replicad.query.formats.layers import MESSAGE_PREFIXES
+from replicad.query.preconditions import kind_of, need_of_value
+from replicad.query.tokens import excerpt
+from replicad.query.values import Equals, ValueTest
+from replicad.wire.hints import Hint, HintCode
+
+MAX_FIELDS_CHECKED = 8  # per kind of caveat; each one may repeat the work of the query
+_PLACEHOLDERS = ("", "-", "?")  # these mean that there is no value
+
+_YEAR_HINT = HintCode.ASSUMED_YEAR.hint(
+    "some timestamps have no year, so the latest possible year was assumed, and UTC unless they state a zone; to find"
+    f" them, search for {ASSUMED_YEAR}:*"
+)
+
+
+class Caveat(NamedTuple):
+    hint: Hint
+    condition: Condition
+
+
+@dataclass(frozen=True)
+class _Unreadable(ValueTest):
+    kind: ValueTest
+
+    def accepts(self, value: str) -> bool:
+        return value not in _PLACEHOLDERS and not self.kind.accepts(value)
+
+
+def caveats_of(condition: Condition, *, by: Sequence[str], uses_event_time: bool) -> tuple[Caveat, ...]:
+    """Return the caveats for a search with this condition, grouped by the fields in ``by``."""
+    caveats = [
+        *_in_envelopes(condition, by),
+        *islice(_unreadable_values(condition), MAX_FIELDS_CHECKED),
+        *islice(_array_elements(condition), MAX_FIELDS_CHECKED),
+    ]
+    if uses_event_time:
+        others = _parts_without(condition, partial(_is_under, EVENT_TIME))
+        caveats.append(Caveat(_YEAR_HINT, all_of([need_of_value(ASSUMED_YEAR), *others])))
+    return tuple(caveats)
+
+
+def _in_envelopes(condition: Condition, by: Sequence[str]) -> Iterator[Caveat]:
+    names = dict.fromkeys([*by, *map(_field_of, leaves_of(condition))])
+    # The other payload fields would be inside the envelope too.
+    others = _parts_without(condition, lambda leaf: _is_payload_field(_field_of(leaf)))
+    for name in islice(filter(_is_payload_field, names), MAX_FIELDS_CHECKED):
+        for prefix in MESSAGE_PREFIXES:
+            nested = prefix + name
+            if nested not in names:
+                text = f"some records have {excerpt(nested)!r}, which {excerpt(name)!r} does not include; query both"
+                hint = HintCode.FIELD_IN_ENVELOPE.hint(text, field=name, nested_field=nested)
+                yield Caveat(hint, all_of([HasField(nested), *others]))
+
+
+def _unreadable_values(condition: Condition) -> Iterator[Caveat]:
+    comparisons = ((leaf.field, kind_of(leaf.test)) for leaf in leaves_of(condition) if isinstance(leaf, HasValue))
+    kinds = {(name, kind.NAME): kind for name, kind in comparisons if kind}
+    for (name, type_name), kind in kinds.items():
+        text = (
+            f"some values of {excerpt(name)!r} are not a valid {type_name}, so they never satisfy the comparison; count"
+            " by the field to see them"
+        )
+        hint = HintCode.UNREADABLE_VALUES.hint(text, field=name, type=type_name)
+        others = _parts_without(condition, partial(_is_under, name))
+        yield Caveat(hint, all_of([HasValue(name, _Unreadable(kind)), *others]))
+
+
+def _array_elements(condition: Condition) -> Iterator[Caveat]:
+    for path in dict.fromkeys(_parents_of_several_conditions(condition)):
+        text = (
+            f"{excerpt(path)!r} is an array in some records, so the conditions on it may match different elements;"
+            " count by both fields to see which values belong together"
+        )
+        others = _parts_without(condition, partial(_is_under, path))
+        in_array = [need_of_value(ARRAYS), HasValue(ARRAYS, Equals(path))]  # the first lets the index stop early
+        yield Caveat(HintCode.ARRAY_ELEMENTS.hint(text, field=path), all_of([*in_array, *others]))
+
+
+def _parents_of_several_conditions(condition: Condition) -> Iterator[str]:
+    """Yield the paths under which two operands of the same AND test a field."""
+    if isinstance(condition, Not):
+        yield from _parents_of_several_conditions(condition.part)
+    if isinstance(condition, And):
+        operands = Counter[str]()
+        for part in condition.parts:
+            names = map(_field_of, leaves_of(part))
+            operands.update({parent for name in names for parent in shared_parents([name, name])})
+        yield from sorted(path for path, count in operands.items() if count > 1)
+    if isinstance(condition, And | Or):
+        for part in condition.parts:
+            yield from _parents_of_several_conditions(part)
+
+
+def _parts_without(condition: Condition, is_affected: Callable[[Leaf], bool]) -> list[Condition]:
+    return [part for part in required_parts(condition) if not any(map(is_affected, leaves_of(part)))]
+
+
+def _field_of(leaf: Leaf) -> str:
+    return leaf.field if isinstance(leaf, HasValue | HasField | During) else ""
+
+
+def _is_payload_field(name: str) -> bool:
+    return bool(name) and not is_builtin_field(name)
+
+
+def _is_under(path: str, leaf: Leaf) -> bool:
+    return HasField(path).covers(_field_of(leaf))

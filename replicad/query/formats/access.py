@@ -1,0 +1,51 @@
+"""Parse the common and combined access log formats of nginx and Apache."""
+
+from __future__ import annotations
+
+import re
+
+from replicad.query.escapes import decode_backslashes
+from replicad.query.formats.parsed import IN_QUOTES, Parsed, fields_from, source_fields
+
+# The client chooses the user name, which can contain spaces and a fake timestamp. However, servers escape quotes, so
+# the real timestamp is the one before the first unescaped quote.
+_LINE = re.compile(
+    rf"""
+    (?: (?P<virtual_host> [\w.-]++ ) :\d++ [ ] )?
+    (?P<client> [\w.:%-]++ ) [ ] - [ ] (?P<user> "" | (?: [^"\\] | \\. ){{0,16384}}? )
+    [ ] \[ (?P<time> \d\d/\w{{3}}/\d{{4}} [\d:.]{{9,16}} [ ] [+-]\d{{4}} ) \]
+    [ ] "(?P<request>{IN_QUOTES})" [ ] (?P<status> \d{{3}} | - ) [ ] (?P<bytes> \d++ | - )
+    (?: [ ] "(?P<referrer>{IN_QUOTES})" [ ] "(?P<agent>{IN_QUOTES})" )?
+    (?P<extra> [ ] .*+ )?
+    """,
+    re.ASCII | re.VERBOSE,
+)
+_START = re.compile(r"[\w.:%-]++ - \S++ \[\d\d/\w{3}/\d{4}:", re.ASCII)
+_REQUEST = re.compile(r"([A-Za-z_-]++) (.+?)(?: HTTP/(\d(?:\.\d)?))?", re.ASCII)
+
+
+def parse_access(line: str) -> Parsed | None:
+    """Return the request's fields, or None if the line is not from an access log."""
+    match = _LINE.fullmatch(line)
+    if match is None:
+        return Parsed("access", is_complete=False) if _START.match(line) else None
+    values = {
+        "url.domain": match["virtual_host"],
+        "user.name": "" if match["user"] == '""' else match["user"],
+        "http.response.status_code": match["status"],
+        "http.response.body.bytes": match["bytes"],
+        "http.request.referrer": match["referrer"],
+        "user_agent.original": match["agent"],
+    }
+    if request := _REQUEST.fullmatch(match["request"]):  # scanners also send data that is not HTTP
+        method, url, version = request.groups()
+        path, _, query = url.partition("?")
+        values["http.request.method"] = method
+        values["http.version"] = version
+        values["url.original"] = url
+        values["url.path"] = path
+        values["url.query"] = query or None
+    decoded = {name: decode_backslashes(value) for name, value in values.items() if value is not None}
+    fields = source_fields(match["client"]) | fields_from(decoded, absent="-")
+    has_unreadable_agent = match["agent"] is None and (match["extra"] or "").startswith(' "')
+    return Parsed("access", standard=fields, timestamp=match["time"], is_complete=not has_unreadable_agent)

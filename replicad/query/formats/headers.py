@@ -1,0 +1,99 @@
+"""Parse the headers that precede a message: syslog, container runtime (CRI) and plain timestamps."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from replicad.query.formats.parsed import IN_QUOTES, TEXT, Parsed, fields_from, unique_fields
+from replicad.query.times import MONTH
+
+PROGRAM = "process.name"
+
+_CLOCK = r"\d\d:\d\d:\d\d(?:[.,]\d{1,9})?+"
+_OFFSET = r"[+-]\d\d(?::?\d\d)?+"
+_ISO_TIME = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?:Z|{_OFFSET})?+"
+_BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?:[ ](?:19|20)\d\d(?=[ \]]))?+"
+_LEVEL = r"(?i:trace|debug|info|notice|warn|warning|error|fatal|critical)"
+
+_CRI = re.compile(rf"({_ISO_TIME}) (stdout|stderr) ([FP])(?: |\Z)", re.ASCII)
+_SD_NAME = r'[^\s="\]]{1,64}+'
+_RFC_5424 = re.compile(
+    rf"""
+    <(?P<priority>\d{{1,3}})>1 [ ] (?P<time>{_ISO_TIME}|-)
+    [ ] (?P<host>\S++) [ ] (?P<program>\S++) [ ] (?P<pid>\S++) [ ] (?P<msgid>\S++)
+    [ ] (?P<data> - | (?: \[ {_SD_NAME} (?: [ ] {_SD_NAME} ="{IN_QUOTES}" )*+ \] )++ )
+    (?: [ ] \ufeff? | \Z )
+    """,
+    re.ASCII | re.VERBOSE,
+)
+_SD_TOKEN = re.compile(rf'\[({_SD_NAME})| ({_SD_NAME})="({IN_QUOTES})"', re.ASCII)
+_SD_ESCAPE = re.compile(r'\\(["\\\]])')
+_RFC_3164 = re.compile(
+    rf"""
+    (?: <(?P<priority>\d{{1,3}})> )?
+    (?P<time> {_BSD_TIME} | (?P<iso>{_ISO_TIME}) ) [ ] (?!{_LEVEL}[ :])
+    (?: (?P<host> [\w.:-]++ ) (?<!:) [ ]++ )?  # absent in messages sent to the local socket
+    (?: (?=(?P<cef>CEF:)) | (?P<program> [^\s\[\]:="{{]++ ) (?: \[ (?P<pid>\d++) \] )? : (?:[ ]|\Z) )?
+    """,
+    re.ASCII | re.VERBOSE,
+)
+_REPEATED = re.compile(r" ?message repeated (\d{1,9}) times: \[ ?(.*)\]", re.ASCII | re.DOTALL)  # written by rsyslog
+#: A zone abbreviation is included in the timestamp, which then fails to parse instead of being mistaken for UTC.
+_ZONE_NAME = r"UTC|GMT|(?!POST|HOST|TEST|LIST|REST)[A-Z]{1,2}[SD]T|[CEMW]ET|[CEW]AT|MSK|HKT|SGT|PKT|BRT|WIB"
+_TIMESTAMP = re.compile(
+    rf"""
+    \[? (?P<time>
+        (?: \d{{4}}[-/]\d\d[-/]\d\d[T ]{_CLOCK} | \d\d[-/]{MONTH}[-/]\d{{4}}[ :]{_CLOCK}
+          | (?:[A-Z][a-z]{{2}}[ ])? {_BSD_TIME} )
+        (?: Z | [ ]?{_OFFSET}\b | [ ](?:{_ZONE_NAME})\b )?+
+    ) (?: [\]:,|\s] \s*+ | \Z )
+    """,
+    re.ASCII | re.VERBOSE,
+)
+
+
+def parse_header(line: str) -> Parsed | None:
+    """Split a line into its header fields and body, or return None if it has no known header."""
+    if match := _CRI.match(line):
+        timestamp, stream, tag = match.groups()
+        parsed = Parsed("cri", standard={"stream": (stream,)}, timestamp=timestamp)
+        parsed.is_complete = tag == "F"  # the runtime splits long lines, and tags all but the last part with P
+        if parsed.is_complete:
+            parsed.body = line[match.end() :]
+        return parsed
+    if match := _RFC_5424.match(line):
+        parsed = _syslog(match)
+        parameters, parsed.is_complete = unique_fields(_structured_data(match["data"]))
+        parsed.standard |= fields_from({"log.syslog.msgid": match["msgid"]}, absent="-")
+        parsed.standard |= parameters
+        return parsed
+    match = _RFC_3164.match(line)
+    # Many applications start their lines with an ISO timestamp, so that alone does not indicate syslog.
+    if match and (match["priority"] or not match["iso"] or (match["host"] and (match["program"] or match["cef"]))):
+        return _syslog(match)
+    if match := _TIMESTAMP.match(line):
+        return Parsed(TEXT, timestamp=match["time"], body=line[match.end() :])
+    return None
+
+
+def _syslog(header: re.Match[str]) -> Parsed:
+    values = {"host.hostname": header["host"], PROGRAM: header["program"], "process.pid": header["pid"]}
+    if header["priority"]:
+        facility, severity = divmod(int(header["priority"]), 8)
+        values["log.syslog.facility.code"] = str(facility)
+        values["log.syslog.severity.code"] = str(severity)
+    body = header.string[header.end() :]
+    if repeated := _REPEATED.fullmatch(body):
+        values["log.syslog.repeated"] = repeated[1]
+        body = repeated[2]
+    return Parsed("syslog", standard=fields_from(values, absent="-"), timestamp=header["time"], body=body)
+
+
+def _structured_data(text: str) -> Iterator[tuple[str, str]]:
+    element = ""
+    for token in _SD_TOKEN.finditer(text):
+        if token[1]:
+            element = token[1]
+        else:
+            yield f"log.syslog.structured_data.{element}.{token[2]}", _SD_ESCAPE.sub(r"\1", token[3])

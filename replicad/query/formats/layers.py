@@ -1,0 +1,156 @@
+"""Parse a payload layer by layer, and combine the layers into one set of fields.
+
+A shipper's JSON envelope may contain a syslog line, which in turn contains logfmt. Each layer is less trustworthy than
+the one around it, so the outer layer wins whenever two of them provide the same field or a timestamp.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterator
+from itertools import chain, islice
+from typing import NamedTuple
+
+from replicad.query.formats.access import parse_access
+from replicad.query.formats.auditd import parse_auditd, parse_journal_audit
+from replicad.query.formats.cef import CEF, parse_cef
+from replicad.query.formats.headers import PROGRAM, parse_header
+from replicad.query.formats.json_objects import JSON, has_other_json, parse_json
+from replicad.query.formats.logfmt import parse_logfmt
+from replicad.query.formats.pam import parse_pam, parse_su
+from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES, TEXT, Fields, Parsed, Values
+from replicad.query.formats.senders import AUDIT_PROGRAMS, JOURNAL_AUDIT, Sender, sender_of
+from replicad.query.formats.sshd import SSHD_PROGRAMS, parse_sshd
+from replicad.query.formats.sudo import parse_sudo
+
+MESSAGE = "message"
+MESSAGE_FIELDS = (MESSAGE, "MESSAGE", "log", "body")  # where shippers put the original line
+MESSAGE_PREFIXES = tuple(f"{name}." for name in MESSAGE_FIELDS)
+MAX_LAYERS = 8  # each one may copy the entire payload
+
+_SAMPLE_BYTES = 4096  # enough to recognize the format of an oversized payload
+_SAMPLE_MESSAGES = 16
+_UNKNOWN_SENDER = Sender()
+_UNTRUSTED_SENDER = Sender(is_journal=True)
+#: The names that identify authentication and audit events: ECS fields, sudo's keys and auditd's record type.
+_PRIVILEGED_NAME = re.compile(r".*\..*|[A-Z]+|type")
+
+
+class Layer(NamedTuple):
+    parsed: Parsed
+    prefix: str = ""  # for its keys, such as "message."
+
+
+def parse_layers(payload: bytes) -> list[Layer]:
+    """Return the payload's layers, outermost first. There is always at least one."""
+    if outermost := parse_json(payload):
+        inner = _inside_envelope(outermost, _UNKNOWN_SENDER, prefix="")
+        layers = [Layer(outermost), *islice(inner, MAX_LAYERS)]
+    elif len(payload) > MAX_PARSED_BYTES:
+        sample = parse_layers(payload[:_SAMPLE_BYTES])
+        is_plain = all(layer.parsed.format == TEXT for layer in sample) and not has_other_json(payload)
+        first = sample[0].parsed
+        return [Layer(Parsed(first.format, timestamp=first.timestamp, is_complete=is_plain))]
+    else:
+        line = payload.decode(errors="surrogateescape")
+        layers = list(islice(_layers_of(line, _UNKNOWN_SENDER, prefix=""), MAX_LAYERS + 1))
+    if len(layers) > MAX_LAYERS:
+        layers[-1].parsed.is_complete = False
+    return layers
+
+
+def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
+    content = text.encode(errors="surrogateescape")
+    line = content.decode(errors="replace").lstrip(" \ufeff").rstrip(" \r\n")
+    if parsed := parse_json(content):
+        yield Layer(parsed, prefix)
+        yield from _inside_envelope(parsed, sender, prefix=prefix)
+    elif header := parse_header(line):
+        yield Layer(header, prefix)
+        [program] = header.standard.get(PROGRAM, ("",))
+        yield from _layers_of(header.body, _UNTRUSTED_SENDER if sender.is_journal else Sender(program), prefix=prefix)
+    else:
+        yield Layer(_message(line, sender) or Parsed(TEXT, is_complete=not has_other_json(content)), prefix)
+
+
+def _inside_envelope(envelope: Parsed, outer_sender: Sender, *, prefix: str) -> Iterator[Layer]:
+    for name in MESSAGE_FIELDS:
+        messages = envelope.keys.get(name)
+        if messages is None:
+            continue
+        sender = _UNTRUSTED_SENDER if outer_sender.is_journal else sender_of(envelope.keys)
+        inner_prefix = f"{prefix}{name}."
+        if len(messages) > 1:  # combining them would attribute the fields of one line to another
+            outermost = (next(_layers_of(text, sender, prefix="")) for text in messages[:_SAMPLE_MESSAGES])
+            envelope.is_complete &= all(layer.parsed.format == TEXT for layer in outermost)
+        elif sender.is_journal and sender.program == JOURNAL_AUDIT:
+            yield Layer(parse_journal_audit(messages[0], envelope.keys), inner_prefix)
+        else:
+            yield from _layers_of(messages[0], sender, prefix=inner_prefix)
+
+
+def _message(line: str, sender: Sender) -> Parsed | None:
+    """Parse the innermost layer."""
+    if sender.program and (parsed := _authentication(line, sender.program)):
+        return parsed
+    if sender.claimed_program and _authentication(line, sender.claimed_program):
+        return Parsed(TEXT, is_complete=False)
+    if sender.program in (*SSHD_PROGRAMS, "sudo", "su"):  # anything else that looks structured is a user's input
+        return Parsed(TEXT)
+    if parsed := parse_auditd(line):
+        is_trusted = not sender.is_journal or sender.program in AUDIT_PROGRAMS
+        return parsed if is_trusted else Parsed(TEXT)
+    parsed = parse_cef(line) or parse_access(line) or parse_logfmt(line)
+    if parsed and parsed.format == CEF and sender.is_journal:  # CEF would otherwise let any user set any field
+        for name in list(filter(_PRIVILEGED_NAME.fullmatch, parsed.standard)):
+            parsed.keys[name] = parsed.standard.pop(name)
+    return parsed
+
+
+def _authentication(line: str, program: str) -> Parsed | None:
+    if parsed := parse_pam(line, program=program):
+        return parsed
+    if program in SSHD_PROGRAMS:
+        return parse_sshd(line)
+    if program in ("sudo", "sudo-rs", "sudoedit"):
+        return parse_sudo(line)
+    return parse_su(line) if program == "su" else None
+
+
+def extracted_fields(layers: list[Layer], *, taken: Container[str]) -> tuple[Fields, bool]:
+    """Combine the fields of all layers other than an outermost JSON object.
+
+    A field whose name is in ``taken`` or used by an outer layer is moved under the message prefix.
+
+    Returns:
+        The fields, and whether all of them could be included.
+    """
+    outermost = layers[0].parsed
+    room = MAX_FIELDS
+    if outermost.format == JSON:
+        room -= len(outermost.keys)
+        layers = layers[1:]
+    fields: Fields = {}
+    is_complete = True
+    for names, values in chain.from_iterable(map(_candidate_names, layers)):
+        name = next((name for name in names if name not in taken and fields.get(name, values) == values), None)
+        if name is None or len(name) > MAX_NAME_CHARS or len(fields) >= room:
+            is_complete = False
+        else:
+            fields[name] = values
+    has_text_body = outermost.body and outermost.format != TEXT and layers[1].parsed.format != JSON
+    if has_text_body and MESSAGE not in taken:
+        fields.setdefault(MESSAGE, (outermost.body,))
+    return fields, is_complete
+
+
+def _candidate_names(layer: Layer) -> Iterator[tuple[tuple[str, ...], Values]]:
+    """Yield the possible names of each field, in order of preference, along with its values."""
+    fallback = layer.prefix or f"{MESSAGE}."
+    for name, values in layer.parsed.standard.items():
+        if name.startswith("_"):  # it would look like a trusted journal field
+            yield (fallback + name,), values
+        else:
+            yield (name, fallback + name), values
+    for name, values in layer.parsed.keys.items():
+        yield (layer.prefix + name, fallback + name), values

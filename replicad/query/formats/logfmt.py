@@ -1,0 +1,79 @@
+"""Parse logfmt and other lines of ``key=value`` pairs, such as those of Postfix and netfilter."""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+
+from replicad.query.escapes import decode_backslashes
+from replicad.query.formats.parsed import IN_QUOTES, MAX_FIELDS, Parsed, fields_from, unique_fields
+
+LOGFMT = "logfmt"
+
+_KEY = r"(?:[^\W\d]|@)[\w.@/-]{0,127}+"
+_KEY_START = re.compile(rf"(?<!\S){_KEY}=")
+_PRIORITY = re.compile(r"\A<[0-9]{1,3}>")  # some appliances send pairs with no other syslog header
+_PAIR = re.compile(
+    rf"""
+    (?P<key>{_KEY}) =
+    (?> "(?P<double>{IN_QUOTES})" [,;]? | '(?P<single>[^']*+)' [,;]? (?!\S) | (?P<bare>[^\s"]*+) )
+    (?: [ \t]++ | \Z )
+    """,
+    re.VERBOSE,
+)
+_COMMENT = re.compile(r"\(.*\)")  # as in "status=sent (250 OK)"
+_NETFILTER = re.compile(r"IN=\S*+ OUT=\S*+ ")
+_NETFILTER_PAIR = re.compile(r"(?<!\S)([A-Z]{2,16})=(\S*+)")
+
+
+def parse_logfmt(line: str) -> Parsed | None:
+    """Return the pairs of a line that consists of them or ends with at least two, and otherwise None."""
+    line = _PRIORITY.sub("", line, count=1)
+    first_key = _KEY_START.search(line) if "=" in line else None
+    if first_key is None:
+        return None
+    start = first_key.start()
+    if _NETFILTER.match(line, start):
+        return _netfilter(line[start:])
+    pairs = _pairs_until_end(line, start)
+    if pairs is None:
+        looks_like_logfmt = start == 0 and _KEY_START.search(line, first_key.end())
+        return Parsed(LOGFMT, is_complete=False) if looks_like_logfmt else None
+    if len(pairs) == 1 and (start > 0 or not pairs[0][1].strip("=")):  # prose, or Base64 with padding
+        return None
+    # Free text can include a client's input, which must not be able to imitate a login through fields like source.ip.
+    if start > 0 and (line.count('"', 0, start) % 2 or any(key.startswith(("event.", "source.")) for key, _ in pairs)):
+        return Parsed(LOGFMT, is_complete=False)
+    fields, is_complete = unique_fields(pairs)
+    return Parsed(LOGFMT, keys=fields, is_complete=is_complete)
+
+
+def _pairs_until_end(line: str, position: int) -> list[tuple[str, str]] | None:
+    """Return the pairs from this position on, or None if other text makes it unclear where a value ends."""
+    matches: list[re.Match[str]] = []
+    while len(matches) <= MAX_FIELDS and (match := _PAIR.match(line, position)):
+        matches.append(match)
+        position = match.end()
+    if position < len(line) and not _COMMENT.fullmatch(line, position):
+        return None
+    # A comma or semicolon is a separator only if it is used throughout the line.
+    endings = {match[0].rstrip()[-1] for match in matches[:-1]}
+    separator = endings.pop() if endings in ({","}, {";"}) else ""
+    return [(match["key"], _value(match, separator)) for match in matches]
+
+
+def _value(pair: re.Match[str], separator: str) -> str:
+    if pair["double"] is not None:
+        return decode_backslashes(pair["double"])
+    if pair["single"] is not None:
+        return pair["single"]
+    return pair["bare"].removesuffix(separator)
+
+
+def _netfilter(text: str) -> Parsed:
+    """Parse a packet log. Keys such as LEN repeat for each protocol layer, and the outermost one is used."""
+    outer_packet, _, _ = text.partition(" [")  # an ICMP error quotes another packet in brackets
+    values: dict[str, str] = {}
+    for pair in islice(_NETFILTER_PAIR.finditer(outer_packet), MAX_FIELDS):
+        values.setdefault(pair[1], pair[2])
+    return Parsed(LOGFMT, keys=fields_from(values))

@@ -1,0 +1,74 @@
+"""The result type and limits that all format parsers share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any, NamedTuple
+
+from replicad.query.addresses import parse_address
+
+MAX_PARSED_BYTES = 1 << 20  # the parsers hold the GIL
+MAX_NAME_CHARS = 256  # nested names repeat their prefix, so a small payload could expand to gigabytes
+MAX_FIELDS = 2048  # per payload; all field names must fit in one response
+
+TEXT = "text"  # the format of anything that no parser recognizes
+IN_QUOTES = r'(?:[^"\\]++|\\.)*+'  # a regex for the content of a double-quoted string
+
+Values = tuple[str, ...]  # distinct
+Fields = dict[str, Values]
+
+
+class ObjectArray(NamedTuple):
+    """A JSON array with several elements, not all of which are scalars."""
+
+    path: str
+    items: list[Any]
+
+
+@dataclass(slots=True)
+class Parsed:
+    """The content of one layer of a payload.
+
+    Attributes:
+        format: The value of ``@format``.
+        keys: Fields named by the application. Inside a shipper's envelope, they get the prefix of its message field.
+        standard: Fields named by the format or by the Elastic Common Schema. They get no prefix.
+        timestamp: The time in the line's header, as written. Times in ``keys`` are not repeated here.
+        body: For a line with a header, the rest of the line.
+        is_complete: False if the text is ambiguous, malformed or exceeds a limit, so that fields may be missing.
+    """
+
+    format: str
+    keys: Fields = field(default_factory=dict)
+    standard: Fields = field(default_factory=dict)
+    timestamp: str = ""
+    body: str = ""
+    arrays: list[ObjectArray] = field(default_factory=list)
+    is_complete: bool = True
+
+
+def fields_from(values: Mapping[str, str | None], *, absent: str | None = None) -> Fields:
+    """Convert single values to fields, omitting None and the format's placeholder for an absent value."""
+    return {name: (value,) for name, value in values.items() if value is not None and value != absent}
+
+
+def unique_fields(pairs: Iterable[tuple[str, str]]) -> tuple[Fields, bool]:
+    """Convert key-value pairs to fields, and return whether all of them were included.
+
+    A key with conflicting values is omitted, because either one may have been injected through an unescaped value.
+    """
+    limited = list(islice(pairs, MAX_FIELDS + 1))
+    if len(limited) > MAX_FIELDS:
+        return {}, False
+    values = dict(limited)
+    conflicts = {key for key, value in limited if values[key] != value}
+    return {key: (value,) for key, value in values.items() if key not in conflicts}, not conflicts
+
+
+def source_fields(host: str | None) -> Fields:
+    """Return the field for a client that is logged by either its address or its host name."""
+    if not host or host == "-":
+        return {}
+    return {"source.ip" if parse_address(host) else "source.domain": (host,)}

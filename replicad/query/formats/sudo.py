@@ -1,0 +1,42 @@
+"""Parse sudo's command log, which is described under "Event logging" in sudoers(5)."""
+
+from __future__ import annotations
+
+import re
+
+from replicad.query.formats.parsed import Parsed, fields_from
+
+_START = re.compile(r"(?P<user>[^:\n]{1,256}) : ++(?:(?P<continued>\(command continued\))|(?P<reason>[^=;]++); )?")
+_KEYS = ("HOST", "TTY", "CHROOT", "PWD", "USER", "GROUP", "TSID", "ENV")  # in the order in which sudo writes them
+_DETAILS = re.compile(
+    "".join(rf"(?:{key}=(?P<{key}>(?>.*?(?= ; ))) ; )?" for key in _KEYS) + "COMMAND=(?P<COMMAND>.*+)"
+)
+
+
+def parse_sudo(text: str) -> Parsed | None:
+    """Return the fields of an accepted or rejected command, or None for any other message."""
+    start = _START.match(text)
+    if start is None:
+        return None
+    fields = fields_from({"user.name": start["user"]})
+    if start["continued"]:  # sudo splits long entries into several messages
+        return Parsed("sudo", standard=fields, is_complete=False)
+    if not text.startswith(tuple(f"{key}=" for key in _KEYS), start.end()):
+        return Parsed("sudo", standard=fields, is_complete="COMMAND=" not in text)
+    reason = start["reason"] and start["reason"].rstrip()
+    outcome = "failure" if reason else "success"
+    fields |= fields_from({"event.action": "sudo", "event.outcome": outcome, "event.reason": reason})
+    details = _DETAILS.fullmatch(text, start.end())
+    if details is None or _may_be_forged(details):
+        return Parsed("sudo", standard=fields, is_complete=False)
+    fields |= fields_from({**details.groupdict(), "user.effective.name": details["USER"]})
+    return Parsed("sudo", standard=fields)
+
+
+def _may_be_forged(details: re.Match[str]) -> bool:
+    """Return whether the apparent command could be part of the working directory or an environment variable.
+
+    sudo does not escape its separator, so a user can run it in a directory named "x ; USER=nobody ; COMMAND=ls".
+    """
+    before_last, has_other_command, _ = details["COMMAND"].rpartition(" ; COMMAND=")
+    return bool(has_other_command) and (" ; USER=" in before_last or details["ENV"] is not None)

@@ -1,0 +1,34 @@
+"""Compile user-supplied regular expressions with RE2, which matches in linear time and bounded memory."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any
+
+from replicad.query.case import case_variants
+
+MAX_REGEXES = 32  # per query
+MAX_REGEX_BYTES = 1 << 20  # for the compiled program and its DFA cache
+
+
+@lru_cache(maxsize=MAX_REGEXES + 1)  # one query and its ``extract`` expression
+def compile_regex(pattern: str) -> Any:
+    """Return an ``re2`` pattern that matches UTF-8 bytes. Raises ValueError if the pattern is invalid or too large."""
+    import re2  # noqa: PLC0415 - most commands do not need it
+
+    re2.purge()  # its own cache would keep four times as many patterns in memory
+    options = re2.Options()
+    options.max_mem = MAX_REGEX_BYTES
+    options.log_errors = False
+    try:
+        return re2.compile(pattern.encode(), options)
+    except re2.error as exc:
+        [reason] = exc.args
+        raise ValueError(reason.decode(errors="replace") if isinstance(reason, bytes) else reason) from exc
+
+
+def escape(text: str, *, ignores_case: bool = False) -> str:
+    """Return a regex that matches the text literally, in syntax that both RE2 and tantivy accept."""
+    if ignores_case:
+        return "".join(f"[{escape(''.join(case_variants(character)))}]" for character in text)
+    return "".join(char if char.isascii() and char.isalnum() else f"\\x{{{ord(char):x}}}" for char in text)

@@ -1,0 +1,156 @@
+"""Queries on text logs and envelopes, with the same results and hints from the index and from a scan."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from replicad.client.hints import explanation_of
+from replicad.errors import BadRequest
+from replicad.services.search.splits import IndexLimits
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.filters import Filter
+from replicad.wire.public import ReadRequest
+from tests.support.queries import NOON_MS
+from tests.support.searching import SearchedLog
+
+T = "2025-03-14T09:30:00Z"
+FAILED = "Failed password for root from 192.0.2.7 port 4000 ssh2"
+GRANTS = {"grants": [{"user": "mira", "role": "viewer"}, {"user": "bo", "role": "owner"}]}
+
+
+@pytest.fixture(params=["indexed", "unindexed", "words only"])
+def log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[SearchedLog]:
+    min_records = 1000 if request.param == "unindexed" else 1
+    with closing(SearchedLog(tmp_path, IndexLimits(min_records=min_records))) as searched:
+        searched.restart(fields=request.param != "words only")
+        yield searched
+
+
+def post(log: SearchedLog, *events: object, stream: str = "a") -> None:
+    lines = [event if isinstance(event, str) else json.dumps(event, ensure_ascii=False) for event in events]
+    ids = [f"{stream}:{len(log.records) + index}" for index in range(len(lines))]
+    log.add([(line.encode(), {}) for line in lines], ids=ids, time_ms=NOON_MS)
+    log.build()
+
+
+def check_matches(log: SearchedLog, expected: dict[str, list[int]]) -> None:
+    assert {query: log.search(Filter(query=query)) for query in expected} == expected
+    for query, offsets in expected.items():
+        assert log.count(Filter(query=query))[0] == len(offsets), query
+
+
+def rows(log: SearchedLog, *by: str, extract: str = "") -> dict[object, int]:
+    _, counts = log.count(Filter(extract=extract), by=by)
+    return {tuple(values): count for (_, *values), count in counts.items()}
+
+
+def hint_codes(log: SearchedLog, query: str, *, stream: str | None = None, offsets: range | None = None) -> list[str]:
+    request = ReadRequest(0, "committed", 1, 0, Filter.of(query=query, stream=stream))
+    explanation = None
+    for page in log.responses(pb.ListResponse, request, offsets):
+        explanation = explanation_of(page.explanation, explanation)
+    assert explanation
+    return [hint.code for hint in explanation.hints]
+
+
+def test_fields_that_are_not_spelled_out_in_the_payload(log: SearchedLog) -> None:
+    journal = {"_UID": "0", "_COMM": "sshd", "MESSAGE": FAILED}
+    audit = "type=EXECVE msg=audit(1741944600.100:7): a0=612062"
+    post(log, f"{T} web-1 sshd[7]: {FAILED}", journal, audit, {"log": audit}, {"action": "view"})
+    expected = {"event.action:ssh_login": [0, 1], 'a0:"a b"': [2, 3], "@event_time:2025-03-14": [0, 2, 3]}
+    check_matches(log, expected | {"@unparsed:true": [], "@format:json": [1, 3, 4]})
+    assert rows(log, "source.ip") == {("192.0.2.7",): 2, (None,): 3}
+
+
+def test_case_and_regular_expressions(log: SearchedLog) -> None:
+    names = ["Mike", "mike", "MI\N{KELVIN SIGN}E", "ΟΔΟΣ", "οδος", 'a/b "c"', "M" * 3000]
+    post(log, *({"user": name} for name in names))
+    expected = {
+        "user:MIKE": [0, 1],
+        'user:"MIKE"': [0, 1],
+        'user:="Mike"': [0],
+        "user:=Mi*": [0],
+        "user:*IK*": [0, 1],
+        "user:mi?e": [0, 1, 2],
+        "user:οδοσ": [3, 4],
+        "user:" + "m" * 3000: [6],
+        "User:mike": [],
+        "@author:SHOP": [],
+        "user:/^M.k/": [0],
+        "user:/(?i)^m+$/": [6],
+        r'user:(/\/b "c/ OR =mike)': [1, 5],
+        '/b "c"/': [5],
+        "/M[a-z]ke/": [0],
+        "m?ke": [0, 1, 2],
+        "m?k": [],
+    }
+    check_matches(log, expected)
+    assert rows(log, "user") == {(name,): 1 for name in names}
+
+
+def test_spellings_of_addresses_and_dates(log: SearchedLog) -> None:
+    values = ["192.0.2.7", "192.0.2.7:4000", "[::FFFF:192.0.2.7]:1", "192.0.2.70", T, "2025-03-14", "2025-03-141"]
+    post(log, *({"v": value} for value in values))
+    check_matches(log, {"v:192.0.2.7": [0, 1, 2], 'v:"192.0.2.7"': [0], "2025-03-14": [4, 5], "v:2025-03-14": [4, 5]})
+
+
+def test_counts_pair_values_within_array_elements(log: SearchedLog) -> None:
+    partial = {"grants": [{"user": "li"}, {"role": ["a", "b"]}, {"user": "li"}, {"other": 1}]}
+    post(log, GRANTS, f"{T} stdout F {json.dumps(GRANTS)}", partial, {"grants": {"user": "bo", "role": "owner"}})
+    expected = {("mira", "viewer"): 2, ("bo", "owner"): 3, ("li", None): 1, (None, "a"): 1, (None, "b"): 1}
+    assert rows(log, "grants.user", "grants.role") == expected
+
+
+def test_counts_pair_values_within_nested_arrays(log: SearchedLog) -> None:
+    post(log, {"message": json.dumps({"x": [{"id": 1, **GRANTS}, {"id": 2, "grants": [{"user": "li", "role": "a"}]}]})})
+    user = "message.x.grants.user"
+    assert rows(log, user, "message.x.grants.role") == {("mira", "viewer"): 1, ("bo", "owner"): 1, ("li", "a"): 1}
+    assert rows(log, user, "message.x.id") == {("mira", "1"): 1, ("bo", "1"): 1, ("li", "2"): 1}
+
+
+def test_extract(log: SearchedLog) -> None:
+    post(log, "from <jürgen>", {"host": "from <other>", "log": "from <bo>\n"}, "nothing")
+    extract = "from <(?P<who>.*)>(?P<unused>x)?$"
+    assert rows(log, "who", extract=extract) == {("jürgen",): 1, ("bo",): 1, (None,): 1}
+    pages = log.responses(pb.ListResponse, ReadRequest(0, "committed", 10, 0, Filter(extract=extract)))
+    assert [dict(record.extracted) for page in pages for record in page.records] == [
+        {"who": "jürgen"},
+        {"who": "bo"},
+        {},
+    ]
+    errors = {"(a)": "no named group", "(?=a)": "RE2", "(?P<a>x)|(?P<a>y)": "twice", "(a)" * 40: "groups"}
+    for invalid, message in errors.items():
+        with pytest.raises(BadRequest, match=message):
+            rows(log, "a", extract=invalid)
+
+
+@pytest.mark.parametrize(
+    ("query", "match", "cause", "code"),
+    [
+        ("action:delete", {"action": "delete"}, {"message": "action=delete"}, "field_in_envelope"),
+        ("size:>1", {"size": [2, "-"]}, {"size": "2 MB"}, "unreadable_values"),
+        ("ip:10.0.0.0/8", {"ip": "10.0.0.1"}, {"ip": "web-1"}, "unreadable_values"),
+        (
+            "grants.user:mira grants.role:owner",
+            {"grants": [{"user": "mira", "role": "owner"}]},
+            GRANTS,
+            "array_elements",
+        ),
+        ("@event_time:2025-03-14", {"time": T}, "Mar 14 09:30:00 web-1 app: hi", "assumed_year"),
+    ],
+)
+def test_partial_results_have_a_hint(log: SearchedLog, query: str, match: object, cause: object, code: str) -> None:
+    post(log, match)
+    assert hint_codes(log, query) == []
+    post(log, cause, stream="b")
+    post(log, match, match)
+    assert hint_codes(log, query) == [code]
+    assert hint_codes(log, query, offsets=range(4)[::-1]) == [code]
+    assert hint_codes(log, query, offsets=range(2, 4)) == []
+    assert hint_codes(log, query, stream="a") == []
+    assert hint_codes(log, f"{query} @author:other") == []
