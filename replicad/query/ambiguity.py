@@ -24,7 +24,7 @@ _DASHES = "\u2010\u2011\u2013\u2014\u2212"  # word processors substitute these f
 #: Patterns to reject in an unquoted token, each with its error message. The first match wins.
 _FOREIGN_SYNTAX = (
     (r"[{}]", "braces are not supported; write field:value, field:[1 TO 5] or field:(>1 AND <5)"),
-    (r"[=!|]~|\^|^\.\*", "a regular expression must be between slashes; write field:/^abc/, with \\/ for a slash"),
+    (r"[=!|]~|\^|^\.\*", "regular expressions must be between slashes; write field:/^abc/, with \\/ for a slash"),
     (r"&&|^&$", "& is not an operator; use AND"),
     (r"\|", "| is not an operator; use OR for alternatives, or the count command for statistics"),
     (r"!=|<>|^!", "unsupported operator; to negate a condition, write NOT field:value"),
@@ -37,11 +37,11 @@ _FOREIGN_SYNTAX = (
 _FOREIGN_COMPARISON = re.compile(r'([\w@.-]++)(==?|!=|<>|[<>]=?)("[^"]*+"|[\w@.:/*-]++)(?![^\s)])')
 _OUR_COMPARISONS = {"=": "{}:{}", "==": "{}:{}", "!=": "NOT {}:{}", "<>": "NOT {}:{}"}
 #: Text between two slashes that is more likely to be a path than a regular expression.
-_DIRECTORY_NAME = re.compile(r"(?:[\w.@~-]|\\[ -])++(?:(?<!\.)\*)?")
+_DIRECTORY_NAME = re.compile(r"(?:[\w.@~-]|\\[ -])+(?:(?<!\.)\*)?")
 _BETWEEN_PATHS = re.compile(
     r"""
     .* [ ](?:AND|OR|NOT)[ ] (?:[\w@.-]++:)? \(? \Z                     # as in src:/etc OR dst:/
-    | [\w.@~*-]*+ \)*+ (?=\s) .*? \s (?: (?:AND|OR|NOT)\s | [-(]*+[\w@.-]++:(?!\s) | \Z )
+    | [\w.@~*-]*+ [)]*+ (?=\s) .*? \s (?: (?:AND|OR|NOT)\s | [-(]*+[\w@.-]++:(?!\s) | \Z )
     """,
     re.VERBOSE | re.DOTALL,
 )
@@ -71,6 +71,8 @@ def check_token(token: Token, previous: Token | None, query: str) -> None:
     if token.kind == "REGEX":
         _check_not_a_path(token)
         return
+    if token.source.startswith("/") and r"\\/" in token.source:  # pySigma writes this for a rule's own \/
+        raise ambiguous(token, r"\\/ ends a regular expression; write \/ for a slash inside it")
     _check_escapes(token)
     if token.kind in ("TEXT", "FIELD"):
         if previous is None or previous.kind not in ("FIELD", "EXACT"):

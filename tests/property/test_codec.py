@@ -192,6 +192,7 @@ def test_decoded_records_match_their_leaves(batches: list[Records], commit_size:
                 leaf.offset < commit_size,
                 "replicad:encrypted" in headers,
                 False,
+                {},
             )
 
 

@@ -21,7 +21,12 @@ VALUES += ["Ошибка", "10.1.2.3", "110.1.2.3", "2001:DB8:0::1", "a*", LONG]
 
 #: Expressions that can follow "field:", mapped to the values that they match.
 VALUE_TESTS = {
-    "ann*": {"anna", "annabel", LONG},
+    "ann*": {"anna", "Anna", "annabel", LONG},
+    "=ann*": {"anna", "annabel", LONG},
+    "/^an+a$/": {"anna"},
+    "?nna": {"anna", "Anna"},
+    "ОШИБКА": {"Ошибка"},
+    "10.1.2.3": {"10.1.2.3"},
     "*nna": {"anna", "Anna"},
     "*etc/*ow": {"/etc/shadow"},
     "*root": {'say "hi"\nroot'},
@@ -30,12 +35,15 @@ VALUE_TESTS = {
     "[-2 TO 7]": {"-1.5", "7"},
     "10.0.0.0/8": {"10.1.2.3"},
     "(2001:db8::/32)": {"2001:DB8:0::1"},  # without parentheses, "a:" would be parsed as part of the address
-    "(anna OR 403 OR shop)": {"anna", "403", "shop"},
+    "(anna OR 403 OR shop)": {"anna", "Anna", "403", "shop"},
 }
+#: The values that these expressions do not match on built-in fields, which are case-sensitive.
+CASE_SENSITIVE = {"ann*": {"Anna"}, "(anna OR 403 OR shop)": {"Anna"}, "ОШИБКА": {"Ошибка"}}
 #: Full-text queries, mapped to the values that they match.
 TEXT_TESTS = {
     "ANNA": {"anna", "Anna", LONG},
     "ann*": {"anna", "Anna", "annabel", LONG},
+    "/An+a/": {"Anna"},
     "*nnab*": {"annabel"},
     '"hi root"': {'say "hi"\nroot'},
     "/etc/shadow": {"/etc/shadow", "%2Fetc%2Fshadow"},
@@ -57,7 +65,7 @@ ID_STARTS = {
 }
 FORGED = ["@author", "@stream", "@header.a", "@unparsed"]  # payload and header keys that imitate built-in fields
 KEYS = ["a", "a", "a", "b", "b", "a.b", "é", *FORGED]
-FIELDS = ["a", "a", "b", "a.b", "a.a", "é", "wide299", "missing", "@author", "@stream", "@header.a"]
+FIELDS = ["a", "a", "b", "a.b", "a.a", "é", "log.a", "wide299", "missing", "@author", "@stream", "@header.a"]
 FLAGS = ["@encrypted", "@unparsed", "@undated"]
 TIMES_MS = range(1_700_000_000_000, 1_700_000_006_000, 1000)
 
@@ -73,7 +81,9 @@ class KnownRecord:
         self.texts = set[str]()  # all values in the payload, at any depth
         self.headers = {key: random.choice(VALUES) for key in random.sample(KEYS, random.choice([0, 0, 1, 2]))}
 
-        [kind] = random.choices(["object", "wide", "part", "cut", "text", "encrypted"], [30, 1, 2, 2, 3, 2])
+        [kind] = random.choices(
+            ["object", "wide", "part", "cut", "text", "encrypted", "envelope"], [30, 1, 2, 2, 3, 2, 4]
+        )
         event_ms = random.choice([None, *TIMES_MS])
         self.payload = self._payload(kind, event_ms).encode()
         if kind in ("cut", "text", "encrypted"):
@@ -109,6 +119,14 @@ class KnownRecord:
             self.fields[field].add(value)
 
     def _payload(self, kind: str, event_ms: int | None) -> str:
+        if kind == "envelope":
+            value = self._random.choice(VALUES)
+            self._add("log.a", value)
+            self.texts.add(value)
+            quoted_value = json.dumps(value, ensure_ascii=False)
+            line = self._random.choice([f"a={quoted_value} n=0", f'{{"a":{quoted_value}}}'])
+            header = "" if event_ms is None else f"{time_text(event_ms)} stdout F "
+            return f"{{{self._string('log')}:{json.dumps(header + line)}}}"
         members = self._members(prefix="", levels=2)
         if event_ms is not None:
             spelling = self._random.choice([event_ms // 1000, event_ms, str(event_ms * 1000), time_text(event_ms)])
@@ -189,11 +207,14 @@ def _random_condition(random: Random) -> KnownQuery:
         return KnownQuery(f"{field}:<{time_text(until_ms)}", lambda record: record.times_ms[clock] < until_ms)
     if kind == "test":
         test = random.choice(list(VALUE_TESTS))
-        return KnownQuery(f"{field}:{test}", lambda record: bool(record.values(field) & VALUE_TESTS[test]))
+        accepted = VALUE_TESTS[test]
+        if field.startswith("@"):
+            accepted = accepted - CASE_SENSITIVE.get(test, set())
+        return KnownQuery(f"{field}:{test}", lambda record: bool(record.values(field) & accepted))
     value = random.choice(VALUES)
     if kind == "built-in":
         field, value = random.choice([*product(FLAGS, ["true", "false"]), ("@id", "id-3"), ("@author", "anna")])
-    return KnownQuery(f"{field}:{quoted(value)}", lambda record: value in record.values(field))
+    return KnownQuery(f"{field}:={quoted(value)}", lambda record: value in record.values(field))
 
 
 def counts_of(

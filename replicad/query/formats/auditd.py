@@ -22,7 +22,7 @@ _ENRICHED = "\x1d"  # precedes the names that auditd has resolved, such as AUID=
 #: These values are quoted, or hex-encoded if they contain a space, a quote or an unusual byte.
 _ENCODED_KEY = re.compile(r"acct|cmd|o?comm|cwd|data|dir|exe|file|grp|key|name|path|proctitle|profile|vm|watch")
 _ARGUMENT_KEY = re.compile(r"a[0-9]+(?:\[[0-9]+\])?")  # encoded in EXECVE records, but plain numbers in all others
-_HEX = re.compile(r"(?:[0-9A-F]{2})++")
+_HEX = re.compile(r"[0-9A-F]++")
 _RULE_KEY_SEPARATOR = "\x01"
 
 
@@ -72,7 +72,7 @@ def _pairs(text: str, *, has_arguments: bool) -> Iterator[tuple[str, str]]:
         is_encoded = _ENCODED_KEY.fullmatch(key) or (has_arguments and _ARGUMENT_KEY.fullmatch(key))
         if value.startswith('"'):
             yield key, value.strip('"')
-        elif is_encoded and _HEX.fullmatch(value):
+        elif is_encoded and len(value) % 2 == 0 and _HEX.fullmatch(value):
             content = bytes.fromhex(value).rstrip(b"\0")
             yield key, content.replace(b"\0", b" ").decode(errors="replace")  # arguments are NUL-separated
         elif value != "{":  # the start of a group of pairs, as in SADDR={ laddr=... }

@@ -10,7 +10,7 @@ CEF = "cef"
 
 _HEADER_NAMES = ("deviceVendor", "deviceProduct", "deviceVersion", "deviceEventClassId", "name", "severity")
 _START = re.compile(r"CEF: ?[0-9]\|")  # rsyslog takes "CEF:" for a program name and adds a space
-_HEADER = re.compile(_START.pattern + r"\|".join([r"((?:[^|\\]++|\\.)*+)"] * len(_HEADER_NAMES)) + r"(?:\||\Z)")
+_HEADER = re.compile(_START.pattern + r"\|".join([r"((?>(?:[^|\\]++|\\.)*))"] * len(_HEADER_NAMES)) + r"(?:\||\Z)")
 _KEY = re.compile(r"(?:\A| )([\w.\[\]-]{1,128}+)=", re.ASCII)  # values may contain spaces, but must escape "="
 _ESCAPE = re.compile(r"\\([\\|=nr])")
 _LINE_BREAKS = {"n": "\n", "r": "\r"}

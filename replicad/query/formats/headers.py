@@ -10,10 +10,10 @@ from replicad.query.times import MONTH
 
 PROGRAM = "process.name"
 
-_CLOCK = r"\d\d:\d\d:\d\d(?:[.,]\d{1,9})?+"
-_OFFSET = r"[+-]\d\d(?::?\d\d)?+"
-_ISO_TIME = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?:Z|{_OFFSET})?+"
-_BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?:[ ](?:19|20)\d\d(?=[ \]]))?+"
+_CLOCK = r"\d\d:\d\d:\d\d(?>[.,]\d{1,9}|)"
+_OFFSET = r"[+-]\d\d(?>:?\d\d|)"
+_ISO_TIME = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?>Z|{_OFFSET}|)"
+_BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?>[ ](?:19|20)\d\d(?=[ \]])|)"
 _LEVEL = r"(?i:trace|debug|info|notice|warn|warning|error|fatal|critical)"
 
 _CRI = re.compile(rf"({_ISO_TIME}) (stdout|stderr) ([FP])(?: |\Z)", re.ASCII)
@@ -22,7 +22,7 @@ _RFC_5424 = re.compile(
     rf"""
     <(?P<priority>\d{{1,3}})>1 [ ] (?P<time>{_ISO_TIME}|-)
     [ ] (?P<host>\S++) [ ] (?P<program>\S++) [ ] (?P<pid>\S++) [ ] (?P<msgid>\S++)
-    [ ] (?P<data> - | (?: \[ {_SD_NAME} (?: [ ] {_SD_NAME} ="{IN_QUOTES}" )*+ \] )++ )
+    [ ] (?P<data> - | (?: \[ {_SD_NAME} (?: [ ] {_SD_NAME} ="{IN_QUOTES}" )* \] )+ )
     (?: [ ] \ufeff? | \Z )
     """,
     re.ASCII | re.VERBOSE,
@@ -46,7 +46,7 @@ _TIMESTAMP = re.compile(
     \[? (?P<time>
         (?: \d{{4}}[-/]\d\d[-/]\d\d[T ]{_CLOCK} | \d\d[-/]{MONTH}[-/]\d{{4}}[ :]{_CLOCK}
           | (?:[A-Z][a-z]{{2}}[ ])? {_BSD_TIME} )
-        (?: Z | [ ]?{_OFFSET}\b | [ ](?:{_ZONE_NAME})\b )?+
+        (?> Z | [ ]?{_OFFSET}\b | [ ](?:{_ZONE_NAME})\b | )
     ) (?: [\]:,|\s] \s*+ | \Z )
     """,
     re.ASCII | re.VERBOSE,

@@ -14,7 +14,7 @@ MAX_NAME_CHARS = 256  # nested names repeat their prefix, so a small payload cou
 MAX_FIELDS = 2048  # per payload; all field names must fit in one response
 
 TEXT = "text"  # the format of anything that no parser recognizes
-IN_QUOTES = r'(?:[^"\\]++|\\.)*+'  # a regex for the content of a double-quoted string
+IN_QUOTES = r'(?>(?:[^"\\]++|\\.)*)'  # a regex for the content of a double-quoted string
 
 Values = tuple[str, ...]  # distinct
 Fields = dict[str, Values]

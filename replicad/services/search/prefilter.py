@@ -134,7 +134,12 @@ def _field_sieve(field: str, in_value: Sequence[str]) -> Sieve:
     if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
     escape = b"\\" if any(map(_HAS_SHORT_ESCAPE, needles)) else b"\\u"
-    sieves = [_with_extracted_fields, in_headers, partial(_in_payloads, needles), partial(_in_payloads, [escape])]
+    sieves: list[Sieve] = [
+        _with_extracted_fields,
+        in_headers,
+        partial(_in_payloads, needles),
+        partial(_in_payloads, [escape]),
+    ]
     if field == field.upper():  # possibly a journal field, whose value can be encoded as a byte array
         sieves += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
     return partial(_through_any, sieves)

@@ -28,6 +28,7 @@ from replicad.log.public_key import parse_vkey
 from replicad.query.addresses import parse_address, parse_network
 from replicad.query.conditions import leaves_of
 from replicad.query.text import pattern_test
+from replicad.query.times import YEAR_10000_MS
 from replicad.security import fernet_keys, signing_key, tokens_file
 from replicad.security.id_key import load_id_key
 from tests.fuzz.registry import Target
@@ -68,6 +69,7 @@ def _mapping() -> dict[str, Any]:
 def _queries() -> list[bytes]:
     return [
         b'verb:(delete OR a:b) -user.name:system:* NOT "a \\" b" ann* *a\\ b*\n{"verb": ["delete", {"a": null}]}',
+        b'value:="A" value:=a?* value:/^a\\/ (b|c)/ /b+/ a?c value:10.1.2.3 2026-12-01\nabc',
         b"value:[-1.5 TO 4e2] OR value:(>1 <=5) OR _exists_:value\n1.7e9",
         b"value:<=2026-12-01 @event_time:>2026-12-01T12:00:00.5+01:00 @time:2026-12-01\n01/Dec/2026:13:00:00 +0100",
         b"value:10.0.0.0/8 value:2001:db8::1 fe80::/10 @id:x @unparsed:true\n[::ffff:10.1.2.3]:22",
@@ -81,6 +83,57 @@ def query(data: bytes) -> None:
     event = event_with(rest, headers={"value": value, "event_time": value})
     for leaf in leaves_of(checked_parse(line.decode(errors="replace"))):
         leaf.matches(event)
+
+
+_FORMAT_PARSERS = (
+    "query.formats.access.parse_access",
+    "query.formats.auditd.parse_auditd",
+    "query.formats.auditd.parse_journal_audit",
+    "query.formats.cef.parse_cef",
+    "query.formats.headers.parse_header",
+    "query.formats.json_objects.parse_json",
+    "query.formats.layers.parse_layers",
+    "query.formats.logfmt.parse_logfmt",
+    "query.formats.pam.parse_pam",
+    "query.formats.pam.parse_su",
+    "query.formats.sshd.parse_sshd",
+    "query.formats.sudo.parse_sudo",
+    "query.escapes.decode_backslashes",
+)
+
+
+def _log_lines() -> list[bytes]:
+    return [
+        b"Feb 29 09:30:00 h sshd[7]: Failed password for invalid user a from ::1 port 1 ssh2",
+        b"<38>2025-03-14T09:30:00+01:00 h sudo: a : denied ; PWD=/ ; USER=root ; ENV=A=b ; COMMAND=id",
+        b'<38>1 - h su - - [a b="\\]"] FAILED SU (to root) a on none',
+        b"Mar 14 09:30:00 h su: pam_unix(su:auth): authentication failure; logname= uid=0 euid=0 tty= ruser= rhost=a",
+        b"type=EXECVE msg=audit(1741944600.100:7): a0=6120 key=610162 msg='a0=\"b\"'\x1dUID=a",
+        b'::1 - a [14/Mar/2025:09:30:00 +0000] "GET /?\\xff HTTP/1.1" 200 5 "-" "a"',
+        b"CEF:0|a\\|b|c|1|7|d|5|rt=Mar 14 2025 09:30:00 event.action=a\\=b",
+        b'2025-03-14T09:30:00Z stdout F {"a":[{"b":1},[{"c":2},{"b":3}]],"log":"a=1"}',
+        b"[2025/03/14 09:30:00 UTC] a=\"\\ud800\", b='c', @author=d (e)",
+        b"x IN= OUT=a LEN=1 LEN=2",
+    ]
+
+
+def log_line(data: bytes) -> None:
+    """Extract fields from a line, alone and in journal entries. It must not alter its envelope or forge an event."""
+    message = data.decode(errors="replace")
+    forged = {"MESSAGE": message, "_UID": "1000", "_COMM": "sshd"}
+    audit = {"MESSAGE": message, "_TRANSPORT": "audit"}
+    for payload in (data, forged, audit):
+        event = event_with(payload, headers={"user.name": "header"})
+        assert event.fields["@author"] == ("shop",)
+        assert event.values("@format") == ("json",) or event.values("user.name") == ("header",)
+        assert 0 <= event.time_ms("@event_time") < YEAR_10000_MS
+        assert list(event.combinations(["a.b", "a.c"]))
+        for name, texts in event.fields.items():
+            assert len(set(texts)) == len(texts) > 0
+            "".join([name, *texts]).encode()  # a lone surrogate could be neither indexed nor sent
+        if payload is forged:
+            assert event.values("_UID") == ("1000",)
+            assert event.fields.keys().isdisjoint(["event.action", "event.id", "USER", "type"])
 
 
 def _bundles() -> list[bytes]:
@@ -361,6 +414,7 @@ TARGETS = (
         _text_searches,
     ),
     Target("text.query", query, (BadRequest,), ("query.parser.parse_query",), _queries),
+    Target("text.log_line", log_line, (), _FORMAT_PARSERS, _log_lines),
     Target("text.bundle", bundle_body, (OperatorError,), ("admin.bundle.parse_bundle",), _bundles),
     Target("text.id_key", id_key_file, (KeyFileError,), ("security.id_key.load_id_key",), lambda: [b"0f" * 32]),
     Target("text.key_file", key_file, (KeyFileError,), ("security.signing_key.load_signer",), _key_files),

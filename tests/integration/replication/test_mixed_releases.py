@@ -3,15 +3,39 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
+import grpc
 import pytest
 
 from replicad import __version__
+from replicad.client import Client
+from replicad.dev import DevCluster
+from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
-from tests.support.nodes import PATIENT, edit_config, reload, running_cluster, verify_node
+from tests.support.nodes import PATIENT, TOKEN, edit_config, reload, running_cluster, verify_node
 from tests.support.waiting import PATIENCE_S
+
+
+def check_mixed_queries(cluster: DevCluster) -> None:
+    """Check that no client combines the field matching of the old node-1 with that of the new node-2."""
+    addresses = [node.address for node in cluster.nodes]
+    with Client(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
+        assert client.count("user:anna").total == 1
+    with Client(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
+        assert [record.extracted for record in client.list(text="anna", extract="=(?P<a>.*)")] == [{"a": "Anna"}]
+
+    with grpc.insecure_channel(addresses[1]) as channel:
+        method = channel.unary_unary(rpcs.COUNT.path, pb.CountRequest.SerializeToString, pb.CountResponse.FromString)
+        count = partial(method, metadata=[("authorization", f"Bearer {TOKEN}")], timeout=PATIENCE_S)
+        match = pb.Filter(query="user:anna")
+        whole = count(pb.CountRequest(filter=match))
+        assert whole.total == 1
+        with pytest.raises(grpc.RpcError, match="could mix the results"):
+            count(pb.CountRequest(filter=match, from_offset=1, before_offset=whole.size, min_offset=whole.size - 1))
 
 
 def test_rolling_upgrade(tmp_path: Path) -> None:
@@ -31,6 +55,9 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             records = cli.objects("list", "--level", "local", "--address", cluster.node(node).address)
             assert [record["id"] for record in records] == ["old-master", "new-master"]
 
+        new_cli.succeeds("post", "-w", "all", "user=Anna")
+        check_mixed_queries(cluster)
+
         # The releases report this problem in different fields of the status.
         for member in cluster.nodes:
             edit_config(member, limits={"payload": "2MiB"})
@@ -43,4 +70,5 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
         cluster.stop("node-1")
         cluster.start("node-1", timeout_s=PATIENCE_S)
         new_cli.succeeds("post", "-w", "all", "upgraded")
+        assert len(old_cli.objects("list", "user:anna", "--last", "1")) == 1
     assert verify_node(cluster, cluster.node("node-1")).ok

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 
@@ -100,6 +101,28 @@ async def test_all_interfaces_have_the_same_filters(
             assert (await http.get("/v1/count?since=1h&include_system=true")).json[
                 "total"
             ] == client.status().commit_size
+
+
+async def test_extract_in_all_interfaces(single: DevCluster, client: Client, tmp_path: Path) -> None:
+    for line in ("imap: auth failed from <::1>", {"log": "imap: auth failed from <::1>"}, "imap: started"):
+        client.post(line)
+    extract = "<(?P<client>.*)>"
+    expected = [{"client": "::1"}, {"client": "::1"}, {}]
+    assert [record.extracted for record in client.list(last=3, extract=extract)] == expected
+    assert client.count("imap", by="client", extract=extract).explanation.hints == ()
+
+    cli = CommandLine.of(single)
+    assert cli.run("count", "imap", "--extract", extract, "--by", "client").out == "::1\t2\n-\t1\n"
+    assert cli.run("list", "imap", "--extract", extract, "--fields", "client").out == "::1\n::1\n-\n"
+    assert "requires --fields" in cli.run("list", "--extract", extract).err
+
+    options = urlencode({"q": "imap", "extract": extract})
+    with running_gateway(tmp_path, single.client_env()) as gateway:
+        async with gateway.client() as http:
+            records = (await http.get(f"/v1/records?{options}")).json["records"]
+            assert [record.get("extracted", {}) for record in records] == expected
+            rows = (await http.get(f"/v1/count?{options}&by=client")).json["rows"]
+            assert [(row["values"], row["count"]) for row in rows] == [(["::1"], 2), ([None], 1)]
 
 
 @pytest.mark.parametrize("kills", [2, pytest.param(40, marks=pytest.mark.slow)])

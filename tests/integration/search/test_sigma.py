@@ -23,7 +23,11 @@ def query_of(condition: str = "selection", **selections: object) -> str:
     ("key", "wanted", "planted", "other"),
     [
         ("verb", ["delete", "patch"], "patch", "deletecollection"),
-        ("verb", "delete", "delete", "Delete"),  # unlike in Sigma, the case counts; search.md warns of it
+        ("verb", "delete all", "DELETE All", "delete"),
+        ("command|re", 'rm -r "/etc', 'sudo rm -r "/etc"', 'RM -r "/etc"'),
+        ("command|re|i", r"^rm\s", "RM x", "a rm x"),
+        ("command", "r?", "RM", "rmdir"),
+        ("command", r"r\?", "r?", "rm"),
         ("text", SPECIAL, SPECIAL, "a"),
         ("text", f"two {SPECIAL}", f"two {SPECIAL}", "two"),
         ("text", "", "", None),
@@ -70,7 +74,7 @@ def test_a_rule_with_keywords_and_exceptions_finds_its_events() -> None:
     assert [payload for payload in planted + others if condition.matches(event_with(payload))] == planted
 
 
-@pytest.mark.parametrize("selection", [{"command|re": "rm -r /etc"}, {"command|re": "for user:"}, {"command": "r?"}])
+@pytest.mark.parametrize("selection", [{"command|re": r"a\/b"}, {"command|re": "for user:"}, {"command|re": "a(?!b)"}])
 def test_rule_that_no_query_can_express_is_rejected(selection: object) -> None:
     with pytest.raises(BadRequest):
         checked_parse(query_of(selection=selection))

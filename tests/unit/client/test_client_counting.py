@@ -172,7 +172,12 @@ async def test_fields_are_added_up_to_the_limit_with_the_newest_example() -> Non
         offset = (request.before_offset or 9) - 1
         fields = [pb.Field(name="n", count=1, example=str(offset))]
         return pb.FieldsResponse(
-            explanation=pb.Explanation(), fields=fields, total=1, next_offset=offset, has_more=True, size=9
+            explanation=pb.Explanation(query_version=1),
+            fields=fields,
+            total=1,
+            next_offset=offset,
+            has_more=True,
+            size=9,
         )
 
     recent = await recent_fields(pb.FieldsRequest(limit=3), call)

@@ -153,8 +153,8 @@ async def test_an_empty_list_says_if_all_nodes_are_stale(two: Servers) -> None:
 
 async def test_event_time_results_fail_if_event_time_settings_change(two: Servers) -> None:
     one, _, client = two
-    before = pb.Explanation(uses_event_time=True, event_time_fields=["created"])
-    after = pb.Explanation(uses_event_time=True)
+    before = pb.Explanation(query_version=1, uses_event_time=True, event_time_fields=["created"])
+    after = pb.Explanation(query_version=1, uses_event_time=True)
     one.scripts = [[page(next_offset=1, has_more=True, explanation=before)], [page(next_offset=2, explanation=after)]]
     with pytest.raises(Unavailable, match="started with"):
         await soon(anext(client.list(clock="event")))
@@ -188,7 +188,7 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
     explainer = reading.Explainer(read_page, cursor, reported.append)
     for seconds, offset in (0, 1), (9, 2), (10, 3), (609, 4), (610, 5), (9999, 5):
         clock.return_value = seconds
-        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(fields=["a"])))
+        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(query_version=1, fields=["a"])))
         await explainer.after_response([])
     ranges = [[note.partition(": the range contains")[0] for note in explanation.notes] for explanation in reported]
     assert ranges == [[], ["offsets 1 to 2"], ["offsets 3 to 4"]]

@@ -24,7 +24,7 @@ def value_test(source: str) -> ValueTest:
 @pytest.mark.parametrize(
     ("source", "accepted", "others"),
     [
-        ("Delete*", ["Delete", "Delete\nx"], ["delete", "xDelete"]),
+        ("Delete*", ["Delete", "delete\nx"], ["xDelete"]),
         (">=400", ["400", "4e2", "+400.0", "0500"], ["399.99999999999999999999999999999999", "50", "-500", ""]),
         (">0", [".5"], ["0", "-0", "nan", "Infinity", "1_0", " 1", "1\n", "0x1", "\u0663", "true"]),
         (">9007199254740992", ["9007199254740993"], ["9007199254740992"]),
@@ -46,7 +46,7 @@ def value_test(source: str) -> ValueTest:
 def test_a_condition_accepts_only_its_values(source: str, accepted: list[str], others: list[str]) -> None:
     test = value_test(source)
     assert list(map(test.accepts, accepted + others)) == [True] * len(accepted) + [False] * len(others)
-    assert all(needle in value for needle in test.needles() for value in accepted)
+    assert all(needle.lower() in value.lower() for needle in test.needles() for value in accepted)
 
 
 def test_a_pattern_matches_as_in_a_shell() -> None:

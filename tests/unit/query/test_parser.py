@@ -15,7 +15,7 @@ from replicad.query.canonical import canonical_query
 from replicad.query.conditions import EVERYTHING, During, HasField, HasId, HasValue
 from replicad.query.grammar import GRAMMAR
 from replicad.query.parser import MAX_CONDITIONS, MAX_LEVELS, MAX_QUERY_CHARS, parse_query, query_hints
-from replicad.query.values import Equals
+from replicad.query.values import EqualsAddress
 from tests.support.queries import NOON_MS, checked_parse
 
 ROOT = Path(__file__).parents[3]
@@ -38,7 +38,7 @@ f:[1 TO *] g:[* TO *]                   f:>=1 AND g:*
 f:"a b*" g:a\ b** h:a\*                 f:"a b\*" AND g:a\ b* AND h:"a\*"
 f:"a\"b\\" g:""                         f:"a\"b\\" AND g:""
 f:O'Brien g:WS01$ h:*a,b*               f:"O'Brien" AND g:"WS01$" AND h:*a\,b*
-f:(/a OR /) /etc/shadow /etc/ssh/       (f:"/a" OR f:"/") AND "/etc/shadow" AND "/etc/ssh/"
+f:(/a OR \/) /etc/shadow /etc/ssh/      (f:"/a" OR f:"/") AND "/etc/shadow" AND "/etc/ssh/"
 uri:/api/*/secrets*                     uri:/api/*/secrets*
 a\ b\:c:x \2fa:x k8s.io/name:x          a\ b\:c:x AND \2fa:x AND k8s.io/name:x
 _exists_:(a OR b) \_exists_:c           (a:* OR b:*) AND \_exists_:c
@@ -51,7 +51,9 @@ NOT (a) f:a b @unparsed:true c*         (NOT a) AND f:a AND b AND @unparsed:true
 0.0.0.0/0 "0.0.0.0/0" "a\*"             0.0.0.0/0 AND "0.0.0.0/0" AND "a\*"
 f:2023-07-10 g:"2023-07-10"             f:[2023-07-10 TO 2023-07-10] AND g:"2023-07-10"
 f:2023-99-10 g:2023\-07\-10             f:"2023-99-10" AND g:"2023-07-10"
-NOT f:True g:"FALSE" h:true             (NOT (f:"True" OR f:true)) AND g:"FALSE" AND h:true
+NOT f:True g:"FALSE" h:true             (NOT f:True) AND g:FALSE AND h:true
+f:="Ab" g:=A* h:=7 @author:=a           f:=Ab AND g:=A* AND h:7 AND @author:a
+/ab+c/ f:/a "(b|c)\/ d/ g:a? b?         /ab+c/ AND f:/a "(b|c)\/ d/ AND g:a? AND b?
 ann* *nna* rm*-rf                       ann* AND *nna* AND rm*-rf
 @time:2026-12-01                        @time:(>=2026-12-01T00:00:00Z AND <2026-12-02T00:00:00Z)
 @time:<=2026-12-01                      @time:<2026-12-02T00:00:00Z
@@ -117,12 +119,20 @@ a §| stats count                count
 §{app="x"}                      field:value
 f §IN (a b)                     (a OR b)   "IN"
 f:a§;                           omit
-§/ab+c/                         regular expressions   "/ab+c/"
-f:§/a (b|c) d/                  regular expressions
+f:§/tmp/                        "/tmp/"   /(tmp)/
+src:§/etc OR dst:/              \/etc OR dst:/   regular expression
+(a:§/etc) (b:x/)                for a path
+f:(§/a OR /)                    for a path
+f:§/a(?=b)/                     RE2
+f:§/a\\/b/                      \/ for a slash
+f:/a+/ OR §/b+/                 f:(/a+/ OR /b+/)
+@time:§/a+/                     range
+f §=a                           field:value
+f:=§(a OR b)                    single value
 f:§.*admin                      regular expressions
 failed§.*root                   failed*root
 §^a                             regular expressions
-f:a§?                           *   "a?"
+f§?:a                           wildcards
 a§~2                            pattern
 "a b"§~2                        AND
 f:§'a b'                        double quotes
@@ -211,7 +221,7 @@ def test_conditions_have_the_forms_that_the_index_finds_fastest() -> None:
     assert parse_query("*") == EVERYTHING
     assert parse_query("@id:x") == HasId("x")
     assert parse_query("f:*") == HasField("f")
-    assert parse_query("ip:10.1.2.3") == HasValue("ip", Equals("10.1.2.3"))
+    assert parse_query("ip:10.1.2.3") == HasValue("ip", EqualsAddress("10.1.2.3"))
     assert parse_query("@time:2026-12-01T12:00:00.000Z") == During("@time", NOON_MS, NOON_MS + 1)
 
 

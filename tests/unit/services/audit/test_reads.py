@@ -112,6 +112,11 @@ def host(config: Config, tmp_path: Path) -> Host:
     return Host(config, tmp_path)
 
 
+def test_extract_is_recorded(host: Host) -> None:
+    host.read(1, extract="salary=(?P<amount>.*)")
+    assert [entry["filter"] for entry in host.next_entries()] == [{"extract": "salary=(?P<amount>.*)"}]
+
+
 def test_calls_that_differ_in_ids_and_times_share_an_entry_with_the_widest_bounds(host: Host) -> None:
     host.read(7, 5, query="a", headers={"k": "v"}, id="one", since_ms=2000, until_ms=4000)
     host.now_s = 3

@@ -285,8 +285,8 @@ def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
         (Filter.of(text="event 299"), [299]),
         (Filter.of(headers={"n": "256"}), [256]),
         (Filter.of(id="id-319"), [319]),
-        (Filter.of(query="rare OR n:260"), [260, 307]),
-        (Filter.of(query="other:*"), []),
+        (Filter.of(query="rare OR @header.n:260"), [260, 307]),
+        (Filter.of(query="@header.other:*"), []),
         (Filter.of(author="nobody"), []),
         (Filter(since_ms=300), list(range(300, 320))),
     ],
@@ -294,6 +294,14 @@ def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
 def test_the_prefilter_rules_out_records_by_each_condition(log: SearchedLog, match: Filter, passed: list[int]) -> None:
     [block] = log.store.blocks([range(256, 320)], max_bytes=1)
     assert [256 + index for index in sieve_of(condition_of(match))(BlockBytes(block), range(64))] == passed
+
+
+def test_prefilter_rules_out_json_by_field_but_passes_text_and_envelopes(tmp_path: Path) -> None:
+    payloads = [b'{"user":"ANNA"}', b'{"user":"bo"}', b'{"other":"anna"}', b"text", b'{"MESSAGE":"text"}']
+    with closing(SearchedLog(tmp_path)) as log:
+        log.add([(payload, {}) for payload in payloads])
+        [block] = log.store.blocks([range(5)], max_bytes=1)
+    assert sieve_of(condition_of(Filter(query="user:Anna")))(BlockBytes(block), range(5)) == [0, 3, 4]
 
 
 def test_a_header_that_no_record_can_have_matches_none(log: SearchedLog) -> None:
