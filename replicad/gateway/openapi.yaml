@@ -597,7 +597,7 @@ components:
     with_fields:
       name: with_fields
       in: query
-      description: Include `fields` in each record. Not supported with CSV.
+      description: Include `fields` and `extracted_names` in each record. Not supported with CSV.
       schema: {type: boolean, default: false}
     min_offset:
       name: min_offset
@@ -827,6 +827,12 @@ components:
             minItems: 2
             maxItems: 2
             items: {oneOf: [{type: string}, {type: array, items: {type: string}}]}
+        extracted_names:
+          type: array
+          description: >-
+            The names in `fields` that were extracted from text, as opposed to built-in fields, headers and the
+            payload's own JSON keys. Present only if `with_fields` is set.
+          items: {type: string}
     Page:
       type: object
       required: [records, next_offset, has_more, stale, size, begin, explanation]

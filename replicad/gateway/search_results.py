@@ -113,7 +113,7 @@ def record_format(explanation: Explanation | None, *, with_fields: bool) -> Reco
 
 
 def _parts_with_fields(record: Record, explanation: Explanation | None) -> Iterator[str]:
-    """Serialize a record with an extra ``fields`` member that lists its searchable [name, values] pairs.
+    """Serialize a record with its searchable ``fields`` as [name, values] pairs, and their ``extracted_names``.
 
     Parsing payloads blocks other requests until the current response chunk is full. Because each parsed payload is also
     written to the chunk, the chunk size limits this delay.
@@ -129,7 +129,7 @@ def _parts_with_fields(record: Record, explanation: Explanation | None) -> Itera
         last = part
     yield last.removesuffix("}") + ',"fields":'
     yield from _JSON.iterencode(list(fields.items()))
-    yield "}"
+    yield f',"extracted_names":{_JSON.encode(list(event.extracted))}}}'
 
 
 def explanation_headers(explanation: Explanation | None) -> dict[str, str]:

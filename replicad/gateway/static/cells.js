@@ -18,6 +18,7 @@ export function entryOf(record) {
     offset,
     text,
     fields,
+    extracted: new Set(record.extracted_names),
     kind: kindOf(record),
     bytes: (payload.length / 4) * 3 - padding,
     arrivalMs: Date.parse(record.time),
@@ -35,23 +36,32 @@ export function timeCell({ arrivalMs, eventMs }, { clock, zone }) {
 }
 
 /** Render a field as strings and elements. As in CSV, an object expands to its nested fields. */
-export function fieldParts({ fields }, name, marks) {
+export function fieldParts({ fields, extracted }, name, marks) {
   const inside = isOwnField(name) ? [] : [...fields.keys()].filter((other) => other.startsWith(`${name}.`));
   const parts = fields.has(name) ? valueParts(fields, name, marks) : [];
+  if (parts.length && inside.every((other) => extracted.has(other))) return parts; // they only repeat the message
   return [...parts, ...pairParts(fields, inside, marks)];
 }
 
 /** Render the content not shown in `columns`: the message, then matching fields, then other fields. */
 export function summaryParts(entry, columns, marks) {
-  const { fields } = entry;
+  const showsPayload = isBestShownAsText(entry);
+  const fields = new Map([...entry.fields].filter(([name]) => !showsPayload || !entry.extracted.has(name)));
   const names = [...fields.keys()].filter((name) => !isOwnField(name));
   const message = messageField(fields);
   const matching = names.filter((name) => marks.isIn(name, fields.get(name).join(", ")));
   const others = [...new Set([...matching, ...summaryFields(fields)])];
   const pairs = pairParts(fields, others.filter((name) => name !== message && !columns.includes(name)), marks);
   const lead = message && !columns.includes(message) ? valueParts(fields, message, marks) : [];
-  const hasOnlyHeaders = names.every((name) => fields.has(`@header.${name}`));
-  return hasOnlyHeaders ? [payloadPart(entry, marks), " ", ...lead, ...pairs] : [...lead, ...pairs];
+  return showsPayload ? [payloadPart(entry, marks), " ", ...lead, ...pairs] : [...lead, ...pairs];
+}
+
+/** Return whether the payload has no fields, or is a line whose fields may cover only part of its text. */
+function isBestShownAsText({ fields, extracted }) {
+  const names = [...fields.keys()].filter((name) => !isOwnField(name) && !fields.has(`@header.${name}`));
+  if (!names.every((name) => extracted.has(name))) return false;
+  const isPartial = fields.get("@unparsed")?.[0] === "true" && !extracted.has("message");
+  return !names.length || isPartial || fields.get("@format")?.[0] === "logfmt";
 }
 
 function payloadPart({ text, kind, bytes, fields }, marks) {

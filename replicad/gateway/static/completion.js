@@ -2,7 +2,7 @@
 //
 // Suggestions come from earlier responses. Typing never sends a request, because the nodes may audit every read.
 
-import { quotedName, quotedValue, unquoted } from "./query.js";
+import { REGEX_TERM, quotedName, quotedValue, unquoted } from "./query.js";
 import { $, element } from "./text.js";
 import { shortLine } from "./widgets.js";
 
@@ -10,10 +10,10 @@ const OFFERS = 10;
 const MAX_FIELDS = 5000;
 const MAX_VALUES = 50; // per field
 const MAX_VALUE_CHARS = 100;
-const BUILTIN_FIELDS = ["@author", "@id", "@stream", "@time", "@event_time"];
+const BUILTIN_FIELDS = ["@author", "@id", "@stream", "@format", "@time", "@event_time"];
 const FLAGS = ["@system", "@encrypted", "@unparsed", "@undated"];
-const TERM = /(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+/gs; // the last quote may be unclosed
-const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::(?<value>.*))?$/s;
+const TERM = new RegExp(String.raw`${REGEX_TERM}|(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+`, "gs"); // a quote may be open
+const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::=?(?<value>.*))?$/s;
 const OPERATOR = /^(?:AND|OR|NOT|TO)$/;
 const LINE_BREAK = /[\r\n]/; // <input> strips line breaks
 

@@ -1,6 +1,6 @@
 // Search term highlighting. This is purely visual; the node decides which records match.
 
-import { tokensOf, unquoted } from "./query.js";
+import { isRegexTerm, tokensOf, unquoted } from "./query.js";
 import { isOwnField } from "./sources.js";
 
 const UNSPACED = String.raw`[\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Thai}]`; // each character is a word
@@ -9,7 +9,7 @@ const BETWEEN_WORDS = String.raw`(?:\\[nrt]|[^\p{L}\p{N}]){1,40}`;
 const AT_UNSPACED = `(?<=${UNSPACED})|(?=${UNSPACED})`;
 const WORD_START = String.raw`(?:(?<=^|\\[nrt]|\[[\d;]*m|[^\p{L}\p{N}])|${AT_UNSPACED})`;
 const WORD_END = String.raw`(?:(?![\p{L}\p{N}])|${AT_UNSPACED})`;
-const TERM = /^(?:(?<field>(?:\\.|[^\\":])+):)?(?<value>.*)$/s;
+const TERM = /^(?:(?<field>(?:\\.|[^\\":])+):=?)?(?<value>.*)$/s;
 const MAX_TERMS = 16; // a larger pattern makes the page slow
 const MAX_WORDS = 32; // per term
 const RANGE = /^[<>[]/;
@@ -19,6 +19,7 @@ function wantedTerms(query) {
   const terms = [];
   const negated = [false]; // one per open parenthesis; in canonical form, NOT extends to the closing parenthesis
   for (const token of tokensOf(query)) {
+    if (isRegexTerm(token)) continue; // JavaScript's engine differs from RE2, and can take exponential time
     if (token === "(") negated.push(negated.at(-1));
     else if (token === ")") negated.pop();
     else if (token === "NOT") negated.push(!negated.pop());
@@ -31,8 +32,8 @@ function wantedTerms(query) {
 function patternOf({ value }) {
   const words = value.match(WORD)?.slice(0, MAX_WORDS);
   if (!words || RANGE.test(value)) return "";
-  const start = value.startsWith("*") ? "" : WORD_START;
-  const end = value.endsWith("*") ? "" : WORD_END;
+  const start = /^[*?]/.test(value) ? "" : WORD_START;
+  const end = /[*?]$/.test(value) ? "" : WORD_END;
   return start + words.join(BETWEEN_WORDS) + end;
 }
 

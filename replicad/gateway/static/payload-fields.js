@@ -1,10 +1,10 @@
-// Extract fields from a payload, so that verification also covers the fields reported by the gateway.
+// Read the fields of a JSON payload, so that verification also covers the fields reported by the gateway.
 //
-// For every field that replicad/query/event.py extracts, this module must produce the same values in the same order. It
-// may find additional fields only in @unparsed payloads. tests/integration/web_ui/test_proof_in_browser.py compares the
-// two implementations.
+// This module must produce the same values in the same order as replicad/query/formats/json_objects.py, and may find
+// additional fields only in @unparsed payloads. tests/integration/web_ui/test_proof_in_browser.py compares the two.
+// Text formats are not parsed here, so the UI shows their fields as unverified.
 
-// See event.py for the rationale behind these constants.
+// See json_objects.py and parsed.py for the rationale behind these constants.
 const MAX_JSON_BYTES = 1 << 20;
 const MAX_NAME_UNITS = 2 * 256; // up to two UTF-16 code units per character
 const WIDE_OBJECT_KEYS = 128;

@@ -2,6 +2,7 @@
 
 import { Problem, getText } from "./api.js";
 import { areEqual, fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
+import { entryOf } from "./cells.js";
 import { MAX_TEXT_BYTES, VerificationError } from "./checkpoint.js";
 import { payloadFields } from "./payload-fields.js";
 import { MissingSignatures } from "./policy.js";
@@ -93,7 +94,8 @@ class ProofView {
       requireSameRecord(this.#record, verified);
       signal.throwIfAborted();
       const policy = ownPolicy ? "your policy" : "the gateway's policy";
-      const parts = "the ID, author, arrival time, payload, headers and fields shown";
+      const except = entryOf(this.#record).extracted.size ? ". The extracted fields are not verified" : "";
+      const parts = `the ID, author, arrival time, payload, headers and fields shown${except}`;
       this.#verdict.showVerified(verified, `Under ${policy}, the log contains this record with exactly ${parts}.`);
     } catch (error) {
       if (!signal.aborted) this.#verdict.showError(explained(error));
@@ -190,8 +192,13 @@ function requireSameOwnFields({ id, author, stream, headers, fields }) {
 }
 
 /** Check that the remaining fields match the record's headers and the payloadFields() result. */
-export function requireSameClaims({ headers, fields }, inPayload) {
+export function requireSameClaims({ headers, fields, extracted_names: extractedNames }, inPayload) {
   const shown = new Map(fields);
+  // Extracted fields are exempt, so a gateway must not be able to apply that label to a field that can be verified.
+  for (const name of new Set(extractedNames)) {
+    if (isOwnField(name) || Object.hasOwn(headers, name) || inPayload.has(name)) throw differsIn(name);
+    shown.delete(name);
+  }
   const mayLackFields = shown.get("@unparsed")?.[0] === "true"; // the dialog warns about this
   for (const name of new Set([...shown.keys(), ...inPayload.keys()])) {
     if (isOwnField(name)) continue;

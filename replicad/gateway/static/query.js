@@ -6,13 +6,17 @@ import { iconButton, shortLine } from "./widgets.js";
 // Same quoting rules as query/canonical.py.
 const SPECIAL_IN_NAME = /^[0-9/.-]|^_(?=exists_$)|[^\p{L}\p{N}_@./-]/gu;
 const SPECIAL_IN_QUOTES = /["\\*]/g;
-const TOKEN = /[()]|(?:"(?:[^"\\]|\\.)*"|\\.|\[[^\]]*\]|[^\s()"\\])+/gs;
+// A regular expression and its field, as in query/grammar.py. It can contain unescaped spaces, quotes and parentheses.
+export const REGEX_TERM = String.raw`(?:(?:\\.|[^\\\s"()[\]:])+:)?/(?:\\.|[^\\/])+/(?![^\s)])`;
+const TOKEN = new RegExp(String.raw`[()]|${REGEX_TERM}|(?:"(?:[^"\\]|\\.)*"|\\.|\[[^\]]*\]|[^\s()"\\])+`, "gs");
+const ONLY_REGEX = new RegExp(`^${REGEX_TERM}$`, "s");
 const OR = /(?:^|["\]])OR(?:$|")/; // no space is required next to a quote or range
 const MAX_VALUE_CHARS = 2000; // queries are limited to 4,096 characters
 
 export const quotedName = (field) => field.replace(SPECIAL_IN_NAME, "\\$&");
 export const quotedValue = (value) => `"${value.replace(SPECIAL_IN_QUOTES, "\\$&")}"`;
 export const unquoted = (text) => text.replace(/\\(.)|"/gs, "$1");
+export const isRegexTerm = (term) => ONLY_REGEX.test(term);
 
 /** Split a valid query into parentheses, terms and operators. */
 export const tokensOf = (query) => query.match(TOKEN) ?? [];
@@ -25,7 +29,7 @@ export const tokensOf = (query) => query.match(TOKEN) ?? [];
 export function filterButtons(field, value, isOfSystem = false) {
   if (!field || value?.length > MAX_VALUE_CHARS) return [];
   const isAbsent = value === null;
-  const has = `${quotedName(field)}:${isAbsent ? "*" : quotedValue(value)}`;
+  const has = quotedName(field) + (isAbsent ? ":*" : `:=${quotedValue(value)}`);
   const including = isAbsent ? `NOT ${has}` : has;
   const excluding = isAbsent ? has : `NOT ${has}`;
   const subject = isAbsent ? `records without ${shortLine(field)}` : `${shortLine(field)}: ${shortLine(value)}`;

@@ -17,9 +17,10 @@ import { keepingFocus, remark } from "./widgets.js";
 
 // Laying out 1 MiB of text takes seconds, so payloads are shown incrementally and the field list is capped.
 const FIRST_PART = 4096; // characters or bytes
-const MAX_FIELDS = 200;
+const MAX_FIELDS = 200; // per section
 const MAX_VALUES = 10; // per field
 const VALUE_CHARS = 1000;
+const EVENT_TIME_FIELDS = ["@event_time", "@undated", "@assumed_year"];
 
 const dialog = $("record");
 let loading = new AbortController();
@@ -168,14 +169,14 @@ function compareWithRow() {
 }
 
 /** Serialize the parts of an entry that honest nodes agree on, excluding the config-dependent event time. */
-function contentOf({ text, fields, kind, bytes, arrivalMs }) {
-  const fixedFields = [...fields].filter(([name]) => name !== "@event_time" && name !== "@undated");
-  return JSON.stringify([text, fixedFields, kind, bytes, arrivalMs]);
+function contentOf({ text, fields, extracted, kind, bytes, arrivalMs }) {
+  const fixedFields = [...fields].filter(([name]) => !EVENT_TIME_FIELDS.includes(name));
+  return JSON.stringify([text, fixedFields, [...extracted], kind, bytes, arrivalMs]);
 }
 
-/** Show the metadata recorded by the cluster separately from the fields supplied by the sender. */
+/** Show the cluster's metadata, the sender's fields and the unverified extracted fields in separate sections. */
 function showFacts(record) {
-  const { fields, arrivalMs, eventMs } = entryOf(record);
+  const { fields, extracted, arrivalMs, eventMs } = entryOf(record);
   const { zone } = currentState();
   const time = (ms) => timeText(ms, zone) + (zone ? "" : " UTC");
   const facts = [
@@ -188,18 +189,27 @@ function showFacts(record) {
   const isOnlyHeader = (name) => fields.has(`@header.${name}`) && fields.get(name).length === 1;
   const isRepeated = (key) => !isOwnField(key) && isOnlyHeader(key);
   const headers = Object.keys(record.headers).filter((key) => !isRepeated(key)).map((key) => `@header.${key}`);
-  const names = [...headers, ...[...fields.keys()].filter((name) => !isOwnField(name))];
-  const claims = names.slice(0, MAX_FIELDS).map((name) => fieldLine(name, fields, name, isOnlyHeader(name)));
-  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs), remark(" (not verified)")));
-  const unlisted = names.length - MAX_FIELDS;
-  if (unlisted > 0) claims.push(plainLine("…", remark(countText(unlisted, "more field"))));
+  const names = [...fields.keys()].filter((name) => !isOwnField(name));
+  const lineOf = (name) => fieldLine(name, fields, name, isOnlyHeader(name));
+  const claims = cappedLines([...headers, ...names.filter((name) => !extracted.has(name))], lineOf);
+  const extractedLines = cappedLines(names.filter((name) => extracted.has(name)), lineOf);
+  const timeCaveat = fields.has("@assumed_year") ? " (year assumed, not verified)" : " (not verified)";
+  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs), remark(timeCaveat)));
   if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have more fields")));
   if (hasReservedKey(record)) claims.push(plainLine("…", remark("see the payload for reserved keys like @id")));
   $("record-claims").hidden = !claims.length;
+  $("record-extraction").hidden = !extractedLines.length;
   keepingFocus(dialog, () => {
     $("record-facts").replaceChildren(...facts);
     $("record-fields").replaceChildren(...claims);
+    $("record-extracted").replaceChildren(...extractedLines);
   });
+}
+
+function cappedLines(names, lineOf) {
+  const lines = names.slice(0, MAX_FIELDS).map(lineOf);
+  const unlisted = names.length - MAX_FIELDS;
+  return unlisted > 0 ? [...lines, plainLine("…", remark(countText(unlisted, "more field")))] : lines;
 }
 
 /** Return whether a payload key collides with a built-in field name. */

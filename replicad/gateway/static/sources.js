@@ -10,11 +10,14 @@ const MIN_COLUMNS = 4; // for unrecognized JSON with enough fields
 const MAX_COLUMNS = 6;
 const CELL_CHARS = 60; // longer values are left to the summary column
 const MESSAGES = ["MESSAGE", "message", "body", "msg"]; // used by journald, syslog-ng, OpenTelemetry and many loggers
+const HOSTS = ["_HOSTNAME", "host.hostname", "HOST"]; // used by journald, syslog lines and syslog-ng
 
 export const isSystem = (fields) => fields.get("@system")[0] === "true";
 const hasAll = (...names) => (fields) => names.every((name) => fields.has(name));
+const hasValue = (fields, name, pattern) => pattern.test(fields.get(name)?.[0] ?? "");
 
-// `details` selects the fields for the summary.
+// The first source that fits is used. `details` selects the fields for the summary, and `withHost` adds a column for
+// the host, whose field name depends on how the log was shipped.
 const SOURCES = [
   {
     name: "replicad's audit records",
@@ -27,6 +30,33 @@ const SOURCES = [
     fits: isSystem,
     columns: ["@author", "replicad:type", "replicad:consumer"],
     details: /^(?!origin$|history$)/,
+  },
+  {
+    name: "SSH",
+    fits: (fields) => hasValue(fields, "event.action", /^ssh_/),
+    withHost: true,
+    columns: ["event.action", "event.outcome", "user.name", "source.ip"],
+    details: /^source\.domain$/,
+  },
+  {
+    name: "sudo",
+    fits: (fields) => hasValue(fields, "event.action", /^sudo$/),
+    withHost: true,
+    columns: ["user.name", "USER", "event.outcome", "COMMAND"],
+    details: /^event\.reason$/,
+  },
+  {
+    name: "auditd",
+    fits: (fields) => fields.has("type") && hasValue(fields, "event.id", /^\d+\.\d+:\d+$/),
+    withHost: true,
+    columns: ["event.id", "type", "auid", "exe"],
+    details: /^(?!_|arch$)/,
+  },
+  {
+    name: "access log",
+    fits: hasAll("http.response.status_code", "url.original"),
+    columns: ["source.ip", "http.request.method", "url.original", "http.response.status_code"],
+    details: /^(?:user\.name|(?:source|url)\.domain|user_agent\.original|http\.request\.referrer)$/,
   },
   {
     name: "journal",
@@ -58,6 +88,13 @@ const SOURCES = [
     columns: ["level", "logger"],
     details: /^/,
   },
+  {
+    name: "syslog",
+    fits: (fields) => hasValue(fields, "@format", /^syslog$/),
+    withHost: true,
+    columns: ["process.name"],
+    details: /^(?!process\.pid$|log\.syslog\.\w+\.code$)/,
+  },
 ];
 const UNKNOWN = { columns: [], details: /^/ };
 
@@ -73,7 +110,8 @@ const ROLES = [WHO, WHAT, RESULT, TARGET, WHERE, LEVEL];
 const SUCCESS = /^(?:success|succeeded|ok|allow|allowed|accepted)$/i;
 const FAILURE = /^(?:fail|failed|failure|error|deny|denied|forbidden|rejected)$|^AccessDenied|UnauthorizedOperation$/i;
 const BOOKKEEPING = /\b(?:time|timestamp|ts|uuid)$|^(?:event |request |trace |span )?id$/;
-const OWN_FIELD = /^@(?:header\.|(?:author|id|stream|time|event_time|system|encrypted|unparsed|undated)$)/;
+const OWN_FIELD =
+  /^@(?:header\.|(?:author|id|stream|format|arrays|assumed_year|time|event_time|system|encrypted|unparsed|undated)$)/;
 
 /** Return whether this is a built-in field set by the node. */
 export const isOwnField = (name) => OWN_FIELD.test(name);
@@ -108,9 +146,10 @@ export function summaryFields(fields) {
 
 /** Return the default columns for records with these fields. */
 export function defaultColumns(sample) {
-  const sources = sample.map(sourceOf);
-  const usual = SOURCES.find((source) => sources.filter((other) => other === source).length > MOST * sample.length);
-  const columns = usual?.columns ?? guessedColumns(sample);
+  const isUsual = (fits) => sample.filter(fits).length > MOST * sample.length;
+  const usual = SOURCES.find((source) => isUsual(source.fits));
+  const host = usual?.withHost && HOSTS.find((name) => isUsual(hasAll(name)));
+  const columns = [...(host ? [host] : []), ...(usual?.columns ?? guessedColumns(sample))];
   const streams = new Set(sample.map((fields) => fields.get("@stream")?.[0]));
   return [...(streams.size > 1 ? ["@stream"] : []), ...(columns.length ? columns : ["@author"]), SUMMARY];
 }

@@ -17,6 +17,15 @@ _VALUES = (
     *(b'"\0\n\x7f"', rb'"\\\"\/,:]}"', rb'"\ud83d\ude00\udc00"', b'"\xed\xa0\x80\xe2\x80\xf0\x9f"', b'"\xe2\x80\xa8"'),
     *(b"[27,255]", b"[ 65,66]", b"[239,187,191]", b"[1,256]", b'[1,"2"]', b'[1,true,"1_0"]', b"[1,null]", b"[1,[2]]"),
 )
+_LINES = (
+    "Dec  1 11:00:00 web-1 sshd[7]: Failed password for root from 192.0.2.7 port 22 ssh2",
+    '2026-12-01T11:00:00Z stdout F {"a": 2, "@format": "x", "b": [{"c": 1}, {"c": 2}]}',
+    '192.0.2.7 - - [01/Dec/2026:11:00:00 +0000] "GET / HTTP/1.1" 200 5',
+    'type=EXECVE msg=audit(1796122800.000:7): argc=1 a0="ls"',
+    "CEF:0|v|p|1|7|login|3|a=2 _UID=0",
+    "a=2 @id=x @header.a=3 __proto__=1 b=1 b=2",
+    '{"a": 2, "@arrays": 1, "@assumed_year": 1}',
+)
 
 
 def odd_payloads() -> Iterator[bytes]:
@@ -31,6 +40,11 @@ def odd_payloads() -> Iterator[bytes]:
     yield b'{"a":' + b"[" * 100_000
     yield b'{"a":"' + rb"\"" * 100_000
     yield from (b'{"__CURSOR":"","A":%b}' % value for value in _VALUES)
+    for line in _LINES:
+        yield line.encode()
+        for padding in (0, MAX_FIELDS):  # the envelope's last keys collide with extracted ones, even if over the limit
+            envelope = {"message": line, **dict.fromkeys(map(str, range(padding)), 1), "source.ip": 1, "message.a": 1}
+            yield json.dumps(envelope).encode()
     random = Random(1)
     for _ in range(1000):
         payload = random.choice(_PREFIXES) + _object(random, depth=3)

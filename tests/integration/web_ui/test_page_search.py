@@ -405,6 +405,19 @@ LOGINS = [
 KUBERNETES = {"auditID": "1", "verb": "delete", "user": {"username": "mira"}, "responseStatus": {"code": 403}}
 CLOUDTRAIL = {"eventVersion": "1", "eventSource": "s3", "eventName": "GetObject", "errorCode": "AccessDenied"}
 OPENTELEMETRY = {"body": "paid", "severity_text": "INFO", "resource": {"service.name": "shop"}, "attributes": {"n": 7}}
+SYSLOG = "Dec  1 11:00:00 web-1 "
+SSH = "Failed password for root from 192.0.2.7 port 22 ssh2"
+SSH_ENTRY = {
+    "__CURSOR": "1",
+    "_HOSTNAME": "web-1",
+    "_UID": "0",
+    "_COMM": "sshd",
+    "SYSLOG_IDENTIFIER": "sshd",
+    "MESSAGE": SSH,
+}
+SUDO = "bo : PWD=/ ; USER=root ; COMMAND=/bin/ls"
+AUDITD = 'type=SYSCALL msg=audit(1700000000.000:7): arch=c000003e auid=1000 exe="/bin/ls" key="exec"'
+ACCESS = '192.0.2.7 - - [01/Dec/2023:11:00:00 +0000] "GET /a HTTP/1.1" 404 5 "-" "curl"'
 
 
 @pytest.mark.parametrize(
@@ -415,6 +428,14 @@ OPENTELEMETRY = {"body": "paid", "severity_text": "INFO", "resource": {"service.
         ([OPENTELEMETRY], {}, ["shop", "INFO", "paid attributes.n: 7"]),
         (["paid"], {"logger": "shop", "level": "INFO", "time": "2023-05-01"}, ["INFO", "shop", "paid"]),
         (["plain text"], {}, ["token", "plain text"]),
+        ([SYSLOG + "cron[7]: started"], {}, ["web-1", "cron", "started"]),
+        ([f"{SYSLOG}sshd[7]: {SSH}"], {}, ["web-1", "ssh_login", "failure", "root", "192.0.2.7", SSH]),
+        ([SSH_ENTRY], {}, ["web-1", "ssh_login", "failure", "root", "192.0.2.7", SSH]),
+        ([SSH_ENTRY, {**SSH_ENTRY, "_UID": "1000"}], {}, ["web-1", "sshd", "", SSH]),
+        ([f"{SYSLOG}sudo: {SUDO}"], {}, ["web-1", "bo", "root", "success", "/bin/ls", SUDO]),
+        ([AUDITD], {}, ["1700000000.000:7", "SYSCALL", "1000", "/bin/ls", "key: exec"]),
+        ([ACCESS], {}, ["192.0.2.7", "GET", "/a", "404", "user_agent.original: curl"]),
+        (["locked out user=bo tries=3"], {}, ["bo", "3", "locked out user=bo tries=3"]),
         (LOGINS, {}, ["bo", "1", "3", "c", "d", "b", "v: 1 zone: a"]),
         (["text", CLOUDTRAIL, KUBERNETES], {}, ["token", "user.username: mira verb: delete responseStatus.code: 403"]),
         ([KUBERNETES, KUBERNETES, "among others"], {}, ["among others"]),
@@ -427,6 +448,33 @@ def test_the_default_columns_fit_the_source(
     visit(page, q=post_marked(site, payloads, **headers))
     page.wait_for("#rows-state", "Found")
     assert [text.strip() for text in page.texts("#rows tr:first-child :is(.field, .summary)")] == cells
+
+
+def test_text_line_is_verified_and_filtered_by_exact_extracted_value(page: Browser, site: Site) -> None:
+    line = f"{SYSLOG}sshd[7]: {SSH}"
+    query = post_marked(site, [line, line.replace("root", "Root")])
+    visit(page, q=f"{query} user.name:root", clock="event")
+    page.wait_for("#rows-state", "Found 2 records")
+    page.wait_for("#notes", "no year")
+    open_record(page, int(page.texts("#rows .offset")[0]))
+    page.wait_for(".proof-verdict[data-outcome=proved]", "The extracted fields are not verified.")
+    assert page.texts("#record-fields dt") == ["Happened"]
+    page.wait_for("#record-fields", "year assumed")
+    assert page.accessibility_faults() == []
+    activate(page, "Exclude user.name: Root", "#record-extracted")
+    page.wait_for("#rows-state", "Found 1 record,")
+    assert column(page, "user.name") == ["root"]
+
+
+def test_regexes_and_exact_values_are_completed_highlighted_and_narrowed(page: Browser, site: Site) -> None:
+    stream = post_marked(site, [{"user": "(bo", "n": 1}, {"user": "Anna", "n": 2}]).removeprefix("@stream:")
+    visit(page, stream=stream, q='user:/[ ("]bo/ OR user:=*nn?', by="n")
+    page.wait_for("#rows-state", "Found 2 records")
+    assert page.texts("#rows mark") == ["nn"]
+    activate(page, "Include n: 2")
+    page.wait_for("#rows-state", "Found 1 record,")
+    page.find("#query").send_keys(" user:=An", Keys.ARROW_DOWN, Keys.ENTER)
+    assert page.find("#query").get_property("value") == '(user:/[ ("]bo/ OR user:=*nn?) n:="2" user:="Anna" '
 
 
 def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site) -> None:
@@ -450,7 +498,7 @@ def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site
     wait_for_total(page, 1)  # after this, no new hint can move the row
     ActionChains(page.driver).move_to_element(page.find("#rows .field")).perform()
     activate(page, "Include _HOSTNAME: web-1", "#rows")
-    assert page.find("#query").get_property("value") == f'lines id:{json.dumps(mark)} _HOSTNAME:"web-1"'
+    assert page.find("#query").get_property("value") == f'lines id:={json.dumps(mark)} _HOSTNAME:="web-1"'
 
 
 def test_link_preserves_view_across_sign_in(page: Browser, site: Site, sample: list[int]) -> None:

@@ -20,11 +20,11 @@ from selenium.webdriver import Keys
 
 from replicad.client import Client, Encryption
 from replicad.dev import DevCluster
+from replicad.gateway.search_results import record_format
 from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
 from replicad.log.policy import parse_policy
 from replicad.log.public_key import make_verifier
-from replicad.query.event import Event
 from tests.integration.web_ui.odd_payloads import odd_payloads
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.commandline import CommandLine
@@ -352,6 +352,25 @@ def test_fields_that_differ_from_the_payload_are_not_verified(page: Browser, sit
         expect(page, "refused", f'"{name}"')
 
 
+def test_extracted_label_cannot_exempt_a_verifiable_field(page: Browser, site: Site) -> None:
+    payload = '{"amount":100,"message":"user=bo paid=yes"}'
+    offset = site.client.post(payload, headers={"kind": "order"}, write_concern="all").offset
+    wait_for_commit(site.cluster, offset)
+    open_record(page, offset)
+    expect(page, "proved", "The extracted fields are not verified.")
+    assert page.texts("#record-fields dt bdi") == ["amount", "message", "kind"]
+    assert page.texts("#record-extracted dt") == ["message.user", "message.paid"]
+    start = '"extracted_names":['
+    for true, false, name in (
+        *((start, f'{start}"{name}",', name) for name in ("amount", "kind", "@header.kind", "@author")),
+        (f"]],{start}", f'],["@unparsed",["true"]],["amount",["900"]]],{start}"amount",', "amount"),
+        (f'{start}"message.user",', start, "message.user"),
+    ):
+        intercept(page, f"v1/records?from={offset}&", LIE, true, false)
+        open_record(page, offset)
+        expect(page, "refused", f'"{name}"')
+
+
 def test_the_page_accepts_the_true_fields_of_any_payload(page: Browser, site: Site) -> None:
     script = """const { fromBase64 } = await import("./static/bytes.js");
         const { payloadFields } = await import("./static/payload-fields.js");
@@ -365,10 +384,8 @@ def test_the_page_accepts_the_true_fields_of_any_payload(page: Browser, site: Si
           }
         });"""
     template = site.client.receipt(site.client.post("", headers={"a": "1"}).id).record
-    records = []
-    for payload in odd_payloads():
-        fields = Event(template._replace(payload=payload)).fields
-        records.append({"payload": to_base64(payload), "headers": dict(template.headers), "fields": [*fields.items()]})
+    serialize = record_format(None, with_fields=True)
+    records = [json.loads("".join(serialize(template._replace(payload=payload)))) for payload in odd_payloads()]
     assert page.value(f"(async () => {{ {script} }})()", json.dumps(records)) == []
 
 
