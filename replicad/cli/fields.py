@@ -51,8 +51,8 @@ Examples:
 def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
     """List the fields in recent records, with an example value for each.
 
-    A field is a header or a path in a JSON payload. Older records may contain different fields. To list those fields,
-    use a filter that selects the older records.
+    A field is a header, a path in a JSON payload, or a value extracted from a known log format. Older records may
+    contain different fields. To list those fields, use a filter that selects the older records.
     """
     output = Output(session)
     hints = HintPrinter(output, options)
