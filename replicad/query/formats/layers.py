@@ -30,6 +30,7 @@ MAX_LAYERS = 8  # each one may copy the entire payload
 
 _SAMPLE_BYTES = 4096  # enough to recognize the format of an oversized payload
 _SAMPLE_MESSAGES = 16
+_SUDO_PROGRAMS = ("sudo", "sudo-rs", "sudoedit")
 _UNKNOWN_SENDER = Sender()
 _UNTRUSTED_SENDER = Sender(is_journal=True)
 #: The names that identify authentication and audit events: ECS fields, sudo's keys and auditd's record type.
@@ -95,7 +96,7 @@ def _message(line: str, sender: Sender) -> Parsed | None:
         return parsed
     if sender.claimed_program and _authentication(line, sender.claimed_program):
         return Parsed(TEXT, is_complete=False)
-    if sender.program in (*SSHD_PROGRAMS, "sudo", "su"):  # anything else that looks structured is a user's input
+    if sender.program in (*SSHD_PROGRAMS, *_SUDO_PROGRAMS, "su"):  # any other structure is a user's input
         return Parsed(TEXT)
     if parsed := parse_auditd(line):
         is_trusted = not sender.is_journal or sender.program in AUDIT_PROGRAMS
@@ -112,7 +113,7 @@ def _authentication(line: str, program: str) -> Parsed | None:
         return parsed
     if program in SSHD_PROGRAMS:
         return parse_sshd(line)
-    if program in ("sudo", "sudo-rs", "sudoedit"):
+    if program in _SUDO_PROGRAMS:
         return parse_sudo(line)
     return parse_su(line) if program == "su" else None
 
