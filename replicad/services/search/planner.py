@@ -187,11 +187,13 @@ class Planner:
     def _accepted(self, key: str, test: ValueTest) -> Query:
         """Match the records with an indexed value that passes the test."""
         terms = self._terms
-        # A regex is charged for the worst case. Leave half of the budget for long lists of patterns on small fields.
         pattern = test.term_regex()
-        if pattern is not None and terms.budget > self._query.budget / 2:
-            with suppress(TooExpensive):
-                return terms.with_pattern(key, pattern, cost=WALK_COST if test.max_chars is None else 2 * SEEK_COST)
+        with suppress(TooExpensive):
+            if pattern is not None and test.max_chars is not None:  # visits only the spellings of one value
+                return terms.with_pattern(key, pattern, cost=SEEK_COST * max(1 / 4, test.max_chars / 100))
+            # A walk is charged for the worst case. Leave half of the budget for long lists of patterns on small fields.
+            if pattern is not None and terms.budget > self._query.budget / 2:
+                return terms.with_pattern(key, pattern)
         terms.spend(VALUE_COST)
         candidates = [term for term, _ in terms.values(key)]
         # The cost is known only after listing the values, so the last test may overdraw the budget.

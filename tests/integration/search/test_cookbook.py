@@ -78,7 +78,11 @@ class Log(NamedTuple):
         arguments = [*shlex.split(cookbook()[question]), *options]
         prints_rows = "count" in arguments or "--fields" in arguments
         ran = self.command_line.run(*arguments, "--output", "text" if prints_rows else "json")
-        assert (ran.code, ran.err) == (0, "")
+        assert ran.code == 0
+        if question == "Which calls came from the internal network?":  # AWS services appear by name
+            assert "'sourceIPAddress' are not a valid address" in ran.err
+        else:
+            assert ran.err == ""
         if prints_rows:
             return ran.out.replace("\t", " ").splitlines()
         return [name_of(record["text"]) for record in ran.objects]

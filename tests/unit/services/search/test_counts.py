@@ -164,6 +164,14 @@ def test_a_record_with_too_many_pairs_of_values_is_named(log: SearchedLog) -> No
     assert log.count(Filter(query=f"NOT @id:id-{SIZE}"), by=["a", "b"]) == (SIZE, {(0, None, None): SIZE})
 
 
+def test_long_list_of_values_is_counted_without_reading_records(log: SearchedLog) -> None:
+    match = Filter(query=f"user.name:({' OR '.join(f'U{number}' for number in range(250))})")
+    log.count(match)  # the first request reads a record to confirm that the field exists
+    with examined_offsets() as offsets:
+        assert log.count(match)[0] == SIZE
+    assert offsets == []
+
+
 def test_count_by_field_without_values_is_rejected(log: SearchedLog) -> None:
     for by in (["a", "b", "c"], [""], ["@time"], ["x" * 300]):
         with pytest.raises(BadRequest, match="by "):
