@@ -104,12 +104,15 @@ def new_test(random: Random, field: str, samples: list[str]) -> Query:
     end = sample[-random.randint(1, 3) :]
     tests = [
         Query("*", "true"),
-        Query(quoted(sample), f"value = {sql_text(sample)}"),
-        Query(f"({quoted(sample)} OR {quoted(other)})", f"value in ({sql_text(sample)}, {sql_text(other)})"),
+        Query(f"={quoted(sample)}", f"value = {sql_text(sample)}"),
+        Query(
+            f"({quoted(sample)} OR {quoted(other)})",
+            f"lower(value) in (lower({sql_text(sample)}), lower({sql_text(other)}))",
+        ),
     ]
     if sample:  # no sample has a wildcard of LIKE
         for pieces in ([start, ""], ["", end], ["", end, ""], [start, end]):
-            tests.append(Query("*".join(map(escaped, pieces)), f"value like {sql_text('%'.join(pieces))}"))
+            tests.append(Query("*".join(map(escaped, pieces)), f"value ilike {sql_text('%'.join(pieces))}"))
     return random.choice(tests)
 
 
