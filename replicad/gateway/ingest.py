@@ -15,7 +15,6 @@ import asyncio
 import math
 import time
 from contextlib import closing
-from functools import partial
 
 from aiohttp import web
 
@@ -45,10 +44,10 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.gateway.sources import BATCH, FILE, JOURNAL, KUBERNETES, OTLP, Source
+from replicad.gateway.sources import BATCH, FILE, KUBERNETES, OTLP, Source
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
-from replicad.gateway.sources.otlp import FORMATS, parse_logs
+from replicad.gateway.sources.otlp import FORMATS
 from replicad.gateway.sources.routing import Routing
 from replicad.gateway.sources.stream import Parser, Stream
 from replicad.log.streams import Streams
@@ -170,12 +169,10 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
         if request.content_type == "multipart/form-data":
             raise UnsupportedEncoding("form uploads are not supported; send the raw file with curl --data-binary @FILE")
         return requests.batch_parser(request)
+    if source is OTLP:
+        return requests.otlp_parser(request)
     requests.only_stream(request)
-    if source is JOURNAL:
-        return parse_journal
-    if request.content_type not in FORMATS:
-        raise UnsupportedEncoding(f"Content-Type is {request.content_type[:32]!r}; send {' or '.join(FORMATS)}")
-    return partial(parse_logs, encoding=FORMATS[request.content_type])
+    return parse_journal
 
 
 def error_for_sender(error: ServiceError) -> ServiceError:

@@ -111,6 +111,7 @@ paths:
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:/"}}
           example: ["user:/user/name"]
         - {name: each, in: query, description: A pointer to the array of entries., schema: {type: string, pattern: "^(/|$)"}}
+        - $ref: "#/components/parameters/unwrap"
         - name: file
           in: query
           description: >-
@@ -149,6 +150,7 @@ paths:
       description: The OTLP/HTTP logs endpoint. Requires the `writer` role.
       parameters:
         - $ref: "#/components/parameters/post_stream"
+        - $ref: "#/components/parameters/unwrap"
       requestBody:
         description: An ExportLogsServiceRequest of at most 16 MiB. It may be compressed with gzip, deflate or zstd.
         content:
@@ -620,6 +622,11 @@ components:
         streams that the token can access; requesting any other returns 403. A single stream name is also prepended to
         `id`.
       schema: {type: array, maxItems: 32, items: {type: string, pattern: "^[a-z0-9._-]{1,64}([.][*])?$"}}
+    unwrap:
+      name: unwrap
+      in: query
+      description: A pointer to a string in each entry, such as /message, to store instead of the entire entry.
+      schema: {type: string, pattern: "^/"}
     post_stream:
       name: stream
       in: query
@@ -750,7 +757,7 @@ components:
                 properties:
                   entry: {type: integer, description: The entry's 1-based position in the body.}
                   id: {type: string, description: The ID of the entry's first record.}
-                  reason: {type: string, enum: [binary, not_json, no_array, no_id, no_stream, too_large]}
+                  reason: {type: string, enum: [binary, not_json, no_array, no_id, no_stream, no_string, too_large]}
                   detail: {type: string, description: The cause and the remedy.}
     Refused:
       description: >-

@@ -32,9 +32,12 @@ from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
 from replicad.gateway.logins import LOGIN_REQUIRED
+from replicad.gateway.problems import UnsupportedEncoding
 from replicad.gateway.sources.batch import Selection, parse_batch
 from replicad.gateway.sources.entry import OWN_HEADERS, key_of, short_text, without_tokens
+from replicad.gateway.sources.envelopes import parse_unwrapped
 from replicad.gateway.sources.json_stream import Pointer, parse_pointer
+from replicad.gateway.sources.otlp import FORMATS, parse_logs
 from replicad.gateway.sources.routing import UNASSIGNED, Routing
 from replicad.gateway.sources.stream import Parser
 from replicad.log.limits import MAX_INT64
@@ -227,7 +230,7 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
 
 def batch_parser(request: web.BaseRequest) -> Parser:
     """Return the parser for a batch request or file upload."""
-    selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix")
+    selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap")
     options = selectors.options
     selection = Selection(
         key=[_pointer("id", text) for text in selectors.ids],
@@ -241,7 +244,22 @@ def batch_parser(request: web.BaseRequest) -> Parser:
         )
     if "\ufffd" in options.get("file", ""):  # U+FFFD replaces invalid bytes, so distinct names could collide
         raise BadRequest("the file name is not UTF-8; rename the file")
-    return partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
+    parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
+    return _with_unwrapping(parse, options)
+
+
+def otlp_parser(request: web.BaseRequest) -> Parser:
+    """Return the parser for an OTLP logs request."""
+    options, _ = _options(request.query.items(), ("stream", "unwrap"))
+    if request.content_type not in FORMATS:
+        raise UnsupportedEncoding(f"Content-Type is {request.content_type[:32]!r}; send {' or '.join(FORMATS)}")
+    return _with_unwrapping(partial(parse_logs, encoding=FORMATS[request.content_type]), options)
+
+
+def _with_unwrapping(parse: Parser, options: Mapping[str, str]) -> Parser:
+    if "unwrap" not in options:
+        return parse
+    return partial(parse_unwrapped, parse=parse, pointer=_pointer("unwrap", options["unwrap"]))
 
 
 def batch_routing(request: web.BaseRequest) -> Routing:

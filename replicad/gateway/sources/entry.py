@@ -47,6 +47,7 @@ class Flaw(StrEnum):
     NO_ARRAY = "no_array"
     NO_ID = "no_id"
     NO_STREAM = "no_stream"
+    NO_STRING = "no_string"
     TOO_LARGE = "too_large"
     UNDECODED = "undecoded"
 
@@ -59,6 +60,7 @@ class Flaw(StrEnum):
             Flaw.NO_ARRAY: "no array at each=; fix that pointer",
             Flaw.NO_ID: "an identifying value is missing; check the event and the id= pointers",
             Flaw.NO_STREAM: "stream_from= must select exactly one permitted stream; check the event and the pointer",
+            Flaw.NO_STRING: "no string at unwrap=; check the event and that pointer",
             Flaw.TOO_LARGE: "fragment of a line that is too long; check the file",
             Flaw.UNDECODED: "the log record is invalid or too complex; see its `undecoded` field",
         }[self]
