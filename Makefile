@@ -108,7 +108,8 @@ test-deb: $(READY) deb  ## test the Debian packages on one host with Debian 12; 
 test-programs:  ## install the external programs that optional tests require; needs root on Debian
 	scripts/apt_install.sh curl jq nginx-light faketime prometheus chromium chromium-driver fonts-dejavu-core \
 	    golang-go golang-google-grpc-dev golang-github-golang-protobuf-1-5-dev protoc-gen-go protoc-gen-go-grpc \
-	    golang-golang-x-mod-dev
+	    golang-golang-x-mod-dev openssh-server openssh-client sudo systemd iproute2 procps
+	scripts/unpack_rsyslog.sh
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
 test-release: test-programs  ## run the next ten targets, which cover everything that CI omits; needs root

@@ -9,11 +9,7 @@ to=$PWD/build/shippers
 
 scripts/apt_install.sh systemd systemd-journal-remote syslog-ng-core syslog-ng-mod-http openssl curl jq
 mkdir -p "$to"
-# rsyslog conflicts with syslog-ng, so install only its libraries and unpack rsyslog itself.
-scripts/apt_install.sh libestr0 libfastjson4 liblognorm5
-if [ ! -x "$to/rsyslog/usr/sbin/rsyslogd" ]; then
-    (cd "$to" && apt-get download -qq rsyslog && dpkg-deb --extract rsyslog_*.deb rsyslog && rm rsyslog_*.deb)
-fi
+scripts/unpack_rsyslog.sh
 [ -d "$to/python" ] || "${PYTHON:-python3}" -m venv "$to/python"
 "$to/python/bin/pip" install -qq opentelemetry-sdk==1.46.2 opentelemetry-exporter-otlp-proto-http==1.46.1
 command -v npm >/dev/null || scripts/apt_install.sh npm

@@ -17,10 +17,15 @@ _SU_MESSAGES = (
     re.compile(r"(?P<failed>FAILED SU )?\(to (?P<target>[^\s)]++)\) (?P<user>\S*+) on \S++"),  # util-linux
     re.compile(r"(?:(?P<failed>FAILED)|Successful) su for (?P<target>\S++) by (?P<user>\S++)"),  # shadow
 )
+#: A setuid program takes its syslog tag from argv[0]. By starting it as "su: TEXT", a user can put any text in front of
+#: the real message.
+_DISPLACED_MESSAGE = re.compile(r": (?:pam_\w++\(|(?:FAILED SU )?\(to )")
 
 
 def parse_pam(text: str, *, program: str) -> Parsed | None:
     """Return the fields of a PAM module's message, or None if the text is not from PAM."""
+    if program in ("su", "passwd") and _DISPLACED_MESSAGE.search(text):
+        return Parsed("pam", is_complete=False)
     if module := _MODULE.match(text):
         service = module["service"]
         text = text[module.end() :]

@@ -6,11 +6,13 @@ import re
 
 from replicad.query.formats.parsed import Parsed, fields_from
 
-_START = re.compile(r"(?P<user>[^:\n]{1,256}) : ++(?:(?P<continued>\(command continued\))|(?P<reason>[^=;]++); )?")
 _KEYS = ("HOST", "TTY", "CHROOT", "PWD", "USER", "GROUP", "TSID", "ENV")  # in the order in which sudo writes them
-_DETAILS = re.compile(
-    "".join(rf"(?:{key}=(?P<{key}>(?>.*?(?= ; ))) ; )?" for key in _KEYS) + "COMMAND=(?P<COMMAND>.*+)"
+_VALUE = rf"(?>.*?(?= ; (?:{'|'.join(_KEYS)}|COMMAND)=))"
+#: The reason for a rejection can contain the user's input, as in "unknown user a=b".
+_START = re.compile(
+    rf"(?P<user>[^:\n]{{1,256}}) : ++(?:(?P<continued>\(command continued\))|(?![A-Z_]++=)(?P<reason>{_VALUE}) ; )?"
 )
+_DETAILS = re.compile("".join(rf"(?:{key}=(?P<{key}>{_VALUE}) ; )?" for key in _KEYS) + "COMMAND=(?P<COMMAND>.*+)")
 
 
 def parse_sudo(text: str) -> Parsed | None:
@@ -23,7 +25,7 @@ def parse_sudo(text: str) -> Parsed | None:
         return Parsed("sudo", standard=fields, is_complete=False)
     if not text.startswith(tuple(f"{key}=" for key in _KEYS), start.end()):
         return Parsed("sudo", standard=fields, is_complete="COMMAND=" not in text)
-    reason = start["reason"] and start["reason"].rstrip()
+    reason = start["reason"]
     outcome = "failure" if reason else "success"
     fields |= fields_from({"event.action": "sudo", "event.outcome": outcome, "event.reason": reason})
     details = _DETAILS.fullmatch(text, start.end())
