@@ -1,4 +1,7 @@
 ---
+- name: Query authentication events
+  ansible.builtin.import_playbook: authentication.yml
+
 - name: Check idempotence and replace a token
   hosts: replicad_journals
   gather_facts: false
