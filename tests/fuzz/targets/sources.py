@@ -11,6 +11,7 @@ from unittest.mock import patch
 from replicad.errors import BadRequest
 from replicad.gateway.compression import STEP_BYTES
 from replicad.gateway.sources.entry import Entry, SenderIdentity, messages_of
+from replicad.gateway.sources.envelopes import parse_unwrapped
 from replicad.gateway.sources.framing import Framer
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
@@ -83,6 +84,13 @@ def _target(name: str, parser: Parser, covers: str, seeds: str, *, refuses: bool
 
 TARGETS = (
     _target("batch", partial(BATCH, array_pointer=("items",)), "batch.parse_batch", "[ks]*.json*", refuses=False),
+    _target(
+        "unwrap",
+        partial(parse_unwrapped, parse=BATCH, pointer=("message",)),
+        "envelopes.parse_unwrapped",
+        "syslog-ng.jsonl",
+        refuses=False,
+    ),
     Target(
         "sources.framing",
         lambda data: check_nothing_lost(b"first\n" + data),
