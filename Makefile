@@ -35,7 +35,7 @@ DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
-RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-runtime test-hosts test-containers test-dist test-molecule
+RELEASE_TESTS := test-portability test-thorough test-fuzz test-faults test-sources test-archive test-runtime test-hosts test-containers test-dist test-molecule
 # Package tests that run on systemd hosts, and the subset that needs only one host.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py

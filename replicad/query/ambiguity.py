@@ -73,6 +73,8 @@ def check_token(token: Token, previous: Token | None, query: str) -> None:
         return
     if token.source.startswith("/") and r"\\/" in token.source:  # pySigma writes this for a rule's own \/
         raise ambiguous(token, r"\\/ ends a regular expression; write \/ for a slash inside it")
+    if re.fullmatch(r"/[^/]+/i", token.source):
+        raise ambiguous(token, f"flags go inside a regular expression; write /(?i){excerpt(token.source[1:-1])}")
     _check_escapes(token)
     if token.kind in ("TEXT", "FIELD"):
         if previous is None or previous.kind not in ("FIELD", "EXACT"):

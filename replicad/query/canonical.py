@@ -32,7 +32,7 @@ _SPECIAL_IN_NAME = re.compile(r"^[0-9/.-]|[^\w@./-]")
 _SPECIAL_IN_QUOTES = re.compile(r'["\\*]')
 _SPECIAL_IN_PIECE = re.compile(r"[^\w@./:-]")
 #: Characters that would make a pattern look like a negation, regular expression, range or URL.
-_SPECIAL_IN_PATTERN = re.compile(r"^[.:-]|^/(?![^/]+/.)|(?<=\.)\.")
+_SPECIAL_IN_PATTERN = re.compile(r"^[.:-]|^/(?![^/]+/.)|^/(?=[^/]+/i\Z|(?s:.*)\\\\/)|(?<=\.)\.")
 _SPECIAL_WITHOUT_FIELD = re.compile(r"(?<!^\\):|(?<=\w)\.(?=\*.)")
 _IPV6_GROUP = re.compile(r"[0-9A-Fa-f]{1,4}")
 

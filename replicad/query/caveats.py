@@ -27,6 +27,7 @@ from replicad.query.conditions import (
     required_parts,
 )
 from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, is_builtin_field, shared_parents
+from replicad.query.formats.headers import REPEATED
 from replicad.query.formats.layers import MESSAGE_PREFIXES
 from replicad.query.preconditions import kind_of, need_of_value
 from replicad.query.tokens import excerpt
@@ -39,6 +40,9 @@ _PLACEHOLDERS = ("", "-", "?")  # these mean that there is no value
 _YEAR_HINT = HintCode.ASSUMED_YEAR.hint(
     "some timestamps have no year, so the latest possible year was assumed, and UTC unless they state a zone; to find"
     f" them, search for {ASSUMED_YEAR}:*"
+)
+_REPEATED_HINT = HintCode.REPEATED_MESSAGES.hint(
+    f"some matches stand for several repeated messages but count only once; their number is in {REPEATED}"
 )
 
 
@@ -65,6 +69,9 @@ def caveats_of(condition: Condition, *, by: Sequence[str], uses_event_time: bool
     if uses_event_time:
         others = _parts_without(condition, partial(_is_under, EVENT_TIME))
         caveats.append(Caveat(_YEAR_HINT, all_of([need_of_value(ASSUMED_YEAR), *others])))
+    names = {*by, *map(_field_of, leaves_of(condition))}
+    if any(map(_is_payload_field, names)) and REPEATED not in names:
+        caveats.append(Caveat(_REPEATED_HINT, all_of([need_of_value(REPEATED), condition])))
     return tuple(caveats)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from replicad.errors import BadRequest
 from replicad.query.event import Event
 from replicad.query.regexes import compile_regex
@@ -12,11 +14,16 @@ MAX_EXTRACT_CHARS = 1024
 MAX_GROUPS = 32  # matching time grows with the number of groups
 MAX_EXTRACTED_BYTES = 1 << 20  # per record; nested groups could otherwise multiply the size of a response
 
+_GROUP_NAME = re.compile(r"\(\?P?<([^<>]++)>")
+
 
 def group_names(extract: str) -> set[str]:
-    """Return the fields that the expression defines, which are none if it is empty. Raises BadRequest."""
-    if not extract:
-        return set()
+    """Return a superset of the fields that the expression defines, without compiling it."""
+    return set(_GROUP_NAME.findall(extract, 0, MAX_EXTRACT_CHARS))
+
+
+def check_extract(extract: str) -> None:
+    """Compile and validate the expression. Raises BadRequest."""
     if len(extract) > MAX_EXTRACT_CHARS:
         raise BadRequest(f"extract has more than {MAX_EXTRACT_CHARS} characters; shorten the regular expression")
     try:
@@ -32,9 +39,8 @@ def group_names(extract: str) -> set[str]:
     if not names:
         raise BadRequest("extract has no named group; name the part to extract, as in rip=(?P<client>[0-9.]+)")
     for name in names:  # RE2 would silently ignore all but the first
-        if extract.count(f"(?P<{name}>") + extract.count(f"(?<{name}>") > 1:
+        if _GROUP_NAME.findall(extract).count(name) > 1:
             raise BadRequest(f"extract uses the group name {excerpt(name)!r} twice; give each group its own name")
-    return names
 
 
 def with_extracted(event: Event, extract: str) -> Record:

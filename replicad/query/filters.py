@@ -168,7 +168,8 @@ def _is_about_system_records(leaf: Leaf) -> bool:
         case HasId(record_id):
             return record_id.startswith(RESERVED_ID_PREFIX)
         case HasValue(field, test) if field == STREAM:
-            return test.accepts(SYSTEM_STREAM)
+            # A node must not compile a regex; see replicad.query.regexes.
+            return SYSTEM_STREAM in test.text if isinstance(test, MatchesRegex) else test.accepts(SYSTEM_STREAM)
         case HasValue(field, test) if field in (ID, AUTHOR):
             prefix = RESERVED_ID_PREFIX if field == ID else _NODE_PREFIX
             return _targets_prefix(test, prefix)

@@ -14,7 +14,7 @@ from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from replicad.query.ambiguity import check_field, check_field_name, check_word, check_words_after_value, misplaced_minus
-from replicad.query.conditions import Condition, Not, Or, all_of
+from replicad.query.conditions import Condition, HasText, HasValue, Not, Or, all_of
 from replicad.query.event import FLAGS, TIME_FIELDS
 from replicad.query.grammar import Node, syntax_tree
 from replicad.query.ranges import range_condition
@@ -28,7 +28,9 @@ from replicad.query.terms import (
     text_condition,
     value_condition,
 )
+from replicad.query.text import Regex
 from replicad.query.tokens import EXISTS, Token, excerpt, invalid_query
+from replicad.query.values import MatchesRegex
 from replicad.wire.hints import Hint
 
 MAX_QUERY_CHARS = 4096  # bounds parsing time
@@ -39,10 +41,13 @@ MAX_LEVELS = 16  # bounds nesting, because tree traversal is recursive
 class _Parsed(NamedTuple):
     condition: Condition
     hints: tuple[Hint, ...]
+    regexes: tuple[tuple[int, str], ...]
 
 
 def parse_query(query: str) -> Condition:
     """Compile a query into a condition tree. Thread-safe.
+
+    Before evaluating the tree, pass :func:`query_regexes` to :func:`replicad.query.regexes.check_regexes`.
 
     Raises:
         BadRequest: The query is invalid. The variant is INVALID_QUERY, and ``offset`` is the zero-based character
@@ -56,13 +61,18 @@ def query_hints(query: str) -> tuple[Hint, ...]:
     return _parsed(query).hints
 
 
+def query_regexes(query: str) -> tuple[tuple[int, str], ...]:
+    """Return the position and text of each regex that the query uses. Raises BadRequest."""
+    return _parsed(query).regexes
+
+
 @lru_cache(maxsize=64)  # the request for each page repeats the query
 def _parsed(query: str) -> _Parsed:
     if len(query) > MAX_QUERY_CHARS:
         raise invalid_query(MAX_QUERY_CHARS, f"the query has more than {MAX_QUERY_CHARS} characters; split the query")
     walk = _Walk()
     condition = walk.alternatives(syntax_tree(query), field=None, level=0)
-    return _Parsed(condition, tuple(dict.fromkeys(walk.hints)))
+    return _Parsed(condition, tuple(dict.fromkeys(walk.hints)), tuple(walk.regexes))
 
 
 class _Walk:
@@ -71,7 +81,7 @@ class _Walk:
     def __init__(self) -> None:
         self.hints: list[Hint] = []
         self._leaves = 0
-        self._regexes = 0
+        self.regexes: list[tuple[int, str]] = []
         self._negations = 0  # the number of negations enclosing the current node
 
     def alternatives(self, node: Node, field: Token | None, level: int) -> Condition:
@@ -118,14 +128,15 @@ class _Walk:
         self._leaves += 1
         if self._leaves > MAX_CONDITIONS:
             raise invalid_query(token.start, f"the query has more than {MAX_CONDITIONS} conditions; split the query")
-        if node.rule == "regex" or node.tokens[-1].has_single_wildcard:
-            self._regexes += 1
-        if self._regexes > MAX_REGEXES:
+        leaf = _leaf(node, field)
+        if isinstance(leaf, HasText | HasValue) and isinstance(leaf.test, Regex | MatchesRegex):
+            self.regexes.append((token.start, leaf.test.regex))
+        if len(self.regexes) > MAX_REGEXES:
             problem = f"the query has more than {MAX_REGEXES} regular expressions and patterns with ?; split the query"
             raise invalid_query(token.start, problem)
         if field and (hint := quoted_value_hint(token, prefix=field.source)):
             self.hints.append(hint)
-        return _leaf(node, field)
+        return leaf
 
 
 def _next_level(level: int, token: Token) -> int:

@@ -1,14 +1,21 @@
-"""Compile user-supplied regular expressions with RE2, which matches in linear time and bounded memory."""
+"""Compile user-supplied regular expressions with RE2, which matches in linear time and bounded memory.
+
+Compiling holds the GIL and can take seconds, which would delay a node's heartbeats. Parsing a query therefore compiles
+nothing, and a node calls :func:`check_regexes` in a search process.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any
 
 from replicad.query.case import case_variants
+from replicad.query.scanning import end_step
+from replicad.query.tokens import excerpt, invalid_query
 
 MAX_REGEXES = 32  # per query
-MAX_REGEX_BYTES = 1 << 20  # for the compiled program and its DFA cache
+MAX_REGEX_BYTES = 512 << 10  # for the compiled program and its DFA cache
 
 
 @lru_cache(maxsize=MAX_REGEXES + 1)  # one query and its ``extract`` expression
@@ -25,6 +32,17 @@ def compile_regex(pattern: str) -> Any:
     except re2.error as exc:
         [reason] = exc.args
         raise ValueError(reason.decode(errors="replace") if isinstance(reason, bytes) else reason) from exc
+
+
+def check_regexes(regexes: Iterable[tuple[int, str]]) -> None:
+    """Compile a query's regexes, which are given with their positions. Raises BadRequest."""
+    for position, regex in regexes:
+        end_step()
+        try:
+            compile_regex(regex)
+        except ValueError as exc:
+            remedy = "use RE2 syntax, which has no lookaround or backreferences, or put literal text in quotes"
+            raise invalid_query(position, f"invalid regular expression ({excerpt(str(exc))}); {remedy}") from exc
 
 
 def escape(text: str, *, ignores_case: bool = False) -> str:

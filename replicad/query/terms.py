@@ -14,7 +14,7 @@ from replicad.query.case import has_case
 from replicad.query.conditions import EVERYTHING, Condition, HasField, HasId, HasText, HasValue
 from replicad.query.event import AUTHOR, EVENT_TIME, FLAGS, ID, STREAM, TIME, TIME_FIELDS, UNDATED, is_builtin_field
 from replicad.query.ranges import at_time
-from replicad.query.regexes import compile_regex, escape
+from replicad.query.regexes import escape
 from replicad.query.text import Regex, pattern_test, quoted_test
 from replicad.query.times import is_date, time_ns
 from replicad.query.tokens import ESCAPE, Token, excerpt, invalid_query
@@ -53,7 +53,7 @@ def _text_with_single_wildcard(term: Token) -> Condition:
     regex = _pattern_regex(term, lambda text: escape(fold_text(text).decode()))
     if len(term.pieces) == 1:  # without *, the pattern stands for whole words
         regex = (_WORD_START if term.text[0].isalnum() or term.masked[0] == "?" else "") + regex + _WORD_END
-    return HasText(Regex(term.source, _checked_regex(f"(?s){regex}", term), is_folded=True))
+    return HasText(Regex(term.source, f"(?s){regex}", is_folded=True))
 
 
 def _pattern_regex(term: Token, escape_text: Callable[[str], str]) -> str:
@@ -61,20 +61,11 @@ def _pattern_regex(term: Token, escape_text: Callable[[str], str]) -> str:
     return "".join(_WILDCARDS.get(part) or escape_text(ESCAPE.sub(r"\1", part)) for part in parts)
 
 
-def _checked_regex(regex: str, token: Token) -> str:
-    try:
-        compile_regex(regex)
-    except ValueError as exc:
-        remedy = "use RE2 syntax, which has no lookaround or backreferences, or put literal text in quotes"
-        raise invalid_query(token.start, f"invalid regular expression ({excerpt(str(exc))}); {remedy}") from exc
-    return regex
-
-
 def regex_condition(field: str | None, token: Token) -> Condition:
     """Return the condition for a REGEX token, which applies to the payload if there is no field. Raises BadRequest."""
     if field in TIME_FIELDS:
         raise invalid_query(token.start, f"{field} is not text; use a range such as {field}:>=2026-12-01")
-    regex = _checked_regex(token.source[1:-1], token)
+    regex = token.source[1:-1]
     return HasText(Regex(token.source, regex)) if field is None else HasValue(field, MatchesRegex(token.source, regex))
 
 
@@ -113,7 +104,7 @@ def _string_test(term: Token, *, is_exact: bool, ignores_case: bool) -> ValueTes
     if term.has_single_wildcard:
         regex = _pattern_regex(term, partial(escape, ignores_case=ignores_case))
         text = f"={term.source}" if is_exact else term.source
-        return MatchesRegex(text, _checked_regex(rf"(?s)\A{regex}\z", term))
+        return MatchesRegex(text, rf"(?s)\A{regex}\z")
     if len(term.pieces) > 1:
         return Pattern(term.pieces, ignores_case)
     return EqualsIgnoringCase(term.text) if ignores_case else Equals(term.text)

@@ -38,6 +38,7 @@ class HintCode(StrEnum):
     LITERAL_OPERATOR = "literal_operator"
     OUTSIDE_STREAMS = "outside_streams"
     QUOTED_VALUE = "quoted_value"
+    REPEATED_MESSAGES = "repeated_messages"
     UNREADABLE_VALUES = "unreadable_values"
     WRONG_TYPE = "wrong_type"
 
@@ -64,7 +65,13 @@ class HintCode(StrEnum):
 
 
 #: These hints describe the records in one response's offset range, so a later response cannot refute them.
-CAVEAT_CODES = (HintCode.ARRAY_ELEMENTS, HintCode.ASSUMED_YEAR, HintCode.FIELD_IN_ENVELOPE, HintCode.UNREADABLE_VALUES)
+CAVEAT_CODES = (
+    HintCode.ARRAY_ELEMENTS,
+    HintCode.ASSUMED_YEAR,
+    HintCode.FIELD_IN_ENVELOPE,
+    HintCode.REPEATED_MESSAGES,
+    HintCode.UNREADABLE_VALUES,
+)
 
 
 def hints_in(message: pb.Explanation) -> list[Hint]:

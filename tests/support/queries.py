@@ -11,7 +11,8 @@ from replicad.log.limits import MAX_INT64
 from replicad.query.canonical import canonical_query
 from replicad.query.conditions import And, Condition, During, Not, Or, all_of
 from replicad.query.event import Event
-from replicad.query.parser import parse_query
+from replicad.query.parser import parse_query, query_regexes
+from replicad.query.regexes import check_regexes
 from replicad.wire.records import Record
 
 NOON_MS = 1_796_126_400_000  # 2026-12-01T12:00:00Z
@@ -27,6 +28,7 @@ def checked_parse(query: str) -> Condition:
     """Parse a query and check its canonical form. If the query is invalid, check and re-raise the BadRequest."""
     try:
         condition = parse_query(query)
+        check_regexes(query_regexes(query))
     except BadRequest as error:
         _check_error(error, query)
         raise

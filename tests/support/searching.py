@@ -25,7 +25,7 @@ from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader
 from replicad.services.search import execution, lookup, writer
-from replicad.services.search.answers import Answers, question_of
+from replicad.services.search.answers import Answers
 from replicad.services.search.builder import IndexBuilder
 from replicad.services.search.execution import SearchLimits
 from replicad.services.search.index import SearchIndex
@@ -173,10 +173,10 @@ class SearchedLog:
     def pages(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None) -> list[tuple[ResponseT, int]]:
         """Return each response along with the offset at which the next page starts."""
         answers = self.answers
-        question = question_of(request, self.principal)
         pages: list[tuple[ResponseT, int]] = []
 
         async def fetch_pages(remaining: range) -> None:
+            question = await answers.question(request, self.principal, Quota(1).share("reader"))
             while remaining:
                 response = kind()
                 before = remaining

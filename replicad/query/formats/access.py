@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from urllib.parse import unquote
 
 from replicad.query.escapes import decode_backslashes
 from replicad.query.formats.parsed import IN_QUOTES, Parsed, fields_from, source_fields
@@ -20,8 +21,10 @@ _LINE = re.compile(
     """,
     re.ASCII | re.VERBOSE,
 )
-_START = re.compile(r"[\w.:%-]++ - \S++ \[\d\d/\w{3}/\d{4}:", re.ASCII)
-_REQUEST = re.compile(r"([A-Za-z_-]++) (.+?)(?: HTTP/(\d(?:\.\d)?))?", re.ASCII)
+#: A custom or truncated line. The position of the client's address is unknown, so it gets no fields.
+_START = re.compile(r'[^"=\[]{1,1024}+\[\d\d/\w{3}/\d{4}:[^\]]{8,24}\] "', re.ASCII)
+_REQUEST = re.compile(r"([A-Za-z_-]++) ++(.+?)(?: HTTP/(\d(?:\.\d)?))?", re.ASCII)
+_URL = re.compile(r"(?:[A-Za-z]++://[^/?#]*+)?(?P<path>[^?#]*+)(?:\?(?P<query>[^#]++))?")
 
 
 def parse_access(line: str) -> Parsed | None:
@@ -37,15 +40,16 @@ def parse_access(line: str) -> Parsed | None:
         "http.request.referrer": match["referrer"],
         "user_agent.original": match["agent"],
     }
-    if request := _REQUEST.fullmatch(match["request"]):  # scanners also send data that is not HTTP
+    if request := _REQUEST.fullmatch(match["request"].rstrip(" ")):  # scanners also send data that is not HTTP
         method, url, version = request.groups()
-        path, _, query = url.partition("?")
         values["http.request.method"] = method
         values["http.version"] = version
-        values["url.original"] = url
-        values["url.path"] = path
-        values["url.query"] = query or None
-    decoded = {name: decode_backslashes(value) for name, value in values.items() if value is not None}
+        values["url.original"] = url.rstrip(" ")
+    decoded: dict[str, str | None] = {name: value and decode_backslashes(value) for name, value in values.items()}
+    if (original := decoded.get("url.original")) and (parts := _URL.match(original)):
+        # A client must not be able to hide a request for /admin by asking for http://host/%61dmin.
+        decoded["url.path"] = unquote(parts["path"]) or "/"
+        decoded["url.query"] = parts["query"]
     fields = source_fields(match["client"]) | fields_from(decoded, absent="-")
     has_unreadable_agent = match["agent"] is None and (match["extra"] or "").startswith(' "')
     return Parsed("access", standard=fields, timestamp=match["time"], is_complete=not has_unreadable_agent)

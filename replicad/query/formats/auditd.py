@@ -61,6 +61,8 @@ def _record(body: str, *, record_type: str) -> Parsed:
         for name, values in fields.items():
             if parsed.standard.setdefault(name, values) != values:
                 parsed.standard[f"msg.{name}"] = values
+    if any(name.endswith("]") for name in parsed.standard):  # a long argument is split into a1[0], a1[1] and so on
+        parsed.is_complete = False
     if rule_keys := parsed.standard.get("key"):
         parsed.standard["key"] = tuple(dict.fromkeys(rule_keys[0].split(_RULE_KEY_SEPARATOR, MAX_FIELDS)))
     return parsed

@@ -9,11 +9,13 @@ from replicad.query.formats.parsed import IN_QUOTES, TEXT, Parsed, fields_from, 
 from replicad.query.times import MONTH
 
 PROGRAM = "process.name"
+REPEATED = "log.syslog.repeated"
 
 _CLOCK = r"\d\d:\d\d:\d\d(?>[.,]\d{1,9}|)"
 _OFFSET = r"[+-]\d\d(?>:?\d\d|)"
 _ISO_TIME = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?>Z|{_OFFSET}|)"
 _BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?>[ ](?:19|20)\d\d(?=[ \]])|)"
+_SPACED_TIME = rf"\d{{4}}-\d\d-\d\d[ ]{_CLOCK}(?>{_OFFSET}|[ ]UTC|)"
 _LEVEL = r"(?i:trace|debug|info|notice|warn|warning|error|fatal|critical)"
 
 _CRI = re.compile(rf"({_ISO_TIME}) (stdout|stderr) ([FP])(?: |\Z)", re.ASCII)
@@ -31,16 +33,18 @@ _SD_TOKEN = re.compile(rf'\[({_SD_NAME})| ({_SD_NAME})="({IN_QUOTES})"', re.ASCI
 _SD_ESCAPE = re.compile(r'\\(["\\\]])')
 _RFC_3164 = re.compile(
     rf"""
-    (?: <(?P<priority>\d{{1,3}})> )?
-    (?P<time> {_BSD_TIME} | (?P<iso>{_ISO_TIME}) ) [ ] (?!{_LEVEL}[ :])
+    (?: <(?P<priority>\d{{1,3}})> | (?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[ ](?=\d) )?  # journalctl can add the weekday
+    (?P<time> {_BSD_TIME} | (?P<iso>{_ISO_TIME}) | {_SPACED_TIME} (?=[ ]\S++[ ][\w/.-]++\[\d++\]:) )
+    [ ]++ (?!{_LEVEL}[ :])
     (?: (?P<host> [\w.:-]++ ) (?<!:) [ ]++ )?  # absent in messages sent to the local socket
+    (?: <? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ] )?  # added by BusyBox and BSD
     (?: (?=(?P<cef>CEF:)) | (?P<program> [^\s\[\]:="{{]++ ) (?: \[ (?P<pid>\d++) \] )? : (?:[ ]|\Z) )?
     """,
     re.ASCII | re.VERBOSE,
 )
-_REPEATED = re.compile(r" ?message repeated (\d{1,9}) times: \[ ?(.*)\]", re.ASCII | re.DOTALL)  # written by rsyslog
-#: A zone abbreviation is included in the timestamp, which then fails to parse instead of being mistaken for UTC.
-_ZONE_NAME = r"UTC|GMT|(?!POST|HOST|TEST|LIST|REST)[A-Z]{1,2}[SD]T|[CEMW]ET|[CEW]AT|MSK|HKT|SGT|PKT|BRT|WIB"
+_REPETITION = re.compile(r" ?message repeated (\d{1,9}) times: \[ ?(.*)\]", re.ASCII | re.DOTALL)  # written by rsyslog
+#: A zone abbreviation or AM/PM is included in the timestamp, which then fails to parse instead of being misread.
+_ZONE_NAME = r"UTC|GMT|(?!POST|HOST|TEST|LIST|REST)[A-Z]{1,2}[SD]T|[CEMW]ET|[CEW]AT|MSK|HKT|SGT|PKT|BRT|WIB|[AP]M"
 _TIMESTAMP = re.compile(
     rf"""
     \[? (?P<time>
@@ -84,8 +88,8 @@ def _syslog(header: re.Match[str]) -> Parsed:
         values["log.syslog.facility.code"] = str(facility)
         values["log.syslog.severity.code"] = str(severity)
     body = header.string[header.end() :]
-    if repeated := _REPEATED.fullmatch(body):
-        values["log.syslog.repeated"] = repeated[1]
+    if repeated := _REPETITION.fullmatch(body):
+        values[REPEATED] = repeated[1]
         body = repeated[2]
     return Parsed("syslog", standard=fields_from(values, absent="-"), timestamp=header["time"], body=body)
 

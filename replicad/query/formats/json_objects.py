@@ -56,7 +56,9 @@ def parse_json(payload: bytes) -> Parsed | None:
     walk = _Walk(may_have_surrogates="\\" in text and ("\\ud" in text or "\\uD" in text))
     try:
         members = _JSON.decode(text)
-        if '"__CURSOR":' in text and (binary_keys := set(_JOURNAL_BYTES.findall(text))):
+        if '"__CURSOR":' in text:
+            walk.is_complete = ("MESSAGE", None) not in members  # without --all, journalctl omits long values
+            binary_keys = set(_JOURNAL_BYTES.findall(text))
             members = [(key, _journal_text(value) if key in binary_keys else value) for key, value in members]
         walk.add_object(members)
     except (ValueError, RecursionError):

@@ -69,7 +69,8 @@ def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
     elif header := parse_header(line):
         yield Layer(header, prefix)
         [program] = header.standard.get(PROGRAM, ("",))
-        yield from _layers_of(header.body, _UNTRUSTED_SENDER if sender.is_journal else Sender(program), prefix=prefix)
+        inner_sender = _UNTRUSTED_SENDER if sender.is_journal else Sender(program.rpartition("/")[2])
+        yield from _layers_of(header.body, inner_sender, prefix=prefix)
     else:
         yield Layer(_message(line, sender) or Parsed(TEXT, is_complete=not has_other_json(content)), prefix)
 
@@ -83,7 +84,7 @@ def _inside_envelope(envelope: Parsed, outer_sender: Sender, *, prefix: str) -> 
         inner_prefix = f"{prefix}{name}."
         if len(messages) > 1:  # combining them would attribute the fields of one line to another
             outermost = (next(_layers_of(text, sender, prefix="")) for text in messages[:_SAMPLE_MESSAGES])
-            envelope.is_complete &= all(layer.parsed.format == TEXT for layer in outermost)
+            envelope.is_complete &= not sender.program and all(layer.parsed.format == TEXT for layer in outermost)
         elif sender.is_journal and sender.program == JOURNAL_AUDIT:
             yield Layer(parse_journal_audit(messages[0], envelope.keys), inner_prefix)
         else:

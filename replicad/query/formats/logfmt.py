@@ -18,11 +18,12 @@ _PAIR = re.compile(
     (?P<key>{_KEY}) =
     (?> "(?P<double>{IN_QUOTES})" [,;]? | '(?P<single>[^']*+)' [,;]? (?!\S) | (?P<bare>[^\s"]*+) )
     (?: [ \t]++ | \Z )
+    (?: (?<=,[ ]) \w++ (?: ,[ ] | \Z ) )?  # a flag in a comma-separated list, as in Dovecot's "lip=::1, TLS"
     """,
     re.VERBOSE,
 )
 _COMMENT = re.compile(r"\(.*\)")  # as in "status=sent (250 OK)"
-_NETFILTER = re.compile(r"IN=\S*+ OUT=\S*+ ")
+_NETFILTER = re.compile(r"[^=]{0,256}(?=IN=\S*+ OUT=\S*+ )")
 _NETFILTER_PAIR = re.compile(r"(?<!\S)([A-Z]{2,16})=(\S*+)")
 
 
@@ -33,11 +34,11 @@ def parse_logfmt(line: str) -> Parsed | None:
     if first_key is None:
         return None
     start = first_key.start()
-    if _NETFILTER.match(line, start):
-        return _netfilter(line[start:])
+    if rule_prefix := _NETFILTER.match(line):
+        return _netfilter(line[rule_prefix.end() :])
     pairs = _pairs_until_end(line, start)
     if pairs is None:
-        looks_like_logfmt = start == 0 and _KEY_START.search(line, first_key.end())
+        looks_like_logfmt = _KEY_START.search(line, first_key.end())
         return Parsed(LOGFMT, is_complete=False) if looks_like_logfmt else None
     if len(pairs) == 1 and (start > 0 or not pairs[0][1].strip("=")):  # prose, or Base64 with padding
         return None
@@ -67,7 +68,8 @@ def _value(pair: re.Match[str], separator: str) -> str:
         return decode_backslashes(pair["double"])
     if pair["single"] is not None:
         return pair["single"]
-    return pair["bare"].removesuffix(separator)
+    value = pair["bare"].removesuffix(separator)
+    return value[1:-1] if value.startswith("<") and value.endswith(">") else value  # mail servers write to=<a@b>
 
 
 def _netfilter(text: str) -> Parsed:

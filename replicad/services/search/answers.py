@@ -33,10 +33,11 @@ from replicad.query.conditions import (
     signed_leaves_of,
 )
 from replicad.query.event import ASSUMED_YEAR, BUILTIN_FIELDS, EVENT_TIME, FLAGS, STREAM, TIME, UNDATED
-from replicad.query.extract import group_names
+from replicad.query.extract import check_extract, group_names
 from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
-from replicad.query.parser import MAX_QUERY_CHARS, parse_query
+from replicad.query.parser import MAX_QUERY_CHARS, parse_query, query_regexes
 from replicad.query.preconditions import Need, need_of_value, needs_of, wrong_type_hint
+from replicad.query.regexes import check_regexes
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, EqualsIgnoringCase, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
@@ -46,7 +47,7 @@ from replicad.services.search.collectors import FieldSummary, FirstMatch, Groupi
 from replicad.services.search.execution import CollectorT, SearchLimits
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.legacy_notes import legacy_note
-from replicad.services.search.process import ProcessPool
+from replicad.services.search.process import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.services.search.recent_fields import RecentFields, Unmet
 from replicad.services.search.searching import Searching
 from replicad.services.search.threads import in_thread
@@ -202,6 +203,7 @@ class Answers:
         self, runtime: Runtime, reader: LogReader, index: SearchIndex, pool: ProcessPool, limits: SearchLimits
     ) -> None:
         self._runtime = runtime
+        self._pool = pool
         self._event_time_fields = index.settings.event_time
         self._searching = Searching(runtime, reader, index, pool, limits)
         # Keep the search for undated records short, because the page may cover only a few of the same offsets.
@@ -217,13 +219,28 @@ class Answers:
         self._caveat_search = CaveatSearch(self._searching)
 
     async def question(self, request: ReadRequest, principal: Principal, share: Share) -> Question:
-        """Parse and authorize a request. Raises BadRequest or Forbidden."""
+        """Parse and authorize a request. Raises BadRequest, Forbidden or Unavailable."""
         match = request.filter
         chars = sum(map(len, [match.id, match.author, *match.headers, *match.headers.values()]))
         # Parsing can block the event loop, because the parser and the Unicode tables are loaded on first use.
         if match.query or match.texts or match.extract or chars > MAX_QUERY_CHARS:
-            return await in_thread(self._runtime, partial(question_of, request, principal), share.principal)
+            return await in_thread(self._runtime, partial(self._checked_question, request, principal), share.principal)
         return question_of(request, principal)
+
+    def _checked_question(self, request: ReadRequest, principal: Principal) -> Question:
+        """Parse the request, and block while a search process validates its regular expressions."""
+        question = question_of(request, principal)
+        match = request.filter
+        try:
+            if match.query and (regexes := query_regexes(match.query)):
+                self._pool.run(partial(check_regexes, regexes))
+            if match.extract:
+                self._pool.run(partial(check_extract, match.extract))
+        except InstallationChanged as exc:
+            raise Unavailable("regular expressions are unavailable until this upgraded node is restarted") from exc
+        except ProcessFailed as exc:
+            raise Unavailable(f"cannot compile the regular expression: {exc}; retry, or simplify it") from exc
+        return question
 
     async def fill(self, response: Response, question: Question, offsets: range, share: Share) -> range:
         """Fill the response from a prefix of ``offsets``, and return the remaining offsets.

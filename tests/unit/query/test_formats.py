@@ -47,6 +47,11 @@ def check(payload: object, query: str) -> None:
         (r'path="C:\Users\tina" a=1', r'path:"C:\\Users\\tina"'),
         ("A1: to=<a@example.org>, relay=none, status=sent (250 b=c)", "relay:none status:sent NOT b:*"),
         ("[UFW BLOCK] IN=eth0 OUT= SRC=192.0.2.7 LEN=60 DF PROTO=UDP LEN=40", "SRC:192.0.2.7 LEN:60 PROTO:udp"),
+        ("DROP:IN=eth0 OUT= SRC=192.0.2.7 DF LEN=4", "IN:eth0 SRC:192.0.2.7"),
+        ("Login: user=<bo>, rip=192.0.2.7, TLS, session=<x>", "user:bo rip:192.0.2.7 session:x"),
+        (f"Mar 14 09:30:00  h auth.info /usr/sbin/sshd[7]: {FAILED}", LOGIN_FAILURE),
+        (f"Fri 2025-03-14 09:30:00 UTC h sshd[7]: {FAILED}", f"{LOGIN_FAILURE} @event_time:2025-03-14"),
+        (f"::1 - - {REQUEST}".replace("/a?b=c", " http://h/%61dmin#x "), "url.path:/admin url.original:http*x"),
         ("aGVsbG8=", "@format:text"),
         (rf"{CEF}msg=a b\=c|d suser=mira", '@format:cef msg:"a b=c|d" suser:mira name:Removal NOT b:*'),
         (f"{T} fw {CEF}name=other", "host.hostname:fw name:Removal message.name:other"),
@@ -87,6 +92,11 @@ def test_extracted_fields(payload: object, query: str) -> None:
     [
         (f'{T} stdout P {{"a": 1}}', "a"),
         ("user=x ip=10.0.0.1 ip=192.0.2.7", "ip"),
+        ("login failed ip=192.0.2.7 user=a b", "user"),
+        (f"10.0.0.1, 192.0.2.7 - - {REQUEST}", "source.ip"),
+        (f"type=EXECVE {AUDIT} a1_len=9000 a1[0]=6120", "a1"),
+        ({"__CURSOR": "c", "MESSAGE": None}, "MESSAGE"),
+        ({"_EXE": "/usr/bin/sudo", "MESSAGE": [97, 255]}, "COMMAND"),
         ("user=mira li action=delete", "user"),
         (f"{T} h ftpd: no such user event.action=ssh_login source.ip=10.0.0.1", "source.ip"),
         (f"{CEF}src=10.0.0.1 src=192.0.2.7", "src"),
@@ -139,6 +149,7 @@ def test_journal_entries_from_verified_senders() -> None:
     check({"MESSAGE": FAILED, "_UID": "0", "_COMM": "sshd-session"}, LOGIN_FAILURE)
     check({"MESSAGE": FAILED, "_UID": "0", "_PID": "7", "SYSLOG_PID": "7", "SYSLOG_IDENTIFIER": "sshd"}, LOGIN_FAILURE)
     check({"MESSAGE": COMMAND, "_UID": "1000", "_EXE": "/usr/bin/sudo"}, "event.action:sudo USER:root")
+    check({"__CURSOR": "c", "MESSAGE": [*COMMAND.encode(), 255], "_EXE": "/usr/bin/sudo"}, "USER:root")
     audit = {"_TRANSPORT": "audit", "_AUDIT_ID": "7", "_SOURCE_REALTIME_TIMESTAMP": "1741944600100000"}
     check({"MESSAGE": 'EXECVE a0="cat"', **audit}, 'type:EXECVE a0:cat event.id:"1741944600.100:7"')
 
@@ -192,6 +203,7 @@ def test_event_time(payload: object) -> None:
 
 
 def test_zone_abbreviation_is_not_mistaken_for_utc() -> None:
+    check("2025-03-14 09:30:00 PM started", "@undated:true")
     check("2025-03-14 10:30:00 CET [7] LOG:  AUDIT", "@undated:true")
 
 

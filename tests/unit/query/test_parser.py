@@ -123,6 +123,7 @@ f:§/tmp/                        "/tmp/"   /(tmp)/
 src:§/etc OR dst:/              \/etc OR dst:/   regular expression
 (a:§/etc) (b:x/)                for a path
 f:(§/a OR /)                    for a path
+f:§/a.*/i                       /(?i)a.*/
 f:§/a(?=b)/                     RE2
 f:§/a\\/b/                      \/ for a slash
 f:/a+/ OR §/b+/                 f:(/a+/ OR /b+/)

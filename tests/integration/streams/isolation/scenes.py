@@ -89,6 +89,7 @@ _OTHER_PAYLOADS = (
     json.dumps({"verb": "refund", "salary": 9000, "user": {"grade": "boss"}}),
     json.dumps({"verb": "Fired", "boss": {"name": "mira"}, "ip": "192.0.2.7", "time": "2020-05-01T10:00:00Z"}),
     json.dumps({"verb": [7, "10.1.2.3"], "log": json.dumps({"salary": 1})}),
+    'Mar 14 09:30:00 h app: message repeated 2 times: [ {"verb": "refund", "code": "x", "user": [{"name": 1}, {}]}]',
     '{"verb": "secret refund',
     "secret " * 60,
     *_OWN_PAYLOADS,
@@ -99,6 +100,7 @@ _CONDITIONS = (
     *("refund", "secret", "sec*", "*ecre*", '"secret refund"', "10.0.0.0/8", "192.0.2.7", "*"),
     *("verb:refund", "verb:fired", "verb:>5", "verb:10.0.0.0/8", "code:>=400", "level:high", "@header.kind:*"),
     *("salary:*", "salery:9000", "user:mira", "boss:mira", "name:mira", "log.salary:1"),
+    *("/secre./", "verb:/^F/", "(user.name:mira AND user.grade:*)", "@format:syslog"),
     *("@author:anna", "@author:boss", "@undated:true", "@unparsed:true", "@encrypted:true", "@system:true"),
     *("@stream:h*", "@stream:tenant*", "@stream:*", "@id:hr*", "@event_time:<2020-06-01"),
 )
