@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from urllib.parse import unquote
 
@@ -47,9 +48,17 @@ def parse_access(line: str) -> Parsed | None:
         values["url.original"] = url.rstrip(" ")
     decoded: dict[str, str | None] = {name: value and decode_backslashes(value) for name, value in values.items()}
     if (original := decoded.get("url.original")) and (parts := _URL.match(original)):
-        # A client must not be able to hide a request for /admin by asking for http://host/%61dmin.
-        decoded["url.path"] = unquote(parts["path"]) or "/"
+        decoded["url.path"] = _normalized(parts["path"] or "/")
         decoded["url.query"] = parts["query"]
     fields = source_fields(match["client"]) | fields_from(decoded, absent="-")
     has_unreadable_agent = match["agent"] is None and (match["extra"] or "").startswith(' "')
     return Parsed("access", standard=fields, timestamp=match["time"], is_complete=not has_unreadable_agent)
+
+
+def _normalized(path: str) -> str:
+    """Resolve a path as a server does, so that a client cannot hide a request for /admin as //x/../%61dmin."""
+    path = unquote(path)
+    if not path.startswith("/"):  # as in OPTIONS * or CONNECT host:443
+        return path
+    resolved = posixpath.normpath("/" + path.lstrip("/"))
+    return resolved.rstrip("/") + "/" if path.endswith("/") else resolved

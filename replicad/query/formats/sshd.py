@@ -40,14 +40,13 @@ def _message(start: str, peer: str, action: str | None = None, outcome: str | No
 #: The first entry whose start matches is used.
 _MESSAGES = (
     _message(r"Accepted (?P<method>\S++) for ", _FROM_BEFORE_DETAILS, "ssh_login", "success"),
-    _message(rf"Failed (?P<method>password){_FOR}", _FROM_AT_END, "ssh_login", "failure"),
-    # Clients use the "none" method to ask which methods are available.
-    _message(rf"Failed (?P<method>none){_FOR}", _FROM_AT_END),
+    # sshd logs an attempt with an empty password as the "none" method.
+    _message(rf"Failed (?P<method>password|none){_FOR}", _FROM_AT_END, "ssh_login", "failure"),
     # A keyboard-interactive failure produces a PAM error, but a "Failed" line is certain only for an invalid user.
     _message(r"Failed (?P<method>keyboard-interactive/pam) for invalid user ", _FROM_AT_END, "ssh_login", "failure"),
     _message(r"Failed (?P<method>keyboard-interactive/pam) for ", _FROM_AT_END),
-    _message(r"error: PAM: (?>[\w ]{1,80}? for )illegal user ", _FROM_AT_END),
-    _message(r"error: PAM: (?>[\w ]{1,80}? for )", _FROM_AT_END, "ssh_login", "failure"),
+    _message(r"error: PAM: (?>[\w ]{1,80}?(?<!retries) for )illegal user ", _FROM_AT_END),
+    _message(r"error: PAM: (?>[\w ]{1,80}?(?<!retries) for )", _FROM_AT_END, "ssh_login", "failure"),
     _message(rf"Failed (?P<method>\S++){_FOR}", _FROM_BEFORE_DETAILS, "ssh_login", "failure"),
     _message(rf"(?:Partial|Postponed) (?P<method>\S++){_FOR}", _FROM_BEFORE_DETAILS),
     _message(rf"error: maximum authentication attempts exceeded{_FOR}", _FROM_AT_END),

@@ -30,7 +30,7 @@ def check_mixed_queries(cluster: DevCluster) -> None:
 
     with grpc.insecure_channel(addresses[1]) as channel:
         method = channel.unary_unary(rpcs.COUNT.path, pb.CountRequest.SerializeToString, pb.CountResponse.FromString)
-        count = partial(method, metadata=[("authorization", f"Bearer {TOKEN}")], timeout=PATIENCE_S)
+        count = partial(method, metadata=(("authorization", f"Bearer {TOKEN}"),), timeout=PATIENCE_S)
         match = pb.Filter(query="user:anna")
         whole = count(pb.CountRequest(filter=match))
         assert whole.total == 1

@@ -65,6 +65,8 @@ class Host:
             UserKnownHostsFile /dev/null
         """)
         password = "right" if succeeds else "wrong"
+        if user == "guest":
+            password = ""
         env = ["env", "SSH_ASKPASS=/run/askpass", "SSH_ASKPASS_REQUIRE=force", f"PASSWORD={password}"]
         server = "::1" if ":" in source else "127.0.0.1"
         self.run(*env, "ssh", "-F/var/log/ssh_config", server, "true", code=0 if succeeds else 255)

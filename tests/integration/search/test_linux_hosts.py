@@ -31,6 +31,7 @@ FAILED_LOGINS = [
     ("127.0.0.2", "mira", "password", 3),
     ("127.0.0.2", "root", "password", 1),
     ("127.0.0.2", "admin", "password", 1),
+    ("127.0.0.2", "guest", "password", 1),  # with an empty password
     ("127.0.0.3", FAKE_PEER, "password", 1),
     ("127.0.0.3", FAKE_PEER, "keyboard-interactive", 1),
     ("127.0.0.3", "x 10.0.0.1 port 1 [preauth]", "password", 1),

@@ -51,7 +51,8 @@ def check(payload: object, query: str) -> None:
         ("Login: user=<bo>, rip=192.0.2.7, TLS, session=<x>", "user:bo rip:192.0.2.7 session:x"),
         (f"Mar 14 09:30:00  h auth.info /usr/sbin/sshd[7]: {FAILED}", LOGIN_FAILURE),
         (f"Fri 2025-03-14 09:30:00 UTC h sshd[7]: {FAILED}", f"{LOGIN_FAILURE} @event_time:2025-03-14"),
-        (f"::1 - - {REQUEST}".replace("/a?b=c", " http://h/%61dmin#x "), "url.path:/admin url.original:http*x"),
+        (f"::1 - - {REQUEST}".replace("/a?b=c", " http://h//a/../%61dmin#x "), "url.path:/admin url.original:http*x"),
+        (SSHD + "error: PAM: Have exhausted maximum number of retries for service for bo from ::1", "user.name:bo"),
         ("aGVsbG8=", "@format:text"),
         (rf"{CEF}msg=a b\=c|d suser=mira", '@format:cef msg:"a b=c|d" suser:mira name:Removal NOT b:*'),
         (f"{T} fw {CEF}name=other", "host.hostname:fw name:Removal message.name:other"),
@@ -123,11 +124,11 @@ def test_ambiguous_lines_are_unparsed(payload: object, unknown: str) -> None:
     [
         [
             "Invalid user x from ::1 port 1",
-            "Failed none for invalid user x from ::1 port 1 ssh2",
             "pam_unix(sshd:auth): authentication failure; logname= uid=0 euid=0 tty=ssh ruser= rhost=::1 ",
             "Failed password for invalid user x from ::1 port 1 ssh2",
             "Connection closed by invalid user x ::1 port 1 [preauth]",
         ],
+        ["Invalid user x from ::1 port 1", "Failed none for invalid user x from ::1 port 1 ssh2"],
         [
             "error: PAM: Authentication failure for illegal user x from ::1",
             "Failed keyboard-interactive/pam for invalid user x from ::1 port 1 ssh2",
