@@ -35,7 +35,7 @@ DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
-RELEASE_TESTS := test-portability test-thorough test-fuzz test-faults test-sources test-archive test-runtime test-hosts test-containers test-dist test-molecule
+RELEASE_TESTS := test-portability test-thorough test-fuzz test-faults test-sources test-archive test-recipes test-runtime test-hosts test-containers test-dist test-molecule
 # Package tests that run on systemd hosts, and the subset that needs only one host.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
@@ -112,7 +112,7 @@ test-programs:  ## install the external programs that optional tests require; ne
 	scripts/unpack_rsyslog.sh
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run the next ten targets, which cover everything that CI omits; needs root
+test-release: test-programs  ## run the next eleven targets, which cover everything that CI omits; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
 test-thorough: $(READY)  ## run the slow tests, and the property tests with more examples
@@ -132,6 +132,10 @@ test-sources: $(READY)  ## test the gateway with real log shippers, crashes and 
 test-archive: $(READY)  ## test the archive with MinIO, query engines and crashes; needs root and micromamba
 	PYTHON="$(PYTHON)" scripts/install_engines.sh
 	$(PY) $(PYTEST) tests/third_party/archive $(ARGS)
+
+test-recipes: $(READY)  ## test the transactional outbox with PostgreSQL; needs root
+	PYTHON="$(PY)" scripts/install_recipes.sh
+	$(PY) $(PYTEST) tests/third_party/recipes $(ARGS)
 
 test-runtime: $(READY) deb  ## run the quick tests (or ARGS) on the bundled Python runtime
 	scripts/test_runtime.sh $(VENV) $(ARGS)
