@@ -7,3 +7,8 @@ to=$PWD/build/recipes
 
 scripts/apt_install.sh postgresql
 "$PYTHON" -m pip install -qq --upgrade --target "$to/outbox" django 'psycopg[binary]'
+
+scripts/apt_install.sh nginx-light chromium chromium-driver
+# With Authlib 1.10, the provider's sign-in form fails with status 500.
+"$PYTHON" -m pip install -qq --upgrade --target "$to/provider" oidc-provider-mock==0.3.4 'authlib==1.6.*'
+[ -x "$to/proxy/bin/oauth2-proxy" ] || micromamba create --quiet --yes --prefix "$to/proxy" --channel conda-forge oauth2-proxy

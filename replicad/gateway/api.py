@@ -10,6 +10,7 @@ Throughout the package, ``peer`` is the client address in gRPC peer format.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
@@ -138,6 +139,7 @@ class Api:
             _CONSUMER: _Route(_GET, self._serve_consumers),
             **{f"{_CONSUMER}/{action}": _Route(_POST, self._serve_consumers) for action in requests.CONSUMER_ACTIONS},
             "/v1/status": _Route(_GET, self._status),
+            "/v1/principal": _Route(_GET, self._principal),
             "/metrics": _Route(_GET, self._serve_metrics),
             "/livez": _Route(_PROBE, self._live),
             "/readyz": _Route(_PROBE, self._ready),
@@ -318,10 +320,11 @@ class Api:
             return await self._limits.time_slice(token).run(send_json(request, record_parts(record)))
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Stream records as server-sent events until the client disconnects or the gateway stops."""
+        """Stream records as server-sent events until the client disconnects, its time is up or the gateway stops."""
         token = requests.token_of(request)
         cursor = Search(requests.tail_range(request))
         with_fields = requests.wants_fields(request)
+        deadline = time.monotonic() + requests.tail_duration_s(request)
         # X-Accel-Buffering prevents nginx from buffering the events.
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
@@ -343,7 +346,7 @@ class Api:
                     parts_of = record_format(cursor.explanation, with_fields=with_fields)
                     events = _events(records, unsent.pop() if unsent else None, parts_of)
                     is_connected = await write_all(request, response, in_chunks(events))
-                    if not is_connected or self.stopping:
+                    if not is_connected or self.stopping or time.monotonic() >= deadline:
                         return
 
         try:
@@ -407,6 +410,14 @@ class Api:
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             responses = await self._cluster.survey(token)
         return await send(request, json_response(to_json(status_fields(responses, self.id_key))))
+
+    async def _principal(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Send the name of the token's principal."""
+        token = requests.token_of(request)
+        requests.no_query(request)
+        async with self._limits.admitted(request, token, peer):
+            principal = await self._cluster.principal(token, timeout_s=TIMEOUT_S)
+        return await send(request, json_response(to_json({"name": principal.name})))
 
     async def _serve_metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve the gateway's metrics.

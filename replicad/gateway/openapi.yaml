@@ -499,6 +499,10 @@ paths:
       parameters:
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/with_fields"
+        - name: Replicad-Max-Seconds
+          in: header
+          description: End the response after about this many seconds, so that a proxy can reauthenticate the client.
+          schema: {type: integer, minimum: 1, maximum: 86400}
         - name: Last-Event-ID
           in: header
           description: Continue after this offset. Takes precedence over `from`.
@@ -542,6 +546,17 @@ paths:
         "200":
           description: The cluster status.
           content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/principal:
+    get:
+      operationId: principal
+      summary: Get the caller's name
+      description: Available to every client role.
+      responses:
+        "200":
+          description: The principal that the token belongs to.
+          content: {application/json: {schema: {type: object, required: [name], properties: {name: {type: string}}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /metrics:

@@ -15,6 +15,7 @@ JSON pointers to select values from each one, as in ``id=/uuid``.
 from __future__ import annotations
 
 import base64
+import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
@@ -364,6 +365,11 @@ def tail_range(request: web.BaseRequest) -> Range:
         start = last_received + 1
     # By default, start at the oldest retained record.
     return Range(start or 0, filter=record_filter, follow=True, from_begin=start is None)
+
+
+def tail_duration_s(request: web.BaseRequest) -> float:
+    """Return how long an event stream may stay open. Proxies limit this so that they can reauthenticate the client."""
+    return _number(request.headers, "Replicad-Max-Seconds", least=1, most=86_400) or math.inf
 
 
 def count_options(request: web.BaseRequest) -> CountOptions:

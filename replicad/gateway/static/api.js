@@ -7,10 +7,12 @@ const IDLE_TIMEOUT_MS = 15_000; // for event streams; the gateway sends a keep-a
 const PARALLEL_COUNTS = 2;
 const WRONG_CLOCK_MS = 5000; // tolerance for the Date header's one-second resolution and network latency
 const TOKEN_KEY = `replicad token ${location.pathname}`;
+const USER_HEADER = "Replicad-User"; // set by a single sign-on proxy (docs/operate/single-sign-on.md)
 // Quotes inside JSON strings are escaped, so this matches only real member names.
 const COUNTS = /([{,]"(?:offset|next_offset|before_offset|begin|size|commit_size|lag|epoch)":)(\d+)/g;
 
 let token = stored((storage) => storage.getItem(TOKEN_KEY));
+let proxyUser = null;
 let gatewayAheadMs = 0;
 const runningCounts = new Set(); // pending promises
 
@@ -31,6 +33,13 @@ export class Problem extends Error {
   }
 }
 
+/** The proxy no longer accepts the session that loaded this page, or another user has signed in. */
+class SessionEnded extends Problem {
+  constructor() {
+    super(401, "your session has ended");
+  }
+}
+
 /** Access sessionStorage. If the browser blocks it, the token lasts only until the page is reloaded. */
 function stored(use) {
   try {
@@ -41,6 +50,16 @@ function stored(use) {
 }
 
 export const hasToken = () => Boolean(token);
+
+/** Return the user that a single sign-on proxy has signed in, or null. Such a proxy supplies the token itself. */
+export async function detectProxyUser() {
+  // Without a proxy, probing a path that requires a token would open the browser's password dialog.
+  const options = { cache: "no-store", signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) };
+  const response = await fetch("livez", options).catch(() => null);
+  proxyUser = response?.headers.get(USER_HEADER) ?? null;
+  if (proxyUser) setToken(null);
+  return proxyUser;
+}
 
 /** Return the gateway's current Unix time in milliseconds, since the browser's clock may be wrong. */
 export const gatewayNow = () => Date.now() + (Math.abs(gatewayAheadMs) > WRONG_CLOCK_MS ? gatewayAheadMs : 0);
@@ -120,20 +139,22 @@ export async function* tail(query, signal, onOpen) {
 }
 
 async function call(path, query, signal) {
-  if (!token) throw new Problem(0, "you have signed out");
+  if (!token && !proxyUser) throw new Problem(0, "you have signed out");
   const search = new URLSearchParams(query).toString();
   const response = await fetch(search ? `${path}?${search}` : path, {
-    headers: { Authorization: `Bearer ${token}` },
+    headers: token ? { Authorization: `Bearer ${token}` } : {},
     cache: "no-store",
     redirect: "error",
     signal,
   });
   if (response.headers.has("Date")) gatewayAheadMs = Date.parse(response.headers.get("Date")) - Date.now();
+  if (proxyUser && response.ok && response.headers.get(USER_HEADER) !== proxyUser) throw new SessionEnded();
   if (response.ok) return response;
   if (response.headers.get("Content-Type")?.startsWith("application/problem+json")) {
     const { detail, position } = await response.json();
     throw new Problem(response.status, detail, position);
   }
+  if (proxyUser && [401, 403].includes(response.status)) throw new SessionEnded();
   if (response.status === 414) throw new Problem(0, "the query is too long for a proxy; shorten it");
   throw new Problem(0, `a proxy responded with status ${response.status}`);
 }

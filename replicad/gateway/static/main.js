@@ -1,13 +1,13 @@
 // Sign-in, sign-out and status polling. For an overview of the web UI, start with state.js and records.js.
 
-import { get, hasToken, setToken } from "./api.js";
+import { detectProxyUser, get, hasToken, setToken } from "./api.js";
 import { beginOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
 import { forgetLog } from "./record.js";
 import { showRecords } from "./records.js";
 import { followState, goTo } from "./state.js";
 import { showTab } from "./tabs.js";
-import { $, setText } from "./text.js";
+import { $, setText, visible } from "./text.js";
 
 const POLL_MS = 1000;
 const STALE_MS = 5000; // the last status is marked stale if a poll takes longer than this
@@ -19,7 +19,10 @@ const SIGN_IN_ERRORS = {
 const OTHER_LOG =
   "The log was restored or replaced while this page was open. Records that you saw earlier may no longer exist.";
 
+const proxyUser = await detectProxyUser();
 let isSignedIn = false;
+let wasAccepted = false; // a status request has succeeded; reloading before that could loop forever
+let isPrincipalRequested = false;
 let logId = null;
 let respondedMs = 0;
 let hasProblem = false; // a status error is being displayed
@@ -34,37 +37,54 @@ $("sign-in").addEventListener("submit", (event) => {
   setToken(token);
   watch();
 });
-$("sign-out").addEventListener("click", () => signOut(""));
+$("sign-out").addEventListener("click", () => (proxyUser ? location.replace("oauth2/sign_out") : signOut("")));
 // Browsers throttle or suspend timers in hidden tabs.
 document.addEventListener("visibilitychange", () => {
   if (isSignedIn && Date.now() - respondedMs > STALE_MS) showWaiting();
 });
 
 $("loading").remove();
-if (hasToken()) watch();
+setText($("identity"), visible(proxyUser ?? ""));
+if (proxyUser || hasToken()) watch();
 else promptForToken(SIGN_IN_ERRORS[history.state?.refused] ?? "");
 history.replaceState(null, "");
 
 /** Poll and display the status until the token is rejected or cleared. */
 async function watch() {
-  while (hasToken()) {
+  while (proxyUser || hasToken()) {
     const stale = setTimeout(showWaiting, STALE_MS);
     const response = await get("v1/status", {}, AbortSignal.timeout(STATUS_MS)).catch((problem) => problem);
     clearTimeout(stale);
     respondedMs = Date.now();
     if (response.status in SIGN_IN_ERRORS) {
+      if (proxyUser) return wasAccepted ? reloadThroughProxy() : showNoAccess();
       return isSignedIn ? signOut(response.status) : promptForToken(SIGN_IN_ERRORS[response.status]);
     }
     hasProblem = response instanceof Error;
     if (hasProblem) {
       showProblem(response);
     } else {
+      wasAccepted = true;
       showStatus(response);
+      if (!isPrincipalRequested) showPrincipal();
       trackLogId(response.log_id);
       followLog(beginOf(response.nodes));
     }
     showBoard();
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+  }
+}
+
+/** Show the name under which the cluster records this user's reads. */
+async function showPrincipal() {
+  isPrincipalRequested = true;
+  try {
+    const { name } = await get("v1/principal", {}, AbortSignal.timeout(STATUS_MS));
+    setText($("identity"), visible(proxyUser ? `${proxyUser} as ${name}` : name));
+    $("identity").title = `Signed in: ${$("identity").textContent}`;
+  } catch (problem) {
+    // Retry after the next poll, unless that would count as another failed login.
+    if (!(problem.status in SIGN_IN_ERRORS)) isPrincipalRequested = false;
   }
 }
 
@@ -121,6 +141,17 @@ function promptForToken(refusal) {
   setText($("submit"), "Sign in");
   $("token").focus();
   $("token").select();
+}
+
+/** Discard everything that was read. The proxy then shows its sign-in page if the session has expired. */
+function reloadThroughProxy() {
+  document.body.hidden = true;
+  location.reload();
+}
+
+function showNoAccess() {
+  for (const id of ["board", "tabs", "condition"]) $(id).hidden = true;
+  for (const id of ["no-access", "sign-out"]) $(id).hidden = false;
 }
 
 /** Clear the token and reload the page to discard everything that was read with it. */

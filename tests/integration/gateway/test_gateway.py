@@ -247,6 +247,12 @@ async def test_malformed_http_gets_problem_details_that_do_not_echo_it(gateway: 
         assert TOKEN not in body + gateway.log_file.read_text()
 
 
+async def test_event_stream_ends_after_max_seconds(http: HttpClient) -> None:
+    async with http.stream("id=none", Replicad_Max_Seconds="1") as events:
+        assert await events.next() == {}
+    assert (await http.get("/v1/stream", headers={"Replicad-Max-Seconds": "0"})).verdict == "400 BAD_REQUEST -"
+
+
 async def test_endpoints_check_the_callers_token_and_role(http: HttpClient, cluster: DevCluster, tokens: Path) -> None:
     writer, reader = add_token(tokens, "hook", Role.WRITER, rate=1), add_token(tokens, "auditor", Role.READER)
     await reload(cluster, "node-1", "node-2")
@@ -265,6 +271,8 @@ async def test_endpoints_check_the_callers_token_and_role(http: HttpClient, clus
         assert [value.split()[0] for name, value in challenges if name.lower() == "www-authenticate"] == schemes
     for path in ("/livez", "/readyz", "/openapi.json"):
         assert (await http.get(path, token="")).status == 200
+    assert (await http.get("/v1/principal", token=reader)).json == {"name": "auditor"}
+    assert (await http.get("/v1/principal", token="")).status == 401
     status = (await http.get("/v1/status", token=reader)).json
     assert (status["node"], status["role"], status["master"]) == ("node-2", "worker", "node-1")
 

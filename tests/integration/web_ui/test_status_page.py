@@ -79,6 +79,7 @@ def test_sign_in_and_out(page: Browser, site: Site) -> None:
 
     page.enter(site.monitor_token)  # the wrong one is selected
     page.wait_for("#reachable", "3 of 3")
+    page.wait_for("#identity", "wallboard")
     activate(page, "Records")
     page.wait_for("#no-records", "can view the cluster status but not the records")
     page.driver.refresh()

@@ -209,7 +209,7 @@ def _consumer_cases(stage: Stage) -> dict[str, HttpCase]:
 def gateway_cases(stage: Stage) -> dict[str, HttpCase]:
     """Return the test case for each gateway route."""
     ids = [quote(record_id, safe="") for record_id in stage.ids]
-    for_anyone = (*page_files(), "/livez", "/readyz", "/openapi.json", "/v1/policy")
+    for_anyone = (*page_files(), "/livez", "/readyz", "/openapi.json", "/v1/policy", "/v1/principal")
     return {
         **{path: HttpCase(_EITHER, [Request(path)]) for path in for_anyone},
         **_search_cases(stage),
