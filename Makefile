@@ -112,7 +112,7 @@ test-programs:  ## install the external programs that optional tests require; ne
 	scripts/unpack_rsyslog.sh
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run the next eleven targets, which cover everything that CI omits; needs root
+test-release: test-programs  ## run test-portability and the next eleven targets, which CI omits or shortens; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
 test-thorough: $(READY)  ## run the slow tests, and the property tests with more examples
