@@ -13,7 +13,6 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from unittest.mock import patch
 
 import replicad.net.os_fork  # noqa: F401 - must be imported before gRPC, whose fork handlers would crash psql
 from benchmarks.command import DEFAULT_DIR
@@ -67,8 +66,6 @@ def _run(options: argparse.Namespace) -> int:
         )
         nodes = [Node(Replicad.name, source=ROOT, directory=dataset.directory / "replicad", limited_to=options.limited)]
         if options.baseline:
-            # Let the client query a 0.5 node. Each cluster has a single node, and every answer is checked.
-            stack.enter_context(patch("replicad.client.hints.depends_on_query_version", lambda _: False))
             source = stack.enter_context(checkout(options.baseline))
             directory = dataset.directory / f"baseline-{source_version(source)}"
             nodes.append(Node("baseline", source=source, directory=directory, limited_to=options.limited))

@@ -368,7 +368,7 @@ def _remedy_if_unavailable(error: Unavailable) -> str:
         return "until all nodes have the same search.event_time, avoid --clock event, @event_time and @undated"
     if error.variant == ErrorVariant.STREAMS_DIFFER:
         return "run the command again; pass --stream so that changes to the token's other streams do not interrupt it"
-    if error.variant == ErrorVariant.OLD_RELEASE:
+    if error.variant in (ErrorVariant.OLD_RELEASE, ErrorVariant.QUERY_VERSION_DIFFERS):
         return "check each node's release with `replicad-cli status`"
     if error.offset is not None:  # a read hit a corrupt range that ends at this offset
         return f"resume after the corrupt records with --from {error.offset}"

@@ -294,10 +294,10 @@ class Search(Cursor):
         if self.streams is None:
             self.streams = tuple(page.explanation.streams)
         check_same_streams(page.explanation.streams, earlier=self.streams)
+        self.explanation = explanation_of(page.explanation, self.explanation)  # may reject the page
         if isinstance(page, public.ListResponse):
             self.range = self.range.within(page.size)
             self._has_more = page.has_more
-        self.explanation = explanation_of(page.explanation, self.explanation)
         if not self.range.follow:  # a tail will receive the missing records later
             self.explanation = with_stale_hint(self.explanation, page)
         return page

@@ -25,6 +25,9 @@ Response = pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsRespo
 ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
 
 _STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
+_OLD_RELEASE = HintCode.OLD_RELEASE.hint(
+    "the node runs release 0.5, in which field values are case-sensitive and text logs have no fields or event times"
+)
 _UNDATED = HintCode.UNDATED.hint(
     "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
 )
@@ -67,6 +70,7 @@ class Explanation:
         streams: The streams that the result is limited to, taken from the filter or otherwise from the token. Empty if
             the result covers all records.
         hints: Advice on what the result may be missing, with machine-readable codes and values.
+        query_version: The node's matching rules: 0 for release 0.5, and 1 since release 0.6.
     """
 
     query: str
@@ -82,6 +86,7 @@ class Explanation:
     node_notes: tuple[str, ...] = ()
     streams: tuple[str, ...] = ()
     hints: tuple[Hint, ...] = ()
+    query_version: int = 0
 
 
 def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) -> Explanation:
@@ -91,6 +96,13 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
     """
     explanation = earlier or _decode(message)
     check_same_streams(message.streams, earlier=explanation.streams)
+    if message.query_version != explanation.query_version and depends_on_query_version(message):
+        # A read can wait for an upgraded node to return, but an old one may never come back.
+        is_older = message.query_version < explanation.query_version
+        raise Unavailable(
+            "cannot continue the search here, because releases 0.5 and 0.6 match fields differently; run it again",
+            variant=ErrorVariant.OLD_RELEASE if is_older else ErrorVariant.QUERY_VERSION_DIFFERS,
+        )
     if message.uses_event_time and tuple(message.event_time_fields) != explanation.event_time_fields:
         raise Unavailable(
             "cannot continue the search: it started with search.event_time set to "
@@ -117,7 +129,10 @@ def _decode(message: pb.Explanation) -> Explanation:
         has_exact_values=message.has_exact_values,
         has_arrival_range=message.has_arrival_range,
         streams=tuple(message.streams),
+        query_version=message.query_version,
     )
+    if not message.query_version and depends_on_query_version(message):
+        node_hints.append(_OLD_RELEASE)
     return with_hints(explanation, [*map(_unknown_field_hint, message.unknown_fields), *node_hints])
 
 
@@ -229,10 +244,9 @@ def check_explained(match: pb.Filter, response: Response) -> None:
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
-    if not response.explanation.query_version and (match.extract or depends_on_query_version(response)):
+    if match.extract and not response.explanation.query_version:
         raise Unavailable(
-            "the node or its master runs release 0.5, which matches fields and times differently and does not support"
-            " extract; upgrade the nodes, or use a 0.5 client until then",
+            "the node or its master runs release 0.5, which does not support extract; upgrade the nodes",
             variant=ErrorVariant.OLD_RELEASE,
         )
 

@@ -41,8 +41,8 @@ def may_retry(error: ServiceError, left_s: float = 0.0) -> bool:
     """Return whether resending the same request within ``left_s`` seconds could succeed."""
     if error.variant == ErrorVariant.EVENT_TIME_DIFFERS:  # every node rejects it until an operator intervenes
         return False
-    if error.variant == ErrorVariant.STREAMS_DIFFER:  # the read must restart; a tail would retry forever
-        return False
+    if error.variant in (ErrorVariant.STREAMS_DIFFER, ErrorVariant.QUERY_VERSION_DIFFERS):
+        return False  # the read must restart; a tail would retry forever
     if isinstance(error, StorageFull | WriteConcernTimeout):
         return left_s > REPAIR_S
     if isinstance(error, NotMaster | Unavailable | RateLimited | OutcomeUnknown):

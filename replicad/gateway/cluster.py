@@ -258,7 +258,11 @@ def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTu
 
 def should_retry(error: ServiceError) -> bool:
     """Return whether the gateway should retry an RPC rather than report the error to its caller."""
-    if error.applied is Applied.YES or error.variant in (ErrorVariant.EVENT_TIME_DIFFERS, ErrorVariant.STREAMS_DIFFER):
+    if error.applied is Applied.YES or error.variant in (
+        ErrorVariant.EVENT_TIME_DIFFERS,
+        ErrorVariant.STREAMS_DIFFER,
+        ErrorVariant.QUERY_VERSION_DIFFERS,
+    ):
         return False
     # A lockout applies to the gateway's address on a single node. Any other 429 comes from the caller's rate limit,
     # which every node enforces, so the caller must slow down.

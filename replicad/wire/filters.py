@@ -159,12 +159,9 @@ class Filter:
 ALL_RECORDS = Filter()
 
 
-def depends_on_query_version(
-    response: pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsResponse,
-) -> bool:
+def depends_on_query_version(explanation: pb.Explanation) -> bool:
     """Return whether nodes of releases 0.5 and 0.6 could answer the same request differently."""
-    explanation = response.explanation
-    if isinstance(response, pb.FieldsResponse) or explanation.uses_event_time:
+    if explanation.uses_event_time:
         return True
     has_payload_fields = not all(name.startswith("@header.") for name in explanation.fields)
     return has_payload_fields or _CHANGED_CONDITION.search(explanation.query) is not None

@@ -48,6 +48,7 @@ class HintCode(StrEnum):
     EXACT_VALUES = "exact_values"
     ID_WITHOUT_STREAM = "id_without_stream"
     MAYBE_UNSEARCHABLE = "maybe_unsearchable"
+    OLD_RELEASE = "old_release"
     OTHER_CLOCK = "other_clock"
     RECORDS_DELETED = "records_deleted"
     STALE = "stale"

@@ -158,7 +158,7 @@ class SearchService(Service):
     def _check_same_query_version(self, response: _Response) -> None:
         """Raise Unavailable if the client could combine this response with a differing one from a 0.5 node."""
         old_nodes = self._runtime.monitor.nodes_without(QUERY_VERSION_GROUP)
-        if old_nodes and depends_on_query_version(response):
+        if old_nodes and depends_on_query_version(response.explanation):
             raise Unavailable(
                 f"release 0.5 on {', '.join(old_nodes)} matches fields differently, and this client could mix the"
                 " results; query a 0.5 node, upgrade the client, or retry once all nodes are upgraded",

@@ -207,16 +207,18 @@ async def test_cli_explains_its_results(cluster: DevCluster, client: AsyncClient
     event = {"verb": "delete", "user": {"name": "mira"}, "time": "2023-07-10T12:05:00Z"}
     start = ("--from", str((await client.post(event)).offset))
     cli = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=cluster.master.address)
-    table = cli.succeeds("list", "-verb:get", "AND", "mira", "--fields", "user.name,@event_time", *start)
+    table = cli.run("list", "-verb:get", "AND", "mira", "--fields", "user.name,@event_time", *start)
+    is_previous = (await client.status()).version != __version__
+    assert "runs release 0.5" in table.err if is_previous else table.err == ""
     assert table.out == "mira\t2023-07-10T12:05:00.000Z\n"
     assert "user.name\t1\tmira\n" in cli.run("fields", "verb:delete").out
 
     wrong_clock = cli.run("list", "--since", "2023-07-10", "--until", "2023-07-11", *start)
     assert wrong_clock.err.startswith("note: no records match: ")
     assert "use the 'event' clock" in wrong_clock.err
-    wrong_case = cli.run("count", "verb:Delete", "--text", "user:mira", *start)
-    assert (wrong_case.code, wrong_case.out) == (0, "0\n")
-    assert all(text in wrong_case.err for text in ("verb:Delete", "case-sensitive", "as the QUERY"))
+    partial_value = cli.run("count", "verb:del", "--text", "user:mira", *start)
+    assert (partial_value.code, partial_value.out) == (0, "0\n")
+    assert all(text in partial_value.err for text in ("verb:del", "match in full", "as the QUERY"))
     invalid = cli.run("tail", "mira or li")
     assert (invalid.code, invalid.err.splitlines()[1:3]) == (2, ["  mira or li", "       ^"])
 

@@ -24,7 +24,8 @@ def check_mixed_queries(cluster: DevCluster) -> None:
     """Check that no client combines the field matching of the old node-1 with that of the new node-2."""
     addresses = [node.address for node in cluster.nodes]
     with Client(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        assert client.count("user:anna").total == 1
+        counts = client.count("user:anna", level="linearizable")
+        assert (counts.total, counts.explanation.query_version) == (1, 1)
     with Client(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
         assert [record.extracted for record in client.list(text="anna", extract="=(?P<a>.*)")] == [{"a": "Anna"}]
 

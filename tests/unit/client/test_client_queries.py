@@ -209,3 +209,15 @@ async def test_empty_result_gets_only_relevant_hints(match: Filter, message: pb.
     finds_nothing = AsyncMock(return_value=pb.ListResponse(explanation=EXPLAINED))
     hints = await further_hints(match, explanation_of(message), finds_nothing, is_empty=True)
     assert [hint.code for hint in hints] == codes
+
+
+@pytest.mark.parametrize(("first", "later", "variant"), [(0, 1, "QUERY_VERSION_DIFFERS"), (1, 0, "OLD_RELEASE")])
+def test_field_search_never_combines_releases(first: int, later: int, variant: str) -> None:
+    cursor = Search(Range(0, filter=Filter(query="a:b")))
+    cursor.take(page(next_offset=1, has_more=True, explanation=pb.Explanation(fields=["a"], query_version=first)))
+    with pytest.raises(Unavailable, match="match fields differently") as raised:
+        cursor.take(page(next_offset=2, explanation=pb.Explanation(fields=["a"], query_version=later)))
+    assert (raised.value.variant, cursor.next_offset, cursor.is_done) == (variant, 1, False)
+
+    by_word = explanation_of(pb.Explanation(query="word", query_version=first))
+    assert explanation_of(pb.Explanation(query="word", query_version=later), by_word) == by_word

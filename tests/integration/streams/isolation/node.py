@@ -95,7 +95,7 @@ _RECEIPTS = (rpcs.RECEIPT.path, "/v1/receipts")
 _POSTS = (rpcs.POST.path, "/v1/messages")
 LEAKS = {
     "list": PlantedLeak(Searching, "collect", partial(_search_all_streams, PageFiller), _LISTS, "hr:order"),
-    "page-end": PlantedLeak(Searching, "collect", _test_the_stream_last, _LISTS, "next_offset"),
+    "page-end": PlantedLeak(Searching, "collect", _test_the_stream_last, _LISTS, "next_offset|Next-Offset"),
     "count": PlantedLeak(Searching, "collect", partial(_search_all_streams, Tally), _COUNTS, "count"),
     "note": PlantedLeak(RecentFields, "unmet", _remember_fields_by_name, _COUNTS, "salary"),
     "receipt": PlantedLeak(ProofService, "_receipt_response", _prove_any_offset, _RECEIPTS, "extra hr:"),

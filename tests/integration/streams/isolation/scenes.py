@@ -100,7 +100,7 @@ _CONDITIONS = (
     *("refund", "secret", "sec*", "*ecre*", '"secret refund"', "10.0.0.0/8", "192.0.2.7", "*"),
     *("verb:refund", "verb:fired", "verb:>5", "verb:10.0.0.0/8", "code:>=400", "level:high", "@header.kind:*"),
     *("salary:*", "salery:9000", "user:mira", "boss:mira", "name:mira", "log.salary:1"),
-    *("/secre./", "verb:/^F/", "(user.name:mira AND user.grade:*)", "@format:syslog"),
+    *("/secre.+/", "verb:/^F/", "(user.name:mira AND user.grade:*)", "@format:syslog"),
     *("@author:anna", "@author:boss", "@undated:true", "@unparsed:true", "@encrypted:true", "@system:true"),
     *("@stream:h*", "@stream:tenant*", "@stream:*", "@id:hr*", "@event_time:<2020-06-01"),
 )
