@@ -87,8 +87,8 @@ def tour(cluster: DevCluster) -> None:
     results.mkdir()
 
     _send(shell, cluster.layout.directory / EVENTS_FILE)
-    offset = _investigate(shell)
-    _prove(shell, offset, _short(results))
+    _investigate(shell)
+    _prove(shell, _short(results))
     _lose_the_master(shell, cluster)
     _archive(shell, _short(results))
     if cluster.layout.http:
@@ -113,25 +113,24 @@ def _send(shell: Shell, events: Path) -> None:
     shell.show(f"head -n 1000 {_short(events)} | replicad-cli post --lines --unique")
 
 
-def _investigate(shell: Shell) -> int:
-    """Trace the break-in and return the offset of its last event."""
+def _investigate(shell: Shell) -> None:
     _heading("2. Was there a break-in? Count the failed logins.")
     shell.query("count outcome:failure --by ip --by user --top 3")
     _explain(f"Someone at {FIRST_IP} was guessing passwords. Did they get in?")
     shell.query(f"list 'ip:{FIRST_IP} outcome:success' --fields time,user,action,target,detail")
     _explain("Yes, and they created an admin account. What did that account do?")
-    table = shell.query(f"list user:{SECOND_ACCOUNT} --fields time,ip,action,target,detail")
-    return int(table.splitlines()[-1].split()[0])
+    shell.query(f"list user:{SECOND_ACCOUNT} --fields time,ip,action,target,detail")
 
 
-def _prove(shell: Shell, offset: int, results: str) -> None:
-    _heading("3. It changed a supplier's bank account. Export a receipt, which anyone can verify with the public keys.")
+def _prove(shell: Shell, results: str) -> None:
+    _heading("3. It changed a supplier's bank account. Export evidence, which anyone can verify with the public keys.")
+    evidence = f"{results}/break-in.evidence"
     shell.show(f"replicad-cli policy >{results}/policy")
-    shell.show(f"replicad-cli receipt --offset {offset} --payload-out {results}/event >{results}/receipt")
-    verify = f"replicad-cli verify-receipt {results}/receipt --policy {results}/policy --payload"
-    shell.show(f"{verify} {results}/event")
-    _explain("If you alter the event to blame another account, verification fails.")
-    forge = f"sed s/{SECOND_ACCOUNT}/svc-shop/ {results}/event"
+    shell.show(f"replicad-cli list user:{SECOND_ACCOUNT} --level linearizable --output evidence >{evidence}")
+    verify = f"replicad-cli verify-receipt --policy {results}/policy"
+    shell.show(f"{verify} {evidence}", on_terminal=True)
+    _explain("If you alter the events to blame another account, verification fails.")
+    forge = f"sed s/{SECOND_ACCOUNT}/svc-shop/ {evidence}"
     shell.show(f"{forge} | {verify} /dev/stdin", exit_code=ExitCode.VERIFY_FAILED)
 
 

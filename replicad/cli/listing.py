@@ -66,7 +66,9 @@ def deletion_reporter(output: Output) -> Callable[[OffsetExpired], None]:
         """\
 CSV output is intended for spreadsheets and is lossy: values that look like
   formulas are prefixed with an apostrophe, and cells are truncated to 32,000
-  characters.""",
+  characters.
+Evidence output includes a receipt for every record, so that anyone can check
+  the file with verify-receipt. Encrypted payloads are exported as stored.""",
         """\
 Examples:
   # Show the last 10 records
@@ -99,6 +101,9 @@ Examples:
   # Save all failed logins for a spreadsheet
   replicad-cli list --text "login failed" --output csv >logins.csv
 
+  # Export anna's actions with proof, for an auditor
+  replicad-cli list user:anna --output evidence >anna.evidence
+
   # Print only the payloads
   replicad-cli list --output json | jq -r .text""",
     ),
@@ -128,7 +133,7 @@ Examples:
 @click.option("--scan", is_flag=True, help="Bypass the search index; much slower, but authoritative.")
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
-@partial(common_options, formats=(*FORMATS, "csv"))
+@partial(common_options, formats=(*FORMATS, "csv", "evidence"))
 @click.pass_obj
 def command(
     session: Session, /, *, timeout_s: float, key_file: Path | None, fields: list[str], full: bool, **read_options: Any
@@ -141,34 +146,63 @@ def command(
     # --from 0 does not exclude anything, so it is compatible with --last.
     if read_options["last"] is not None and read_options["from_offset"]:
         raise click.UsageError(FROM_AND_LAST_ERROR)
-    output = Output(session)
-    hints = HintPrinter(output, read_options)
-    printer = RecordPrinter(output, fields=fields, full=full, extract=read_options["extract"])
-    read_options["query"] = printer.query_for(read_options["query"])
-    encryption = find_encryption(key_file)
-
-    async def work() -> None:
-        client = make_client(session, timeout_s=timeout_s, encryption=encryption)
-        with closing(ProgressLine("searching", output)) as progress:
-            batches = client.list_batches(
-                **read_options, progress=progress.show, dropped=deletion_reporter(output), explained=hints.keep
-            )
-            async with client, aclosing(batches):  # cancel the read even if the output is closed
-                async for records in batches:
-                    progress.close()  # clear the progress line before printing records
-                    hints.before_results()
-                    printer.print(records, hints.explanation)
-                    if output.terminal:
-                        output.flush()
-        printer.finish()
-        hints.finish(is_empty=printer.is_empty)
-
+    if session.evidence:
+        if fields or key_file:
+            raise click.UsageError("evidence contains whole records as stored; omit --fields and --key-file")
+        work = _export_evidence(session, read_options, timeout_s=timeout_s)
+    else:
+        work = _print_records(session, read_options, timeout_s=timeout_s, key_file=key_file, fields=fields, full=full)
     min_offset = read_options["min_offset"]
     try:
-        run(work())
+        run(work)
     except Unavailable as error:
         if min_offset is None or not isinstance(error.__cause__, TimeoutError):
             raise
         failure = service_failure(error)  # the node is healthy, but does not have the offset yet
         failure.remedy = f"offset {min_offset} may not exist yet: increase --timeout, or check `replicad-cli status`"
         raise failure from error
+
+
+async def _print_records(
+    session: Session,
+    read_options: dict[str, Any],
+    *,
+    timeout_s: float,
+    key_file: Path | None,
+    fields: list[str],
+    full: bool,
+) -> None:
+    output = Output(session)
+    hints = HintPrinter(output, read_options)
+    printer = RecordPrinter(output, fields=fields, full=full, extract=read_options["extract"])
+    read_options["query"] = printer.query_for(read_options["query"])
+    client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
+    with closing(ProgressLine("searching", output)) as progress:
+        batches = client.list_batches(
+            **read_options, progress=progress.show, dropped=deletion_reporter(output), explained=hints.keep
+        )
+        async with client, aclosing(batches):  # cancel the read even if the output is closed
+            async for records in batches:
+                progress.close()  # clear the progress line before printing records
+                hints.before_results()
+                printer.print(records, hints.explanation)
+                if output.terminal:
+                    output.flush()
+    printer.finish()
+    hints.finish(is_empty=printer.is_empty)
+
+
+async def _export_evidence(session: Session, read_options: dict[str, Any], *, timeout_s: float) -> None:
+    output = Output(session)
+    hints = HintPrinter(output, read_options)
+    client = make_client(session, timeout_s=timeout_s)
+    line_count = 0
+    with closing(ProgressLine("exporting", output)) as progress:
+        lines = client.evidence(
+            **read_options, progress=progress.show, dropped=deletion_reporter(output), explained=hints.keep
+        )
+        async with client, aclosing(lines):
+            async for line in lines:
+                output.write(line)
+                line_count += 1
+    hints.finish(is_empty=line_count == 2)  # only the header and the closing count

@@ -58,6 +58,7 @@ class Session:
     addresses: list[str] = field(default_factory=list)  # if empty, use REPLICAD_ADDRESS or the default
     json: bool = False
     csv: bool = False  # supported only by commands that read records
+    evidence: bool = False  # supported only by `list`
     ca: str | None = None  # if None, use the environment
     certificate: str | None = None
     key: str | None = None
@@ -73,6 +74,7 @@ def _set_output(ctx: click.Context, _: click.Parameter, value: str | None) -> No
         session = ctx.ensure_object(Session)
         session.json = value == "json"
         session.csv = value == "csv"
+        session.evidence = value == "evidence"
 
 
 def output_option(function: _Function, formats: Sequence[str] = FORMATS) -> _Function:

@@ -1,22 +1,30 @@
-"""The ``replicad-cli verify-receipt`` command, a front end to :mod:`replicad.log.receipt`."""
+"""The ``replicad-cli verify-receipt`` command, which verifies a receipt or an evidence file."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from itertools import chain
 from pathlib import Path
 
 import click
 
 from replicad.admin.proof_files import read_file, read_policy
 from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
-from replicad.cli.output import Output
+from replicad.cli.output import Output, OutputClosed, headers_text, payload_text
 from replicad.cli.proofs import policy_option
+from replicad.cli.tables import Columns, value_on_terminal
+from replicad.log.checkpoint import MAX_TEXT_BYTES
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
+from replicad.wire.evidence import MAX_LINE_BYTES, PREFIX, Evidence, verify_evidence
 from replicad.wire.output.json_text import time_text
-from replicad.wire.output.text import cosigners_fields, cosigners_text, escape_text, second_text
+from replicad.wire.output.text import cosigners_fields, cosigners_text, count_text, escape_text, second_text
+from replicad.wire.records import Record
 
+_TITLES = ("OFFSET", "ARRIVED", "AUTHOR", "ID", "HEADERS", "PAYLOAD")
 _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every character is escaped
 
 
@@ -26,9 +34,14 @@ _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every
         """\
 JSON fields: origin, offset, id, author, time, size, cosigners, nodes,
   payload_checked, headers_checked.
-Exit code 10: the receipt was rejected. The error names the failed check.""",
+For an evidence file, the records are printed as in `list`, followed by a
+  summary with the JSON fields origin, count, query and query_checked.
+Exit code 10: the file was rejected. The error names the failed check.""",
         """\
 Examples:
+  # Verify and show the records exported by `list --output evidence`
+  replicad-cli verify-receipt anna.evidence --policy prod.policy
+
   # Verify that a file is the payload of a record in the log
   replicad-cli verify-receipt order-7.tlog-proof --policy prod.policy --payload order-7.json
 
@@ -56,23 +69,62 @@ def command(
     headers: Mapping[str, str],
     headers_file: Path | None,
 ) -> None:
-    """Verify a receipt offline.
+    """Verify a receipt or an evidence file offline.
 
     No cluster, config or token is required. The output shows what the receipt proves and what was not checked.
     """
     if headers and headers_file:
         raise click.UsageError("--header and --headers-file are mutually exclusive")
     _, policy = read_policy(policy_file)
+    with receipt_file.open("rb") as file:  # read it only once, because it may be a pipe
+        start = file.readline(MAX_TEXT_BYTES + 1)
+        if start.startswith(PREFIX):
+            if payload_file or headers or headers_file:
+                raise click.UsageError("an evidence file includes its payloads and headers; pass only --policy")
+            rest = iter(partial(file.readline, MAX_LINE_BYTES + 1), b"")
+            _show_evidence(Output(session), verify_evidence(chain([start], rest), policy))
+            return
+        receipt = start + file.read(MAX_TEXT_BYTES)
     payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
     # A payload or headers value of None means that the user supplied nothing to compare against.
     all_headers = _headers_in(headers_file) if headers_file else (headers or None)
-    verified = verify_receipt(read_file(receipt_file), policy, payload=payload, headers=all_headers)
+    verified = verify_receipt(receipt, policy, payload=payload, headers=all_headers)
     fields = verified._asdict() | {
         "time": time_text(verified.time_ms),
         "cosigners": cosigners_fields(verified.cosigners),
     }
     del fields["time_ms"]
     Output(session).show(_text(verified, has_headers=bool(all_headers)), fields)
+
+
+def _show_evidence(output: Output, evidence: Evidence) -> None:
+    """Print each record as it is verified, and then the verdict. Raises VerificationError."""
+    columns = Columns(number_column=0)
+    for record in evidence:
+        # Keep verifying after `| head` has exited, so that the exit code always covers the whole file.
+        with suppress(OutputClosed):
+            if not output.terminal:
+                output.records([record])
+            elif evidence.count == 1:
+                output.lines(columns.lines([_TITLES, _row(record)]))
+            else:
+                output.lines(columns.lines([_row(record)]))
+    if evidence.count:
+        verdict = f"verified: {count_text(evidence.count, 'record')} of {escape_text(evidence.origin)}"
+    else:
+        verdict = "the file contains no records, so it proves nothing"
+    lines = (
+        verdict,
+        f"query (NOT VERIFIED): {escape_text(evidence.query)}",
+        "deliberate omissions cannot be detected, so other records may also match the query",
+    )
+    fields = {"origin": evidence.origin, "count": evidence.count, "query": evidence.query, "query_checked": False}
+    output.show("\n".join(lines), fields)
+
+
+def _row(record: Record) -> list[str]:
+    labels = [value_on_terminal(record.author), value_on_terminal(record.id), headers_text(record.headers) or "-"]
+    return [str(record.offset), time_text(record.time_ms), *labels, payload_text(record)]
 
 
 def _headers_in(file: Path) -> dict[str, str]:

@@ -60,6 +60,7 @@ from replicad.errors import (
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.wire.consumers import Consumer
+from replicad.wire.evidence import Evidence, verify_evidence
 from replicad.wire.hints import Hint
 from replicad.wire.records import Record
 
@@ -75,6 +76,7 @@ __all__ = [
     "CountRow",
     "Counts",
     "Encryption",
+    "Evidence",
     "Explanation",
     "Field",
     "Forbidden",
@@ -113,5 +115,6 @@ __all__ = [
     "VerificationError",
     "Verified",
     "WriteConcernTimeout",
+    "verify_evidence",
     "verify_receipt",
 ]

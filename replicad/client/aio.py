@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 from typing import Self, Unpack
 
-from replicad.client import consumers, control, counting, proofs
+from replicad.client import consumers, control, counting, evidence, proofs
 from replicad.client.availability import Availability
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.counting import Counts, RecentFields
@@ -573,7 +573,38 @@ class AsyncClient:
             ...     print([record.text for record in records])
             ['hello']
         """
-        read_range = Range(
+        read_range = self._list_range(
+            from_offset,
+            filters,
+            last=last,
+            limit=limit,
+            level=level,
+            min_offset=min_offset,
+            before_offset=before_offset,
+            newest_first=newest_first,
+            scan=scan,
+        )
+        last = checked_last(last, from_offset)
+        batches = list_or_tail(
+            self._nodes, read_range, last=last, on_progress=progress, on_deleted=dropped, on_explained=explained
+        )
+        return self._decrypt(batches)
+
+    def _list_range(
+        self,
+        from_offset: int | None,
+        filters: Filters,
+        *,
+        last: int | None,
+        limit: int | None,
+        level: str,
+        min_offset: int | None,
+        before_offset: int | None,
+        newest_first: bool,
+        scan: bool,
+    ) -> Range:
+        """Validate the arguments of a read that ends. Raises BadRequest."""
+        return Range(
             checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),
             filter_of(filters, default_stream=self._stream),
@@ -584,11 +615,6 @@ class AsyncClient:
             scan=scan,
             from_begin=from_offset is None or last is not None,
         )
-        last = checked_last(last, from_offset)
-        batches = list_or_tail(
-            self._nodes, read_range, last=last, on_progress=progress, on_deleted=dropped, on_explained=explained
-        )
-        return self._decrypt(batches)
 
     def tail(
         self,
@@ -1064,6 +1090,67 @@ class AsyncClient:
         with looking_up(id, stream=stream_name) as record_id:
             request.id = record_id
             return await proofs.receipt(self._nodes, request, trusted, bare=bare)
+
+    def evidence(
+        self,
+        from_offset: int | None = None,
+        *,
+        last: int | None = None,
+        limit: int | None = None,
+        level: str = "committed",
+        min_offset: int | None = None,
+        before_offset: int | None = None,
+        newest_first: bool = False,
+        scan: bool = False,
+        progress: OnProgress = lambda _: None,
+        dropped: OnDeleted = lambda _: None,
+        explained: OnExplained | None = None,
+        **filters: Unpack[Filters],
+    ) -> AsyncGenerator[str, None]:
+        """Export the result of :meth:`list` with a receipt for each record, for :func:`verify_evidence`.
+
+        Requires the ``reader`` role, a master and a majority of nodes. Encrypted payloads are exported as stored.
+
+        Args:
+            from_offset: The offset to start at. Default: the oldest record that the node retains.
+            last: Read the last N matching records instead of starting at ``from_offset``.
+            limit: The maximum total number of records to return.
+            level: "committed" or "linearizable".
+            min_offset: Wait until the node has the record at this offset.
+            before_offset: Read only records below this offset.
+            newest_first: Read backwards from the end.
+            scan: Examine every record instead of using the node's search index. Much slower.
+            progress: Called during a search with the fraction completed, from 0 to 1.
+            dropped: Called with the node's error if ``from_offset`` is omitted and retention has deleted records that
+                might have matched.
+            explained: See :meth:`list`.
+            **filters: See :meth:`list`. ``extract`` is not supported.
+
+        Yields:
+            The lines of the evidence file, including their line endings.
+
+        Raises:
+            OffsetExpired: Retention deleted a match during the export.
+            Unavailable: Too few nodes cosigned, or the cluster's policy changed during the export.
+            VerificationError: A node returned a record that does not match its receipt.
+        """
+        read_range = self._list_range(
+            from_offset,
+            filters,
+            last=last,
+            limit=limit,
+            level=level,
+            min_offset=min_offset,
+            before_offset=before_offset,
+            newest_first=newest_first,
+            scan=scan,
+        )
+        last = checked_last(last, from_offset)
+        query = evidence.describe(read_range, last)
+        batches = list_or_tail(
+            self._nodes, read_range, last=last, on_progress=progress, on_deleted=dropped, on_explained=explained
+        )
+        return evidence.export(self._nodes, batches, query=query)
 
     async def checkpoint(
         self,

@@ -102,27 +102,33 @@ def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
 
 
 async def receipt(
-    nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool, stream: str = ""
+    nodes: Nodes,
+    request: pb.ReceiptRequest,
+    policy: Policy | None,
+    *,
+    bare: bool,
+    stream: str = "",
+    token: str | None = None,
 ) -> Receipt:
     """Return a verified receipt, trying other nodes if verification fails. Raises ServiceError, VerificationError."""
     try:
-        return await _checked_receipt(nodes, copy(request), policy, bare=bare, stream=stream)
+        return await _checked_receipt(nodes, copy(request), policy, bare=bare, stream=stream, token=token)
     except OutdatedPolicyError:
         raise
     except VerificationError:
         for other in nodes.others():
             with suppress(ServiceError, PeerError, VerificationError):
-                return await _checked_receipt(other, copy(request), policy, bare=bare, stream=stream)
+                return await _checked_receipt(other, copy(request), policy, bare=bare, stream=stream, token=token)
         raise
 
 
 async def _checked_receipt(
-    nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool, stream: str
+    nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool, stream: str, token: str | None
 ) -> Receipt:
     """Fetch a receipt from the first node that responds, and verify that it proves the requested record."""
 
     async def fetch() -> _UnverifiedRecord:
-        response = await nodes.call_for_cosignatures(rpcs.RECEIPT, request)
+        response = await nodes.call_for_cosignatures(rpcs.RECEIPT, request, token=token)
         proof = parse_receipt(response.receipt)
         return _UnverifiedRecord(proof, record_of(response.record), proof.checkpoint)
 

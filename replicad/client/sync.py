@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import wraps
 from pathlib import Path
-from typing import Concatenate, ParamSpec, Self, TypeVar
+from typing import Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
@@ -29,8 +29,7 @@ from replicad.net import os_fork
 P = ParamSpec("P")
 T = TypeVar("T")
 
-RecordLists = Iterator[list[Record]]  # defined here because the `list` method shadows the builtin inside the class
-ResultLists = Iterator[list[PostResult]]
+ResultLists = Iterator[list[PostResult]]  # defined here because the `list` method shadows the builtin inside the class
 
 
 def _blocking(
@@ -45,13 +44,13 @@ def _blocking(
     return call
 
 
-def _each_batch(
-    method: Callable[Concatenate[AsyncClient, P], RecordBatches],
-) -> Callable[Concatenate[Client, P], RecordLists]:
-    """Turn a method that returns an async generator of lists into one that returns an iterator."""
+def _each_item(
+    method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate[Client, P], Iterator[T]]:
+    """Turn a method that returns an async generator into one that returns an iterator."""
 
     @wraps(method)
-    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         batches = method(self._client, *args, **kwargs)
         # Capture the PID now: the generator body does not run until the first iteration, which may follow a fork.
         return self._read(os_fork.never_free(_Prefetcher(batches)), os.getpid())
@@ -69,7 +68,7 @@ def _each_record(
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[Record]:
-        return _flatten(_each_batch(batches)(self, *args, **kwargs))
+        return _flatten(_each_item(batches)(self, *args, **kwargs))
 
     return call
 
@@ -232,9 +231,9 @@ class Client:
 
     get = _blocking(AsyncClient.get)
     list = _each_record(AsyncClient.list, AsyncClient.list_batches)
-    list_batches = _each_batch(AsyncClient.list_batches)
+    list_batches = _each_item(AsyncClient.list_batches)
     tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)
-    tail_batches = _each_batch(AsyncClient.tail_batches)  # calls ``waits`` in the client's thread
+    tail_batches = _each_item(AsyncClient.tail_batches)  # calls ``waits`` in the client's thread
     count = _blocking(AsyncClient.count)
     fields = _blocking(AsyncClient.fields)
 
@@ -251,6 +250,7 @@ class Client:
     # --- prove ------------------------------------------------------------------------------------------------------
 
     receipt = _blocking(AsyncClient.receipt)
+    evidence = _each_item(AsyncClient.evidence)
     checkpoint = _blocking(AsyncClient.checkpoint)
     policy = _blocking(AsyncClient.policy)
 
@@ -280,8 +280,8 @@ class Client:
             raise Unavailable("the Python interpreter is shutting down")
         return self._thread.start(coroutine)
 
-    def _read(self, prefetcher: _Prefetcher, pid: int) -> RecordLists:
-        """Yield from an async generator, prefetching the next list while the caller processes the current one."""
+    def _read(self, prefetcher: _Prefetcher[T], pid: int) -> Iterator[T]:
+        """Yield from an async generator, prefetching the next item while the caller processes the current one."""
         try:
             _check_process(pid)
             while (records := self._start(prefetcher.next()).result()) is not None:
@@ -384,16 +384,16 @@ def run_with_nodes(client: Client, work: Callable[[Nodes], Coroutine[object, obj
     return client._start(work(client._client._nodes)).result()
 
 
-class _Prefetcher:
+class _Prefetcher(Generic[T]):
     """Reads an async generator one step ahead."""
 
-    def __init__(self, batches: RecordBatches) -> None:
+    def __init__(self, batches: AsyncGenerator[T, None]) -> None:
         self._batches = batches
-        # None before the first list is requested and after the last one.
-        self._next_fetch: asyncio.Task[list[Record] | None] | None = None
+        # None before the first item is requested and after the last one.
+        self._next_fetch: asyncio.Task[T | None] | None = None
 
-    async def next(self) -> list[Record] | None:
-        """Return the next list, or None at the end."""
+    async def next(self) -> T | None:
+        """Return the next item, or None at the end."""
         records = await (self._next_fetch or self._fetch())
         self._next_fetch = None if records is None else self._fetch()
         return records
@@ -405,7 +405,7 @@ class _Prefetcher:
             await asyncio.gather(self._next_fetch, return_exceptions=True)
         await self._batches.aclose()
 
-    def _fetch(self) -> asyncio.Task[list[Record] | None]:
+    def _fetch(self) -> asyncio.Task[T | None]:
         return asyncio.create_task(_next(self._batches))
 
 
@@ -426,7 +426,7 @@ async def _post_part(submit: Submit, part: Part) -> list[PostResult]:
     return await submit(part)
 
 
-async def _next(batches: RecordBatches) -> list[Record] | None:
+async def _next(batches: AsyncGenerator[T, None]) -> T | None:
     return await anext(batches, None)
 
 

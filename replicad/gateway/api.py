@@ -34,6 +34,7 @@ from replicad.errors import (
     IdConflict,
     NotFound,
     Unavailable,
+    VerificationError,
 )
 from replicad.gateway import requests
 from replicad.gateway.body import Body
@@ -133,6 +134,7 @@ class Api:
             "/v1/stream": _Route(_GET, self._stream),
             "/v1/receipts": _Route(_GET, self._receipt),
             _RECEIPT: _Route(_GET, self._receipt),
+            "/v1/evidence": _Route(_GET, self._evidence),
             "/v1/checkpoint": _Route(_GET, self._checkpoint),
             "/v1/policy": _Route(_GET, self._policy),
             "/v1/consumers": _Route(_GET, self._serve_consumers),
@@ -369,6 +371,36 @@ class Api:
         async with self._limits.admitted(request, token, peer, self._payload_bytes):  # the RPC returns the record too
             receipt = await self._cluster.receipt(token, query)
         return await send(request, text_response(receipt))
+
+    async def _evidence(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Stream an evidence file that contains all matching records."""
+        token = requests.token_of(request)
+        cursor = Search(requests.evidence_range(request))
+        response = web.StreamResponse(headers={**HEADERS, "Content-Type": "application/jsonl"})
+
+        async def send_lines() -> None:
+            try:
+                async with aclosing(self._cluster.evidence(token, cursor)) as lines:
+                    async for line in lines:
+                        if not response.prepared:
+                            response.headers.update(_stream_headers(cursor))
+                        if request.method == "HEAD" or not await write(request, response, line.encode()):
+                            return
+            except VerificationError as error:
+                raise Unavailable(f"a node's response failed verification: {error}") from error
+
+        try:
+            # Each receipt includes a second copy of its record.
+            async with self._limits.admitted(request, token, peer, 2 * self._page_bytes):
+                await self._limits.time_slice(token).run(send_lines())
+        except Exception as exc:
+            if not response.prepared:
+                raise
+            # The status line has already been sent. Leave the response unfinished, so that clients report a failure.
+            await write(request, response, f"{to_json({'error': service_error(exc).message})}\n".encode())
+            if request.transport:
+                request.transport.close()
+        return await send(request, response)
 
     async def _checkpoint(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve a signed checkpoint, including a consistency proof if ``old_size`` is specified."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 from replicad.address import is_local
 from replicad.admin.status import StatusResult, survey
-from replicad.client import availability, consumers, proofs
+from replicad.client import availability, consumers, evidence, proofs
 from replicad.client.connection import Connection, Connections, first_ready
 from replicad.client.cursors import Search
 from replicad.client.nodes import Nodes
@@ -187,6 +187,11 @@ class ClusterClient:
         """Return a receipt. Raises ServiceError."""
         response = await self._nodes.call_for_cosignatures(rpcs.RECEIPT, request, token=token)
         return response.receipt
+
+    def evidence(self, token: str, cursor: Search) -> AsyncGenerator[str, None]:
+        """Yield the lines of an evidence file for the cursor's records. Raises ReplicadError."""
+        query = evidence.describe(cursor.range)
+        return evidence.export(self._nodes, self._nodes.read(cursor, token=token), query=query, token=token)
 
     async def checkpoint(self, token: str, request: pb.CheckpointRequest) -> pb.CheckpointResponse:
         """Return a checkpoint. Raises ServiceError."""

@@ -374,6 +374,37 @@ paths:
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /v1/evidence:
+    get:
+      operationId: evidence
+      summary: Export all matching records with their receipts
+      description: >-
+        Requires the `reader` role. If the export fails after the response has started, the last line is
+        `{"error":"..."}` and the connection is closed without completing the response.
+      parameters:
+        - {name: limit, in: query, schema: {type: integer, minimum: 1}}
+        - {name: level, in: query, schema: {type: string, enum: [committed, linearizable], default: committed}}
+        - $ref: "#/components/parameters/from"
+        - $ref: "#/components/parameters/before"
+        - $ref: "#/components/parameters/scan"
+        - $ref: "#/components/parameters/min_offset"
+        - $ref: "#/components/parameters/q"
+        - $ref: "#/components/parameters/streams"
+        - $ref: "#/components/parameters/id"
+        - $ref: "#/components/parameters/author"
+        - $ref: "#/components/parameters/header"
+        - $ref: "#/components/parameters/text"
+        - $ref: "#/components/parameters/since"
+        - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/clock"
+        - $ref: "#/components/parameters/include_system"
+      responses:
+        "200":
+          description: An evidence file for `replicad-cli verify-receipt` or verify.html.
+          content:
+            application/jsonl: {schema: {type: string}}
+        default: {$ref: "#/components/responses/Problem"}
+
   /v1/checkpoint:
     get:
       operationId: checkpoint

@@ -28,7 +28,7 @@ from aiohttp import web
 from replicad.client import counting
 from replicad.client.cursors import Range
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.settings import checked_concern
+from replicad.client.settings import checked_concern, checked_level
 from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
@@ -365,6 +365,23 @@ def tail_range(request: web.BaseRequest) -> Range:
         start = last_received + 1
     # By default, start at the oldest retained record.
     return Range(start or 0, filter=record_filter, follow=True, from_begin=start is None)
+
+
+def evidence_range(request: web.BaseRequest) -> Range:
+    """Return the range of records to export as evidence."""
+    options, record_filter = _options_and_filter(request, "from", "before", "limit", "level", "min_offset", "scan")
+    start = _number(options, "from")
+    end = _number(options, "before")
+    return Range(
+        start or 0,
+        checked_level(options.get("level", "committed"), ("committed", "linearizable")),
+        record_filter,
+        limit=_number(options, "limit", least=1),
+        min_offset=_number(options, "min_offset"),
+        end=MAX_INT64 if end is None else end,
+        scan=_flag(options, "scan"),
+        from_begin=start is None,
+    )
 
 
 def tail_duration_s(request: web.BaseRequest) -> float:

@@ -117,23 +117,34 @@ export async function* tail(query, signal, onOpen) {
   const end = new AbortController();
   let silence = setTimeout(() => end.abort(), RESPONSE_TIMEOUT_MS);
   try {
-    const response = await call("v1/stream", query, AbortSignal.any([signal, end.signal]));
+    for await (const lines of getLines("v1/stream", query, AbortSignal.any([signal, end.signal]), onOpen)) {
+      clearTimeout(silence);
+      silence = setTimeout(() => end.abort(), IDLE_TIMEOUT_MS);
+      // A `problem` event closes the stream. It can be ignored because reconnecting returns the same error.
+      yield lines.filter((line) => line.startsWith('data: {"offset"')).map((line) => line.slice("data: ".length));
+    }
+  } finally {
+    clearTimeout(silence);
+  }
+}
+
+/** Yield arrays of complete lines as a response arrives. See tail() for `onOpen`. Throws Problem. */
+export async function* getLines(path, query, signal, onOpen) {
+  const end = new AbortController();
+  try {
+    const response = await call(path, query, AbortSignal.any([signal, end.signal]));
     onOpen(streamsIn(response.headers));
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (let part = await reader.read(); !part.done; part = await reader.read()) {
-      clearTimeout(silence);
-      silence = setTimeout(() => end.abort(), IDLE_TIMEOUT_MS);
       const lines = part.value.split("\n");
       lines[0] = rest + lines[0];
       rest = lines.pop();
-      // A `problem` event closes the stream. It can be ignored because reconnecting returns the same error.
-      yield lines.filter((line) => line.startsWith('data: {"offset"')).map((line) => line.slice("data: ".length));
+      yield lines;
     }
   } catch (error) {
     throw problemOf(error);
   } finally {
-    clearTimeout(silence);
     end.abort();
   }
 }

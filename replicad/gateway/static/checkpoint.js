@@ -73,6 +73,7 @@ export function parseCheckpoint(note) {
     root: parseHash(root),
     signatures: signatures.map(parseSignature),
     text: `${body}\n`,
+    note,
   };
 }
 

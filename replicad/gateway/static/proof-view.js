@@ -112,7 +112,7 @@ export function fileChooser(label, use, { multiple = false } = {}) {
 }
 
 /**
- * Start reading a file. Return its `name` and a promise for its `bytes`.
+ * Start reading a file. Return its `name`, the `blob` itself and a promise for its `bytes`.
  * At most `maxBytes` + 1 bytes are read, which is enough for the caller to detect an oversized file.
  */
 export function readFile(file, maxBytes) {
@@ -126,5 +126,5 @@ export function readFile(file, maxBytes) {
   }
   const bytes = read();
   bytes.catch(() => {}); // reported later, when verification awaits the file
-  return { name: file.name, bytes };
+  return { name: file.name, blob: file, bytes };
 }

@@ -1,4 +1,4 @@
-// A single search, which spans many requests: table rows, the chart, field values and CSV export.
+// A single search, which spans many requests: table rows, the chart, field values and downloads.
 //
 // The results are consistent with each other because:
 // 1. Relative times such as "24h" are resolved only once.
@@ -6,7 +6,7 @@
 // 3. A response that covers different streams than the first one is an error.
 // 4. All requests share one abort signal, so starting a new search cancels them all.
 
-import { Problem, gatewayNow, get, getCounted, getCsv, streamsOf } from "./api.js";
+import { Problem, gatewayNow, get, getCounted, getCsv, getLines, streamsOf } from "./api.js";
 import { resolved } from "./times.js";
 
 /** Convert an object to query parameter pairs, omitting null and "". Arrays become repeated parameters. */
@@ -55,6 +55,11 @@ export class Question {
     const page = await getCsv("v1/records", this.#pinned({ newest_first: true, format: "csv", ...further }), signal);
     this.#checkStreams(page.streams);
     return page;
+  }
+
+  /** Yield the lines of an evidence file; see getLines(). */
+  evidence(signal) {
+    return getLines("v1/evidence", this.#pinned({}), signal, (streams) => this.#checkStreams(streams));
   }
 
   /** Return a count of the matches. */

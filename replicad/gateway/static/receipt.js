@@ -29,10 +29,15 @@ const NODE_PREFIX = [0x01];
  * `receipt`, `policy` and `payload` are byte arrays, and `headers` is an object containing all the record's headers.
  * `payload` and `headers` are optional, and are null in the result unless they were verified.
  */
-export async function verifyReceipt({ receipt, policy, payload = null, headers = null }) {
+export async function verifyReceipt({ receipt, policy, payload, headers }) {
   const trusted = await parsePolicy(policy);
+  return verifyReceiptWith((checkpoint) => verifyCheckpoint(checkpoint, trusted), { receipt, payload, headers });
+}
+
+/** Like verifyReceipt(), but call `verifySignatures` in place of verifyCheckpoint(). */
+export async function verifyReceiptWith(verifySignatures, { receipt, payload = null, headers = null }) {
   const { leaf, salt, index, hashes, checkpoint } = parseReceipt(receipt);
-  const { cosigners, nodes } = await verifyCheckpoint(checkpoint, trusted);
+  const { cosigners, nodes } = await verifySignatures(checkpoint);
   if (!(await isIncluded(leaf.bytes, index, hashes, checkpoint))) {
     const message = `the inclusion proof for offset ${index} does not match the checkpoint`;
     throw new VerificationError("inclusion", message);
@@ -159,13 +164,16 @@ function encodeHeaders(headers) {
   const isText = (value) => typeof value === "string" && value.isWellFormed();
   const entries = Object.entries(headers);
   if (entries.length > MAX_HEADERS || !entries.flat().every(isText)) return null;
-  const pairs = entries.map((entry) => entry.map(toUtf8));
-  // Sort by UTF-8 bytes, because JavaScript's UTF-16 string order is different.
-  pairs.sort(([left], [right]) => (toHex(left) < toHex(right) ? -1 : 1));
+  const pairs = sortedHeaders(headers).map((entry) => entry.map(toUtf8));
   const parts = [];
   for (const [key, value] of pairs) {
     if (!key.length || key.length > MAX_HEADER_KEY_BYTES || value.length > MAX_HEADER_VALUE_BYTES) return null;
     parts.push([key.length], key, [value.length >> 8, value.length & 0xff], value);
   }
   return joined(...parts);
+}
+
+/** Return the [key, value] pairs, sorted by UTF-8 bytes. JavaScript's UTF-16 string order is different. */
+export function sortedHeaders(headers) {
+  return Object.entries(headers).sort(([left], [right]) => (toHex(toUtf8(left)) < toHex(toUtf8(right)) ? -1 : 1));
 }

@@ -3,7 +3,7 @@
 // Counting starts once the first page has pinned the log size, and never delays the rows.
 
 import { entryOf } from "./cells.js";
-import { offerCsv } from "./csv.js";
+import { offerDownloads } from "./downloads.js";
 import { mergeHints, showFailure, showHints, showScope, showCanonicalQuery } from "./explanation.js";
 import { listFields, setFieldsQuestion, showFields } from "./fields.js";
 import { marksOf } from "./marks.js";
@@ -22,7 +22,7 @@ const LATE_PART = 0.25;
 export function showMatches(state, signal) {
   showNoTotal("Searching…");
   setFieldsQuestion(null);
-  offerCsv(null);
+  offerDownloads(null);
   const search = new Search(state, signal);
   $("older").addEventListener("click", () => search.loadOrStop(), { signal });
   addEventListener("scroll", () => search.loadIfInSight(), { signal, passive: true, capture: true });
@@ -112,7 +112,7 @@ class Search {
       if (this.#state.q) showCanonicalQuery(query);
       countMatches(question);
       setFieldsQuestion(question);
-      offerCsv(question);
+      offerDownloads(question);
     }
     showFields();
     if (page.next_offset < question.size) {

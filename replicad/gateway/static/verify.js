@@ -2,13 +2,15 @@
 
 import { areEqual, fromUtf8, requireCryptography } from "./bytes.js";
 import { MAX_TEXT_BYTES } from "./checkpoint.js";
+import { EVIDENCE_PREFIX, verifyEvidence } from "./evidence.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile, utcText } from "./proof-view.js";
-import { FIRST_LINE, verifyReceipt } from "./receipt.js";
-import { $, countText, element, visible } from "./text.js";
+import { ENCRYPTION_HEADER, FIRST_LINE, verifyReceipt } from "./receipt.js";
+import { $, countText, element, numberText, visible } from "./text.js";
 
 const MAX_PAYLOAD_BYTES = 64 << 20;
 const MAX_HEADERS_BYTES = 2 << 20; // enough for the largest headers, with each character escaped
 const SHOWN_CHARS = 4096; // payload preview length; laying out 1 MiB takes seconds
+const PAGE_ROWS = 100;
 const LINE_OF_POLICY = /^quorum \S+\s*$/m;
 const JSON_STRING = /"[^"\\]*(?:\\.[^"\\]*)*"/g;
 
@@ -61,6 +63,7 @@ async function check(prepare) {
   const { signal } = checking;
   verdict.show("checking", "");
   $("fingerprint").replaceChildren();
+  $("records").hidden = true;
   try {
     await prepare?.();
     await requireCryptography();
@@ -77,12 +80,58 @@ async function check(prepare) {
       verdict.show("waiting", `Choose a ${missing.join(" and a ")}.`);
       return;
     }
+    if (new TextDecoder().decode(receipt).startsWith(EVIDENCE_PREFIX)) {
+      if (payload || headers) throw new Error("an evidence file includes its payloads and headers; remove those files");
+      await checkEvidence(slots.receipt.file.blob, policy, signal);
+      return;
+    }
     const verified = await verifyReceipt({ receipt, policy, payload, headers: headers && parseHeaders(headers) });
     signal.throwIfAborted();
     showVerified(verified);
   } catch (error) {
     if (!signal.aborted) verdict.showError(error);
   }
+}
+
+/** Verify an evidence file. Its records are shown only if the whole file passes. */
+async function checkEvidence(file, policy, signal) {
+  const records = [];
+  const { query, origin, count } = await verifyEvidence(file, policy, (record) => {
+    signal.throwIfAborted();
+    records.push(record);
+    if (records.length % 1000 === 0) verdict.show("checking", `${countText(records.length, "record")} so far.`);
+  });
+  signal.throwIfAborted();
+  const limits = [
+    element("p", "", element("strong", "not-checked", "The query is NOT verified: "), quoted(query.slice(0, SHOWN_CHARS))),
+    element("p", "", "Deliberate omissions cannot be detected, so other records may also match it."),
+  ];
+  if (count === 0) {
+    verdict.show("unchecked", "The file contains no records, so it proves nothing.", ...limits);
+    return;
+  }
+  const sentence = `Under this policy, the log contains the ${countText(count, "record")} listed below.`;
+  verdict.show("proved", sentence, element("p", "", "Log: ", quoted(origin)), ...limits);
+  showRecords(records, 0);
+}
+
+/** Show the page of the table that begins at index `start`. */
+function showRecords(records, start) {
+  const end = Math.min(start + PAGE_ROWS, records.length);
+  $("rows").replaceChildren(...records.slice(start, end).map(recordRow));
+  $("shown").textContent = `${numberText(start + 1)} to ${numberText(end)} of ${numberText(records.length)}`;
+  $("previous").disabled = start === 0;
+  $("previous").onclick = () => showRecords(records, start - PAGE_ROWS);
+  $("next").disabled = end === records.length;
+  $("next").onclick = () => showRecords(records, end);
+  $("records").hidden = false;
+}
+
+function recordRow({ offset, time, author, id, headers, payload }) {
+  const isEncrypted = Object.hasOwn(headers, ENCRYPTION_HEADER);
+  const content = isEncrypted ? ["encrypted; only the ciphertext is verified"] : payloadFact(payload, `Payload ${offset}`);
+  const cells = [[String(offset)], [utcText(time)], [quoted(author)], [quoted(id)], headersFact(headers), content];
+  return element("tr", "", ...cells.map((parts) => element("td", "", ...parts)));
 }
 
 /** Throw Error if the policy looks like a receipt or vice versa. Either may be missing. */
@@ -97,7 +146,7 @@ function requireRightPlaces(policy, receipt) {
 /** Return "receipt", "policy" or null. */
 function kindByContent(bytes) {
   const text = new TextDecoder().decode(bytes);
-  if (text.startsWith(FIRST_LINE)) return "receipt";
+  if (text.startsWith(FIRST_LINE) || text.startsWith(EVIDENCE_PREFIX)) return "receipt";
   return LINE_OF_POLICY.test(text) ? "policy" : null;
 }
 
@@ -141,7 +190,7 @@ function headersFact(headers) {
   return lines.length ? lines : ["none"];
 }
 
-function payloadFact(payload) {
+function payloadFact(payload, label = "Payload") {
   const size = countText(payload.length, "byte");
   const text = fromUtf8(payload);
   if (text === null) return [`${size}, binary`];
@@ -149,7 +198,7 @@ function payloadFact(payload) {
   const content = element("pre", "", visible(text.slice(0, SHOWN_CHARS)));
   content.tabIndex = 0; // allow keyboard scrolling
   content.setAttribute("role", "region");
-  content.setAttribute("aria-label", "Payload");
+  content.setAttribute("aria-label", label);
   if (text.length > SHOWN_CHARS) return [`${size}, starting with:`, content];
   // Show the line count, because blank lines can push content out of view and some systems hide scroll bars.
   const lines = text.trimEnd().split("\n").length;
@@ -158,7 +207,7 @@ function payloadFact(payload) {
 
 /** Infer a file's kind from its name. Unrecognized files are treated as the payload. */
 function kindOf({ name }) {
-  if (name.endsWith(".tlog-proof")) return "receipt";
+  if (name.endsWith(".tlog-proof") || name.endsWith(".evidence")) return "receipt";
   if (name.endsWith(".policy")) return "policy";
   if (/\.headers\b.*\.json$/.test(name)) return "headers"; // a second download may be record-7.headers (1).json
   return "payload";

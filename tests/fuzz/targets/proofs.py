@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from io import BytesIO
 from pathlib import Path
 
 from replicad.archive.layout import Footer, parse_footer
@@ -12,7 +13,10 @@ from replicad.log.checkpoint import parse_checkpoint, parse_consistency
 from replicad.log.policy import parse_policy
 from replicad.log.position import Position, parse_position, position_id
 from replicad.log.receipt import parse_receipt, verify_receipt
+from replicad.wire.evidence import verify_evidence
 from tests.fuzz.registry import Target
+from tests.support.odd_evidence import evidence_file
+from tests.support.odd_receipts import POLICY, Claim
 
 
 def _vector(name: str) -> bytes:
@@ -32,6 +36,15 @@ def receipt(data: bytes) -> None:
     assert parse_receipt(data).encode().encode() == data
     verified = verify_receipt(data, _vector("policy"), payload=_vector("payload"))
     assert (verified.id, verified.offset, verified.size) == ("order-69999", 69_999, 70_000)
+
+
+def _evidence_files() -> list[bytes]:
+    return [evidence_file(Claim())]
+
+
+def evidence(data: bytes) -> None:
+    for record in verify_evidence(BytesIO(data), POLICY):
+        assert (record.offset, record.payload, record.headers) == (Claim().offset, Claim().payload, Claim().headers)
 
 
 def policy(data: bytes) -> None:
@@ -79,6 +92,7 @@ TARGETS = (
         ("log.checkpoint.parse_consistency",),
         _seeds("add-checkpoint"),
     ),
+    Target("proofs.evidence", evidence, (VerificationError,), (), _evidence_files),
     Target("proofs.footer", footer, (VerificationError,), ("archive.layout.parse_footer",), _footers),
     Target(
         "proofs.position",

@@ -62,7 +62,7 @@ def check_the_story(said: str) -> None:
     _, sent, found, proved, lost, archived, linked = re.split(r"^\d\. ", said, flags=re.MULTILINE)
     assert " 1000 duplicates" in sent, sent
     check_the_answers(found)
-    assert re.search(r"\npayload: verified\n.*failed \(payload check\)", proved, re.DOTALL), proved
+    assert re.search(r"\nverified: \d+ records of .*failed \(payload check\)", proved, re.DOTALL), proved
     assert "NOT CHECKED" not in proved
     assert "SHA-256 does not match" not in archived
     assert "is ready on" in lost
@@ -86,7 +86,7 @@ def take_the_steps_of_the_readme(directory: Path) -> None:
     )
     print(ran.stdout)
     assert ran.returncode == 0, ran.stderr
-    for shown in ("hello, log", "on 3 nodes", "payload: verified\nheaders: none", "verified up to offset"):
+    for shown in ("hello, log", "on 3 nodes", " records of replicad/dev/", "verified up to offset"):
         assert shown in ran.stdout
     check_the_answers(ran.stdout)
     check_the_proved_event(directory / "event.json")

@@ -13,7 +13,7 @@ import pytest
 from cryptography.fernet import Fernet
 from grpc import aio
 
-from replicad.client import AsyncClient, BadRequest, Forbidden, NotFound, Unavailable, verify_receipt
+from replicad.client import AsyncClient, BadRequest, Forbidden, NotFound, Unavailable, verify_evidence, verify_receipt
 from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import ServiceError
@@ -155,6 +155,26 @@ async def test_the_gateway_returns_receipts_checkpoints_and_the_policy(cluster: 
     parse_policy(policy).verify(parse_checkpoint(note)).checkpoint.check_extends(old, list(map(parse_hash, hashes)))
 
 
+def test_evidence_contains_records_as_stored(cluster: DevCluster, tmp_path: Path) -> None:
+    cli = CommandLine(cluster.client_env() | {"FERNET_KEY": Fernet.generate_key().decode()})
+    cli.succeeds("post", "--header", "case=17", "public")
+    cli.succeeds("post", "--header", "case=17", "--encrypt", "confidential")
+    (tmp_path / "policy").write_text(cli.succeeds("policy", "--cosigners", "3").out)
+    export = ("list", "--header", "case=17", "--level", "linearizable", "--newest-first", "--output", "evidence")
+    file = cli.succeeds(*export).out.encode()
+
+    offline = CommandLine({}, cwd=tmp_path)
+    verify = ("verify-receipt", "/dev/stdin", "--policy", "policy")
+    encrypted, plain, summary = offline.objects(*verify, stdin=file)
+    assert (encrypted["encrypted"], encrypted["decrypted"], plain["text"]) == (True, False, "public")
+    assert (summary["count"], summary["query"]) == (2, '*, headers={"case":"17"}')
+    assert "deliberate omissions cannot be detected" in offline.succeeds(*verify, stdin=file).out
+    forged = offline.run(*verify, stdin=file.replace(b"public", b"forged"))
+    assert forged.code == 10
+    assert "line 3" in forged.err
+    assert "verified" not in forged.out
+
+
 @pytest.fixture
 def own_cluster(tmp_path: Path) -> Iterator[DevCluster]:
     with running_cluster(tmp_path, settings=PATIENT | {"failover": "manual", "limits": {"scrub_rate": 0}}) as cluster:
@@ -246,3 +266,14 @@ async def test_records_from_before_the_first_history_are_replicated_read_and_ver
             texts = [(await client.receipt(offset=offset, policy=policy)).text for offset in (0, 1, new.offset)]
     assert [parse_receipt(text).leaf[0] for text in texts] == [1, 1, 2]
     assert verify_receipt(texts[1], policy, payload=OLD_PAYLOAD, headers=OLD_HEADERS).offset == 1
+
+
+async def test_export_survives_a_change_of_master(own_cluster: DevCluster) -> None:
+    async with client_of(own_cluster) as client:
+        policy = await client.policy()
+        posts = await all_posted_async(client.post_many([b"refund"] * 100))
+        export = client.evidence(query="refund", level="linearizable")
+        lines = [await anext(export), await anext(export)]
+        await client.switchover("node-2")
+        lines += [line async for line in export]
+    assert [record.id for record in verify_evidence(lines, policy)] == [post.id for post in posts]

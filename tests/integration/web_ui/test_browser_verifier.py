@@ -12,14 +12,18 @@ import pytest
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 
+from random import Random
+
 from replicad.errors import KeyFileError, VerificationError
 from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
 from replicad.log.receipt import verify_receipt
 from replicad.wire.output.json_text import time_text
+from tests.fuzz.mutate import mutate
 from tests.fuzz.registry import CORPUS
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
-from tests.support.odd_receipts import edge_cases, mutated_cases
+from tests.support.odd_evidence import CASES, verdict_of
+from tests.support.odd_receipts import POLICY, edge_cases, mutated_cases
 from tests.support.recorded_receipts import TESTS, VECTOR, Case, recorded_cases
 
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="install chromium and chromium-driver")
@@ -45,6 +49,15 @@ async function report({ headers, ...files }) {
     throw error;
   }
 }
+window.verdictsOf = (files, policy) => Promise.all(files.map(async (file) => {
+  const { fromBase64 } = modules["bytes.js"];
+  const { verifyEvidence } = modules["evidence.js"];
+  try {
+    return `verified ${(await verifyEvidence(new Blob([fromBase64(file)]), fromBase64(policy), () => {})).count}`;
+  } catch (error) {
+    return `${error.check} ${/^line ([0-9]+)/.exec(error.message)?.[1] ?? "end"}`;
+  }
+}));
 window.reportAll = async (cases) => JSON.stringify(await Promise.all(JSON.parse(cases).map(report)));
 """
 
@@ -118,3 +131,13 @@ def test_the_verifiers_agree_at_all_limits(browser: Browser) -> None:
 
 def test_the_verifiers_agree_on_random_changes(browser: Browser) -> None:
     assert agreed_outcomes(browser, list(mutated_cases(seed=1, count=3000))) == OUTCOMES - {"salt"}
+
+
+def test_both_verifiers_agree_on_forged_evidence_files(browser: Browser) -> None:
+    files = [file for file, _ in CASES.values()]
+    seeds = [CASES[name][0] for name in ("ascending", "odd text", "binary")]
+    rng = Random(1)
+    files += [mutate(rng.choice(seeds), rng, seeds) for _ in range(1000)]
+    verdicts = browser.value("verdictsOf(...arguments)", list(map(to_base64, files)), to_base64(POLICY))
+    for file, verdict in zip(files, verdicts, strict=True):
+        assert verdict == verdict_of(file), file

@@ -182,7 +182,7 @@ def test_a_csv_with_fewer_records_than_the_total_says_so(page: Browser, site: Si
     change_requests(page, 'url.replace("format=csv", "format=csv&text=kept")')
     page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     activate(page, "Download CSV")
-    page.wait_for("#csv-state", "Saved records-incomplete.csv with 1 record.")
+    page.wait_for("#download-state", "Saved records-incomplete.csv with 1 record.")
 
 
 def test_the_keyboard_gets_past_the_fields_and_back(page: Browser, site: Site) -> None:
@@ -286,7 +286,7 @@ def test_rows_counts_and_csv_are_of_one_moment(page: Browser, site: Site, tmp_pa
     page.wait_for(".values", "token 1,030")
 
     head, *lines = downloaded_csv(page, tmp_path)
-    page.wait_for("#csv-state", "Saved records.csv with 1,030 records.")
+    page.wait_for("#download-state", "Saved records.csv with 1,030 records.")
     assert head == ["'@offset", "'@time", "mark", "'@payload"]
     assert [line[-1] for line in lines] == [f"'={number}" for number in reversed(range(1030))]
     [since] = {parse_qs(urlsplit(url).query)["since"][0] for url in site.proxy.urls if mark in url and "since=" in url}

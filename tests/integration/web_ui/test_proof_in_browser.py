@@ -31,7 +31,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.odd_receipts import KEYS, POLICY, Claim
-from tests.support.page import sign_in, visit, wait_for_commit
+from tests.support.page import activate, sign_in, visit, wait_for_commit, wait_for_total
 from tests.support.rawlog import new_id
 from tests.support.recorded_receipts import VECTOR
 from tests.support.shared_clusters import SharedClusters
@@ -466,6 +466,30 @@ def test_check_that_cannot_be_made_is_neither_proof_nor_rejection(page: Browser)
         click(page, "Check again")
         expect(page, "unchecked", reason)
         assert page.texts(".proof-downloads :disabled") == []
+
+
+def test_search_result_is_downloaded_and_verified_offline(page: Browser, site: Site, tmp_path: Path) -> None:
+    list(site.client.post_many(f"refund <b>{number}</b>" for number in range(120)))
+    wait_for_commit(site.cluster, site.client.post("unrelated").offset)
+    visit(page, q="refund")
+    wait_for_total(page, 120)
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    activate(page, "Download evidence")
+    page.wait_for("#download-state", "Saved records.evidence with 120 records.")
+    file = tmp_path / "records.evidence"
+    eventually_true(lambda: file.exists() and file.stat().st_size > 0, what="the download")
+
+    page.driver.get(written(tmp_path / "verify.html", verifier_page().content).as_uri())
+    choose(page, {"policy": written(tmp_path / "log.policy", site.client.policy().encode()), "receipt": file})
+    page.wait_for(".proof-verdict[data-outcome=proved]", "120 records")
+    page.wait_for(".proof-details", "The query is NOT verified")
+    activate(page, "Next")
+    assert page.texts("#rows pre") == [f"refund <b>{number}</b>" for number in range(100, 120)]
+    assert page.accessibility_faults() == []
+
+    choose(page, {"receipt": written(tmp_path / "forged", file.read_bytes().replace(b"<b>7<", b"<b>8<"))})
+    expect(page, "refused", "Line 9: the payload does not match")
+    assert not page.find("#records").is_displayed()
 
 
 def test_evidence_is_exported_despite_hung_node_and_verifies_offline(page: Browser, site: Site, tmp_path: Path) -> None:

@@ -67,7 +67,8 @@ def test_every_command_has_examples_and_the_common_options(name: str, capsys: py
     text = help_of(name, capsys)
     assert "Examples:" in text
     assert f"    replicad-cli {name}" in text
-    assert f"--output [text|json{'|csv' * (name in ('list', 'tail', 'count', 'fields'))}]" in text
+    more_formats = {"list": "|csv|evidence", "tail": "|csv", "count": "|csv", "fields": "|csv"}
+    assert f"--output [text|json{more_formats.get(name, '')}]" in text
     offline = name.split(maxsplit=1)[0] in OFFLINE and name != "quarantine resubmit"
     assert ("--address HOST:PORT" in text) is not offline
 

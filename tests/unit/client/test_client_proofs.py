@@ -136,7 +136,7 @@ async def test_declined_proof_stands_unless_another_node_supplies_it() -> None:
 async def test_each_other_node_is_asked_after_a_wrong_receipt(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
-    async def answer(nodes: Nodes, *_: object) -> pb.ReceiptResponse:
+    async def answer(nodes: Nodes, *_: object, **_options: object) -> pb.ReceiptResponse:
         asked.append(nodes.route.current)
         return pb.ReceiptResponse(receipt="nonsense")
 

@@ -168,6 +168,7 @@ def _search_cases(stage: Stage) -> dict[str, HttpCase]:
     return {
         "/v1/records": HttpCase(_READER, [Request(f"/v1/records?{query}") for query in lists]),
         "/v1/count": HttpCase(_READER, [Request(f"/v1/count?{query}") for query in counts]),
+        "/v1/evidence": HttpCase(_READER, [Request(f"/v1/evidence?{query}&limit=5") for query in tails]),
         "/v1/fields": HttpCase(_READER, [Request(f"/v1/fields?{query}") for query in fields]),
         "/v1/stream": HttpCase(
             _READER, [Request(f"/v1/stream?{query}", last_event=stage.own.offset) for query in tails]

@@ -1,0 +1,114 @@
+"""Export a query result as an evidence file (:mod:`replicad.wire.evidence`).
+
+The export combines an ordinary read with one Receipt RPC per record, so nodes apply their usual access checks and
+auditing. Every receipt is verified against the policy that was in effect when the export started. The closing line is
+written last, which means that a complete file verifies under that one policy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+
+from replicad.client import proofs
+from replicad.client.cursors import Range
+from replicad.client.nodes import Nodes
+from replicad.client.types import Receipt, Record, RecordBatches
+from replicad.errors import BadRequest, Unavailable, VerificationError
+from replicad.log.limits import MAX_INT64
+from replicad.log.policy import Policy, parse_policy
+from replicad.log.receipt import parse_receipt
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.evidence import closing_line, entry_line, header_line
+from replicad.wire.output.json_text import time_text, to_json
+
+CONCURRENT_RECEIPTS = 32  # hides network latency while using little of the principal's request limit
+
+
+def describe(read_range: Range, last: int | None = None) -> str:
+    """Describe a selection for the file's header. Raises BadRequest if it cannot be exported."""
+    match = read_range.filter
+    if match.extract:
+        raise BadRequest("evidence contains only stored content; omit extract")
+    if read_range.level == "local":
+        raise BadRequest("evidence contains only committed records; use the level committed or linearizable")
+    options = {
+        "id": match.id,
+        "author": match.author,
+        "headers": dict(match.headers),
+        "text": match.texts,
+        "streams": match.streams.patterns,
+        "since": time_text(match.since_ms) if match.since_ms else None,
+        "until": time_text(match.until_ms) if match.until_ms != MAX_INT64 else None,
+        "clock": match.clock if match.has_times else None,
+        "from": read_range.from_offset,
+        "before": read_range.end if read_range.end != MAX_INT64 else None,
+        "last": last,
+        "limit": read_range.limit,
+    }
+    return ", ".join([match.query or "*", *(f"{name}={to_json(value)}" for name, value in options.items() if value)])
+
+
+async def export(
+    nodes: Nodes, batches: RecordBatches, *, query: str, token: str | None = None
+) -> AsyncGenerator[str, None]:
+    """Yield the lines of an evidence file. Raises ServiceError, PeerError, VerificationError."""
+    async with aclosing(batches):
+        records = await anext(batches, None)  # an invalid query must fail before any output
+        policy = parse_policy(await proofs.policy(nodes, 0, token=token))
+        fetcher = _ReceiptFetcher(nodes, policy, token)
+        yield header_line(query)
+        count = 0
+        while records is not None:
+            for start in range(0, len(records), CONCURRENT_RECEIPTS):
+                for receipt in await fetcher.fetch_all(records[start : start + CONCURRENT_RECEIPTS]):
+                    yield entry_line(receipt.record, receipt.text)
+            count += len(records)
+            records = await anext(batches, None)
+    yield closing_line(count)
+
+
+class _ReceiptFetcher:
+    """Fetches receipts that are cosigned by all available voters, in case the verifier's policy is stricter.
+
+    Setting ``all_voters`` on every request would repeatedly wait for a voter that is down. It is therefore set only
+    when a receipt has fewer signatures than expected.
+    """
+
+    def __init__(self, nodes: Nodes, policy: Policy, token: str | None) -> None:
+        self._nodes = nodes
+        self._policy = policy
+        self._token = token
+        self._expected_signatures = 1 + len(policy.witnesses)  # the log's signature and the cosignatures
+
+    async def fetch_all(self, records: Sequence[Record]) -> list[Receipt]:
+        """Return the records' receipts, in order."""
+        tasks = [asyncio.create_task(self._fetch(record)) for record in records]
+        try:
+            return await asyncio.gather(*tasks)
+        except VerificationError as error:
+            if parse_policy(await proofs.policy(self._nodes, 0, token=self._token)) != self._policy:
+                raise Unavailable("the cluster's policy changed during the export; repeat the export") from error
+            raise
+        finally:
+            for task in tasks:
+                task.cancel()
+
+    async def _fetch(self, record: Record) -> Receipt:
+        receipt = await self._request(record, all_voters=False)
+        if _signature_count(receipt) < self._expected_signatures:
+            receipt = await self._request(record, all_voters=True)
+            self._expected_signatures = _signature_count(receipt)
+        # Do not export whichever record is at this offset: it may differ after a restore, or if the first node lied.
+        if receipt.record != record:
+            raise VerificationError("record", f"the query result differs from the receipt for offset {record.offset}")
+        return receipt
+
+    async def _request(self, record: Record, *, all_voters: bool) -> Receipt:
+        request = pb.ReceiptRequest(offset=record.offset, all_voters=all_voters)
+        return await proofs.receipt(self._nodes, request, self._policy, bare=False, token=self._token)
+
+
+def _signature_count(receipt: Receipt) -> int:
+    return len(parse_receipt(receipt.text).checkpoint.signatures)

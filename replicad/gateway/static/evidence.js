@@ -1,0 +1,170 @@
+// Verify evidence files. Must accept exactly the same files as replicad/wire/evidence.py, which explains the rules.
+
+import { fromBase64, fromUtf8, joined, toUtf8 } from "./bytes.js";
+import { VerificationError } from "./checkpoint.js";
+import { parsePolicy, verifyCheckpoint } from "./policy.js";
+import { ENCRYPTION_HEADER, sortedHeaders, verifyReceiptWith } from "./receipt.js";
+
+export const EVIDENCE_PREFIX = '{"format":"replicad-evidence/';
+
+const FORMAT = "replicad-evidence/1";
+const MAX_TEXT_BYTES = 64 << 10;
+const MAX_LINE_BYTES = 96 << 20;
+const LINE_FEED = 0x0a;
+
+const malformed = (why) => new VerificationError("format", why);
+const isObject = (value) => value instanceof Object && !Array.isArray(value);
+const escaped = (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+const toJson = (value) => JSON.stringify(value).replace(/[^ -~]/g, escaped);
+
+/**
+ * Verify a Blob and return its unverified `query`, its `origin` and its `count`.
+ * `onRecord` is called with each verifyReceipt() result. Throws VerificationError or InvalidPolicy.
+ */
+export async function verifyEvidence(file, policy, onRecord) {
+  const evidence = new Evidence(await parsePolicy(policy));
+  let number = 0;
+  for await (const line of linesOf(file)) {
+    number += 1;
+    try {
+      const record = await evidence.verifyLine(asciiLine(line), number === 1);
+      if (record) onRecord(record);
+    } catch (error) {
+      if (!(error instanceof VerificationError)) throw error;
+      throw new VerificationError(error.check, `line ${number}: ${error.message}`);
+    }
+  }
+  if (!evidence.isComplete) {
+    throw new VerificationError("count", "the closing count is missing: the export was interrupted; repeat it");
+  }
+  return evidence;
+}
+
+class Evidence {
+  query = "";
+  origin = "";
+  count = 0;
+  isComplete = false;
+  #policy;
+  #firstOffset;
+  #lastOffset;
+  #accepted = null; // the latest checkpoint that passed; consecutive entries usually share one
+
+  constructor(policy) {
+    this.#policy = policy;
+  }
+
+  /** Return the verified record, or null for the first and last lines. */
+  async verifyLine(line, isFirst) {
+    if (this.isComplete) throw malformed("the file continues after its closing count");
+    const fields = objectIn(line);
+    if (isFirst) {
+      if (fields.format !== FORMAT) throw malformed(`the format is not ${FORMAT}; a newer format needs a newer verifier`);
+      this.query = string(fields.query);
+      if (line !== toJson({ format: FORMAT, query: this.query })) throw malformed("the header was modified or reformatted");
+      return null;
+    }
+    if ("count" in fields) {
+      if (line !== toJson({ count: this.count })) {
+        throw new VerificationError("count", `the closing count does not match the ${this.count} entries`);
+      }
+      this.isComplete = true;
+      return null;
+    }
+    if ("error" in fields) throw new VerificationError("count", "the export failed with the error on this line; repeat it");
+    return this.#verifyEntry(line, fields);
+  }
+
+  async #verifyEntry(line, fields) {
+    const receipt = toUtf8(string(fields.receipt));
+    const { headers } = fields;
+    if (!isObject(headers)) throw malformed("the entry's headers are missing");
+    Object.values(headers).forEach(string);
+    const payload = "text" in fields ? toUtf8(string(fields.text)) : fromBase64(string(fields.payload));
+    if (payload === null) throw malformed("the payload is not base64");
+
+    const record = await verifyReceiptWith((checkpoint) => this.#cosigned(checkpoint), { receipt, payload, headers });
+    if (line !== entryLine(record, fields)) {
+      throw new VerificationError("record", `the entry for offset ${record.offset} was modified or reformatted`);
+    }
+    this.#add(record);
+    return record;
+  }
+
+  async #cosigned(checkpoint) {
+    if (this.#accepted?.note !== checkpoint.note) {
+      this.#accepted = { note: checkpoint.note, cosigned: await verifyCheckpoint(checkpoint, this.#policy) };
+    }
+    return this.#accepted.cosigned;
+  }
+
+  #add({ origin, offset }) {
+    if (this.count === 0) {
+      this.origin = origin;
+      this.#firstOffset = offset;
+    } else if (origin !== this.origin) {
+      throw new VerificationError("origin", "the record is from a different log than the earlier records");
+    } else {
+      const ascends = this.#firstOffset <= this.#lastOffset && this.#lastOffset < offset;
+      const descends = this.#firstOffset >= this.#lastOffset && this.#lastOffset > offset;
+      if (!ascends && !descends) {
+        throw new VerificationError("order", `the record at offset ${offset} is duplicated or out of order`);
+      }
+    }
+    this.#lastOffset = offset;
+    this.count += 1;
+  }
+}
+
+/** Return the only valid encoding of a verified record. */
+function entryLine({ offset, time, id, author, headers, payload }, fields) {
+  // Stringifying an object would move numeric header keys to the front, and does not support BigInt.
+  const members = (pairs) => pairs.map(([key, value]) => `${toJson(key)}:${toJson(value)}`).join(",");
+  const text = payload.length <= MAX_TEXT_BYTES && !Object.hasOwn(headers, ENCRYPTION_HEADER) ? fromUtf8(payload) : null;
+  const content = text === null ? ["payload", fields.payload ?? ""] : ["text", text];
+  const facts = members(Object.entries({ time, id, author }));
+  const rest = members([content, ["receipt", fields.receipt]]);
+  return `{"offset":${offset},${facts},"headers":{${members(sortedHeaders(headers))}},${rest}}`;
+}
+
+/** Yield the lines of a Blob as byte arrays, including their endings. Stops after an oversized line. */
+async function* linesOf(file) {
+  const reader = file.stream().getReader();
+  let parts = [];
+  let sizeBytes = 0;
+  for (let read = await reader.read(); !read.done && sizeBytes <= MAX_LINE_BYTES; read = await reader.read()) {
+    let chunk = read.value;
+    for (let end = chunk.indexOf(LINE_FEED); end >= 0; end = chunk.indexOf(LINE_FEED)) {
+      yield joined(...parts, chunk.subarray(0, end + 1));
+      parts = [];
+      sizeBytes = 0;
+      chunk = chunk.subarray(end + 1);
+    }
+    parts.push(chunk);
+    sizeBytes += chunk.length;
+  }
+  if (sizeBytes) yield joined(...parts);
+}
+
+function asciiLine(bytes) {
+  if (bytes.length > MAX_LINE_BYTES) throw malformed("the line is too long");
+  const text = fromUtf8(bytes);
+  if (text?.length !== bytes.length) throw malformed("the line is not ASCII; request the original file");
+  return text.replace(/\n$/, "").replace(/\r$/, "");
+}
+
+function objectIn(line) {
+  let fields;
+  try {
+    fields = JSON.parse(line);
+  } catch {
+    fields = null;
+  }
+  if (!isObject(fields)) throw malformed("the line is not a JSON object: the file was modified or truncated");
+  return fields;
+}
+
+function string(value) {
+  if (typeof value !== "string" || !value.isWellFormed()) throw malformed("a field is missing or is not a valid string");
+  return value;
+}

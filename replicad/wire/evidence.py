@@ -1,0 +1,215 @@
+"""Evidence files: the records of a query result, each with its receipt (docs/understand/formats.md).
+
+A file consists of JSON lines: a header, one entry per record, and a closing count. Two rules keep verification simple:
+
+1. Every line has exactly one valid encoding. The verifier encodes the facts that it has verified and compares the
+   result with the line, so an entry cannot carry extra or repeated keys that another JSON parser would show.
+2. Offsets strictly ascend or descend, so duplicates can be detected in constant memory.
+
+Keep this module in sync with the browser implementation in replicad/gateway/static/evidence.js.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from types import MappingProxyType
+from typing import Any
+
+from replicad.errors import VerificationError
+from replicad.log.checkpoint import from_base64, to_base64
+from replicad.log.limits import MAX_PAYLOAD_BYTES
+from replicad.log.policy import Policy, parse_policy
+from replicad.log.receipt import parse_receipt
+from replicad.log.record import ENCRYPTION_HEADER
+from replicad.wire.output.json_text import time_text, to_json
+from replicad.wire.records import Record
+
+PREFIX = b'{"format":"replicad-evidence/'
+FORMAT = "replicad-evidence/1"
+MAX_TEXT_BYTES = 64 << 10  # larger payloads use base64, because JSON escapes can make text six times larger
+MAX_LINE_BYTES = MAX_PAYLOAD_BYTES * 3 // 2  # the largest payload in base64, plus its headers and receipt
+
+
+def header_line(query: str) -> str:
+    """Return the first line of a file. ``query`` describes how the records were selected."""
+    return to_json({"format": FORMAT, "query": query}) + "\n"
+
+
+def entry_line(record: Record, receipt: str) -> str:
+    """Return the line for a record, which must be as stored rather than decrypted."""
+    entry: dict[str, object] = {
+        "offset": record.offset,
+        "time": time_text(record.time_ms),
+        "id": record.id,
+        "author": record.author,
+        "headers": dict(sorted(record.headers.items())),
+    }
+    if len(record.payload) <= MAX_TEXT_BYTES and record.text is not None:
+        entry["text"] = record.text
+    else:
+        entry["payload"] = to_base64(record.payload)
+    entry["receipt"] = receipt
+    return to_json(entry) + "\n"
+
+
+def closing_line(count: int) -> str:
+    """Return the last line of a complete file."""
+    return to_json({"count": count}) + "\n"
+
+
+class Evidence:
+    """Verifies an evidence file as you iterate over it. Returned by :func:`verify_evidence`.
+
+    Attributes:
+        query: The exporter's description of how the records were selected. It is not verified.
+        origin: The name of the log that contains the records, or "" before the first record.
+        count: The number of records verified so far.
+    """
+
+    def __init__(self, lines: Iterable[bytes | str], policy: Policy) -> None:
+        """Internal. Use :func:`verify_evidence` instead."""
+        self.query = ""
+        self.origin = ""
+        self.count = 0
+        self._policy = policy
+        self._first_offset = 0
+        self._last_offset = 0
+        self._is_complete = False
+        self._records = self._verify(lines)
+
+    def __iter__(self) -> Iterator[Record]:
+        return self._records
+
+    def _verify(self, lines: Iterable[bytes | str]) -> Iterator[Record]:
+        for number, line in enumerate(lines, start=1):
+            try:
+                record = self._verify_line(_ascii_line(line), is_first=number == 1)
+            except VerificationError as error:
+                raise VerificationError(error.check, f"line {number}: {error}") from error
+            if record is not None:
+                yield record
+        if not self._is_complete:
+            raise VerificationError("count", "the closing count is missing: the export was interrupted; repeat it")
+
+    def _verify_line(self, line: str, *, is_first: bool) -> Record | None:
+        if self._is_complete:
+            raise VerificationError("format", "the file continues after its closing count")
+        fields = _object_in(line)
+        if is_first:
+            if fields.get("format") != FORMAT:
+                raise VerificationError("format", f"the format is not {FORMAT}; a newer format needs a newer verifier")
+            self.query = _string(fields.get("query"))
+            if line != header_line(self.query):
+                raise VerificationError("format", "the header was modified or reformatted")
+            return None
+        if "count" in fields:
+            if line != closing_line(self.count):
+                raise VerificationError("count", f"the closing count does not match the {self.count} entries")
+            self._is_complete = True
+            return None
+        if "error" in fields:
+            raise VerificationError("count", "the export failed with the error on this line; repeat it")
+        return self._verify_entry(line, fields)
+
+    def _verify_entry(self, line: str, fields: dict[str, Any]) -> Record:
+        receipt = _string(fields.get("receipt"))
+        headers = fields.get("headers")
+        if not isinstance(headers, dict):
+            raise VerificationError("format", "the entry's headers are missing")
+        headers = {key: _string(value) for key, value in headers.items()}
+        if "text" in fields:
+            payload = _string(fields["text"]).encode()
+        else:
+            payload = from_base64(_string(fields.get("payload")), "payload")
+
+        proof = parse_receipt(receipt)
+        self._policy.verify(proof.checkpoint)
+        leaf = proof.check(payload=payload, headers=headers)
+        record = Record(
+            offset=leaf.offset,
+            epoch=leaf.epoch,
+            time_ms=leaf.time_ms,
+            id=leaf.id,
+            author=leaf.author,
+            headers=MappingProxyType(headers),
+            payload=payload,
+            committed=True,
+            encrypted=ENCRYPTION_HEADER in headers,
+        )
+        if line != entry_line(record, receipt):
+            raise VerificationError("record", f"the entry for offset {leaf.offset} was modified or reformatted")
+        self._add(proof.checkpoint.origin, leaf.offset)
+        return record
+
+    def _add(self, origin: str, offset: int) -> None:
+        """Count a record after checking that it continues the sequence."""
+        if self.count == 0:
+            self.origin = origin
+            self._first_offset = offset
+        elif origin != self.origin:
+            raise VerificationError("origin", "the record is from a different log than the earlier records")
+        else:
+            ascends = self._first_offset <= self._last_offset < offset
+            descends = self._first_offset >= self._last_offset > offset
+            if not (ascends or descends):
+                raise VerificationError("order", f"the record at offset {offset} is duplicated or out of order")
+        self._last_offset = offset
+        self.count += 1
+
+
+def verify_evidence(lines: Iterable[bytes | str], policy: str | bytes | Policy) -> Evidence:
+    """Verify an evidence file offline, one record at a time.
+
+    **The file is verified only once you have iterated to the end.** Even then, the records may not be all the matches
+    of the query, because deliberate omissions cannot be detected.
+
+    Args:
+        lines: An open file, or the lines returned by the client's ``evidence()`` method.
+        policy: The policy text, from a source that you trust.
+
+    Returns:
+        An iterable of verified records. Encrypted payloads are returned as stored.
+
+    Raises:
+        VerificationError: Raised during iteration if the file is modified or incomplete. The message names the line.
+        KeyFileError: The policy is invalid.
+
+    Example:
+        >>> posted = await client.post("contract signed")
+        >>> lines = [line async for line in client.evidence(id=posted.id, level="linearizable")]
+        >>> [record.text for record in verify_evidence(lines, await client.policy())]
+        ['contract signed']
+    """
+    return Evidence(lines, policy if isinstance(policy, Policy) else parse_policy(policy))
+
+
+def _ascii_line(line: bytes | str) -> str:
+    """Return the line with a normalized ending, because email clients and Windows shells convert line endings."""
+    if len(line) > MAX_LINE_BYTES:
+        raise VerificationError("format", "the line is too long")
+    if not line.isascii():
+        raise VerificationError("format", "the line is not ASCII; request the original file")
+    text = line if isinstance(line, str) else line.decode()
+    return text.removesuffix("\n").removesuffix("\r") + "\n"
+
+
+def _object_in(line: str) -> dict[str, Any]:
+    try:
+        fields = json.loads(line)
+    except (ValueError, RecursionError):
+        fields = None
+    if not isinstance(fields, dict):
+        raise VerificationError("format", "the line is not a JSON object: the file was modified or truncated")
+    return fields
+
+
+def _string(value: object) -> str:
+    invalid = VerificationError("format", "a field is missing or is not a valid string")
+    if not isinstance(value, str):
+        raise invalid
+    try:
+        value.encode()
+    except UnicodeEncodeError as exc:  # a lone surrogate
+        raise invalid from exc
+    return value

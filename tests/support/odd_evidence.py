@@ -1,0 +1,78 @@
+"""Genuine and forged evidence files, each with the verdict that a verifier must reach."""
+
+from __future__ import annotations
+
+import re
+from io import BytesIO
+
+from replicad.errors import VerificationError
+from replicad.log.record import ENCRYPTION_HEADER, StoredRecord, encode_headers
+from replicad.wire.evidence import MAX_TEXT_BYTES, closing_line, entry_line, header_line, verify_evidence
+from replicad.wire.records import committed_record
+from tests.support.odd_receipts import POLICY, SALT, Claim
+
+
+def evidence_file(*claims: Claim, bare: bool = False) -> bytes:
+    lines = [header_line("kind:order")]
+    for claim in claims:
+        stored = StoredRecord(claim.offset, claim.leaf(), SALT, encode_headers(claim.headers), claim.payload)
+        lines.append(entry_line(committed_record(stored), claim.signed(bare=bare).receipt.decode()))
+    return "".join([*lines, closing_line(len(claims))]).encode()
+
+
+def verdict_of(file: bytes) -> str:
+    """Return "verified COUNT", or the failed check and its line."""
+    try:
+        return f"verified {len(list(verify_evidence(BytesIO(file), POLICY)))}"
+    except VerificationError as error:
+        line = re.match(r"line (\d+)", str(error))
+        return f"{error.check} {line[1] if line else 'end'}"
+
+
+def _at(*offsets: int) -> bytes:
+    return evidence_file(*(Claim(offset=offset) for offset in offsets))
+
+
+_GOOD = _at(1, 2, 5)
+_LINES = _GOOD.splitlines(keepends=True)
+_ODD_TEXT = '\ufeff\0\b\t\n\f\r\x1b\x7f"\\/\xe9\u2028\U0001f600'
+_ODD_HEADERS = dict.fromkeys(("10", "9", "!", "__proto__", "count", "\uffff", "\U0001f600"), _ODD_TEXT)
+
+CASES = {
+    "ascending": (_GOOD, "verified 3"),
+    "descending": (_at(5, 2, 0), "verified 3"),
+    "no records": (_at(), "verified 0"),
+    "CRLF": (_GOOD.replace(b"\n", b"\r\n"), "verified 3"),
+    "no final newline": (_GOOD[:-1], "verified 3"),
+    "odd text": (evidence_file(Claim(payload=_ODD_TEXT.encode(), headers=_ODD_HEADERS)), "verified 1"),
+    "empty record": (evidence_file(Claim(payload=b"", headers={})), "verified 1"),
+    "binary": (evidence_file(Claim(payload=b"\xed\xa0\x80")), "verified 1"),
+    "encrypted": (evidence_file(Claim(headers={ENCRYPTION_HEADER: "fernet:"})), "verified 1"),
+    "largest text": (evidence_file(Claim(payload=b"\0" * MAX_TEXT_BYTES)), "verified 1"),
+    "large payload": (evidence_file(Claim(payload=b"a" * (MAX_TEXT_BYTES + 1))), "verified 1"),
+    "large offset": (evidence_file(Claim(offset=2**53 + 1, size=2**54)), "verified 1"),
+    "repeated entry": (_at(1, 1), "order 3"),
+    "repeated earlier entry": (_at(1, 2, 5, 1), "order 5"),
+    "reordered": (_at(2, 5, 1), "order 4"),
+    "removed entry": (_GOOD.replace(_LINES[2], b""), "count 4"),
+    "interrupted": (b"".join(_LINES[:-1]), "count end"),
+    "interrupted within a line": (_GOOD[:-40], "format 4"),
+    "failed": (_LINES[0] + b'{"error":"no master"}\n', "count 2"),
+    "empty file": (b"", "count end"),
+    "two files": (_GOOD * 2, "format 6"),
+    "newer format": (_GOOD.replace(b"evidence/1", b"evidence/2"), "format 1"),
+    "claim in header": (_GOOD.replace(b'"query"', b'"complete":true,"query"'), "format 1"),
+    "modified payload": (_GOOD.replace(b"100 EUR", b"900 EUR"), "payload 2"),
+    "missing payload": (_GOOD.replace(b'"text":"pay 100 EUR",', b""), "format 2"),
+    "null payload": (_GOOD.replace(b'"pay 100 EUR"', b"null"), "format 2"),
+    "second text": (_GOOD.replace(b'"text"', b'"text":"pay nothing","text"'), "record 2"),
+    "text and payload": (_GOOD.replace(b'"text"', b'"payload":"AAAA","text"'), "record 2"),
+    "surrogate": (evidence_file(Claim(payload="\ufffd".encode())).replace(rb"\ufffd", rb"\ud800"), "format 2"),
+    "modified header": (_GOOD.replace(b'"kind":"order"', b'"kind":"gift"'), "headers 2"),
+    "null headers": (_GOOD.replace(b'{"kind":"order"}', b"null"), "format 2"),
+    "modified author": (_GOOD.replace(b'"shop"', b'"till"'), "record 2"),
+    "modified offset": (_GOOD.replace(b'"offset":5', b'"offset":6'), "record 4"),
+    "bare receipt": (evidence_file(Claim(), bare=True), "salt 2"),
+    "too few cosigners": (evidence_file(Claim(), Claim(cosigners=(0,))), "quorum 3"),
+    "other log": (evidence_file(Claim(origin="other")), "origin 2"),
+}
