@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Any
 
 from replicad.log.receipt import FIRST_LINE, parse_receipt
 from replicad.log.record import parse_leaf
+from replicad.wire.evidence import PREFIX
 
 #: Protobuf fields, JSON fields and HTTP headers whose values are masked. Their presence is still compared.
 _FIELDS = frozenset({"time", "Date", "root", "key_id", "public_keys", "consistency_proof"})
@@ -42,6 +44,8 @@ def masked(value: Any) -> Any:
 def _masked_text(text: str) -> str:
     if "\n" not in text:
         return text
+    if text.startswith(PREFIX.decode()):
+        return "\n".join(json.dumps(masked(json.loads(line))) for line in text.splitlines())
     if text.startswith(FIRST_LINE):  # keep only the leaf's ID and author; its timestamp and salted hashes differ
         leaf = parse_leaf(parse_receipt(text).leaf)
         text = re.sub("^extra .*", f"extra {leaf.id} {leaf.author}", text, flags=re.M)
