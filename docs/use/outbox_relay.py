@@ -13,51 +13,65 @@ table, since a slow transaction can commit an older row at any time.
 import sys
 import time
 from datetime import UTC
-from itertools import chain
 
 import psycopg
 from psycopg.rows import namedtuple_row
 
-from replicad.client import Client, NewMessage, ServiceError
+from replicad.client import BadRequest, Client, IdConflict, NewMessage, Posted, RateLimited, TooLarge
 
 POLL_INTERVAL_S = 0.5
-CLAIM_ROWS = """
+# The database's defaults were chosen for the application, so override those that the relay depends on.
+SESSION_SETTINGS = """
+    SET client_encoding = 'UTF8';
+    SET datestyle = 'ISO';
+    SET default_transaction_isolation = 'read committed';
+    SET synchronous_commit = on;
+    SET idle_in_transaction_session_timeout = '2min';  -- release locks if the relay's host disappears
+"""
+# With synchronous_commit = off, the application's rows are visible before they are durable. FOR UPDATE makes this
+# query a write, so its commit flushes those rows before they are posted. The total order prevents deadlocks.
+PENDING_ROWS = """
     SELECT id, stream, occurred_at, payload::text FROM audit_outbox
-    WHERE error IS NULL ORDER BY occurred_at LIMIT 100
+    WHERE error IS NULL ORDER BY occurred_at, id LIMIT 100
     FOR UPDATE SKIP LOCKED
 """
 
 
 def relay_batch(database: psycopg.Connection, client: Client) -> int:
-    """Post the oldest rows that no other relay has claimed, and return their number."""
-    with database.transaction():
-        rows = database.execute(CLAIM_ROWS).fetchall()
-        messages = []
-        for row in rows:
-            event_time = row.occurred_at.astimezone(UTC).isoformat()  # independent of the session's time zone
-            messages.append(NewMessage(row.payload, id=f"{row.stream}:{row.id}", headers={"event_time": event_time}))
+    """Post the oldest pending rows, and return their number."""
+    rows = database.execute(PENDING_ROWS).fetchall()
+    messages = []
+    for row in rows:
+        event_time = row.occurred_at.astimezone(UTC).isoformat()  # independent of the session's time zone
+        messages.append(NewMessage(row.payload, id=f"{row.stream}:{row.id}", headers={"event_time": event_time}))
 
-        # An outage or an invalid token raises here, so any error in the list is specific to its row.
-        results = list(chain.from_iterable(client.post_many(messages, write_concern="majority")))
-
-        for row, result in zip(rows, results, strict=True):
-            if isinstance(result, ServiceError):
-                error = f"{result.name}: {result}"
-                print(f"event {row.id} was rejected and remains in audit_outbox: {error}", file=sys.stderr)
-                database.execute("UPDATE audit_outbox SET error = %s WHERE id = %s", [error, row.id])
-            else:
-                database.execute("DELETE FROM audit_outbox WHERE id = %s", [row.id])
+    row_ids = (row.id for row in rows)
+    for results in client.post_many(messages, write_concern="majority"):
+        # Commit partial progress, or a batch that exceeds a rate limit would be resent forever.
+        with database.transaction():
+            for result in results:
+                row_id = next(row_ids)
+                if isinstance(result, Posted):
+                    database.execute("DELETE FROM audit_outbox WHERE id = %s", [row_id])
+                elif isinstance(result, BadRequest | IdConflict | TooLarge) or result.variant == "LIMITED":
+                    error = f"{result.name}: {result}"
+                    print(f"event {row_id} was rejected and remains in audit_outbox: {error}", file=sys.stderr)
+                    database.execute("UPDATE audit_outbox SET error = %s WHERE id = %s", [error, row_id])
+                # Other errors are not specific to the row, so it stays pending and post_many raises next.
     return len(rows)
 
 
 def main() -> None:
     # stream=False overrides REPLICAD_STREAM, which would change the IDs.
     with psycopg.connect(autocommit=True, row_factory=namedtuple_row) as database, Client(stream=False) as client:
-        # Release claimed rows to other relays if this one hangs or its host disappears.
-        database.execute("SET idle_in_transaction_session_timeout = '2min'")
+        database.execute(SESSION_SETTINGS)
         while True:
-            if relay_batch(database, client) == 0:
-                time.sleep(POLL_INTERVAL_S)
+            try:
+                if relay_batch(database, client) == 0:
+                    time.sleep(POLL_INTERVAL_S)
+            except RateLimited as error:
+                print(error, file=sys.stderr)
+                time.sleep(error.retry_after_s or POLL_INTERVAL_S)
 
 
 if __name__ == "__main__":
