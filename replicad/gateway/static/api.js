@@ -8,6 +8,7 @@ const PARALLEL_COUNTS = 2;
 const WRONG_CLOCK_MS = 5000; // tolerance for the Date header's one-second resolution and network latency
 const TOKEN_KEY = `replicad token ${location.pathname}`;
 const USER_HEADER = "Replicad-User"; // set by a single sign-on proxy (docs/operate/single-sign-on.md)
+const SEARCH_KEY = "replicadSearch"; // saved by that proxy's sign-in page
 // Quotes inside JSON strings are escaped, so this matches only real member names.
 const COUNTS = /([{,]"(?:offset|next_offset|before_offset|begin|size|commit_size|lag|epoch)":)(\d+)/g;
 
@@ -50,6 +51,13 @@ function stored(use) {
 }
 
 export const hasToken = () => Boolean(token);
+
+/** Return and forget the URL fragment that this tab had before it left for the identity provider, if any. */
+export function takeSavedSearch() {
+  const fragment = stored((storage) => storage.getItem(SEARCH_KEY));
+  stored((storage) => storage.removeItem(SEARCH_KEY));
+  return fragment;
+}
 
 /** Return the user that a single sign-on proxy has signed in, or null. Such a proxy supplies the token itself. */
 export async function detectProxyUser() {

@@ -1,6 +1,6 @@
 // Sign-in, sign-out and status polling. For an overview of the web UI, start with state.js and records.js.
 
-import { detectProxyUser, get, hasToken, setToken } from "./api.js";
+import { detectProxyUser, get, hasToken, setToken, takeSavedSearch } from "./api.js";
 import { beginOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
 import { forgetLog } from "./record.js";
@@ -42,6 +42,9 @@ $("sign-out").addEventListener("click", () => (proxyUser ? location.replace("oau
 document.addEventListener("visibilitychange", () => {
   if (isSignedIn && Date.now() - respondedMs > STALE_MS) showWaiting();
 });
+
+const savedSearch = takeSavedSearch();
+if (savedSearch && !location.hash) history.replaceState(null, "", savedSearch);
 
 $("loading").remove();
 setText($("identity"), visible(proxyUser ?? ""));
