@@ -133,7 +133,7 @@ test-archive: $(READY)  ## test the archive with MinIO, query engines and crashe
 	PYTHON="$(PYTHON)" scripts/install_engines.sh
 	$(PY) $(PYTEST) tests/third_party/archive $(ARGS)
 
-test-recipes: $(READY)  ## test the transactional outbox and single sign-on guides; needs root and micromamba
+test-recipes: $(READY)  ## test the transactional outbox, single sign-on and security alert guides; needs root and micromamba
 	PYTHON="$(PY)" scripts/install_recipes.sh
 	$(PY) $(PYTEST) tests/third_party/recipes $(ARGS)
 

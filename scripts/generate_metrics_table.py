@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 from replicad.daemon.services import all_metrics
+from replicad.gateway import count_metrics
 from replicad.gateway import metrics as gateway
 from replicad.process.metric import PREFIX
 
@@ -15,7 +16,7 @@ def with_current_table(page: str) -> str:
     """Return ``page`` with its metrics table brought up to date."""
     rows = (
         f"| `{PREFIX}{each.name}{f'{{{each.label}}}' if each.label else ''}` | {each.kind} | {each.help} |\n"
-        for each in (*all_metrics(), *gateway.METRICS)
+        for each in (*all_metrics(), *gateway.METRICS, *count_metrics.METRICS)
     )
     before, after = re.split(rf"{re.escape(HEAD)}(?:\|.*\n)*", page)
     return "".join((before, HEAD, *rows, after))

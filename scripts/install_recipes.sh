@@ -12,3 +12,5 @@ scripts/apt_install.sh nginx-light chromium chromium-driver
 # With Authlib 1.10, the provider's sign-in form fails with status 500.
 "$PYTHON" -m pip install -qq --upgrade --target "$to/provider" oidc-provider-mock==0.3.4 'authlib==1.6.*'
 [ -x "$to/proxy/bin/oauth2-proxy" ] || micromamba create --quiet --yes --prefix "$to/proxy" --channel conda-forge oauth2-proxy
+
+scripts/apt_install.sh prometheus prometheus-alertmanager

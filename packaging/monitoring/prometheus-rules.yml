@@ -11,7 +11,7 @@ groups:
       # If Prometheus cannot reach the master but the workers can, ReplicadNodeDown fires instead.
       - alert: ReplicadAcceptsNoPosts
         expr: |
-          group by (job) (up{job=~".*replicad.*", component!="gateway"})
+          group by (job) (up{job=~".*replicad.*", component!~"gateway|count"})
           unless on (job) (replicad_accepts_posts == 1 unless on (job, instance) replicad_problem{reason="not_callable"} == 1)
           unless on (job) (replicad_has_master == 1 unless on (job) replicad_is_master == 1)
         for: 1m
@@ -40,7 +40,7 @@ groups:
           description: Run `replicad-cli status` for instructions on choosing between the two logs. Do not delete any data directory.
 
       - alert: ReplicadNodeDown
-        expr: up{job=~".*replicad.*", component!="gateway"} == 0 and on (job) up{component!="gateway"} == 1
+        expr: up{job=~".*replicad.*", component!~"gateway|count"} == 0 and on (job) up{component!~"gateway|count"} == 1
         for: 5m
         labels:
           severity: warning

@@ -60,6 +60,10 @@ _CountCall = Callable[[pb.CountRequest], Awaitable[pb.CountResponse]]
 _Request = TypeVar("_Request", pb.CountRequest, pb.FieldsRequest)
 
 
+class ResultTooLarge(BadRequest):
+    """A count has too many groups to keep in memory."""
+
+
 @dataclass(frozen=True, slots=True)
 class CountRow:
     """The record count for one combination of values in one time bucket.
@@ -330,7 +334,7 @@ class _Sums:
             remedies.append("count by a field with fewer values (top and rarest are applied only after counting)")
         if self._request.every_ms:
             remedies.append("specify a longer period for `every`")
-        return BadRequest(f"the result has more than {limit}; {', or '.join(remedies)}")
+        return ResultTooLarge(f"the result has more than {limit}; {', or '.join(remedies)}")
 
     def missing(self) -> int:
         """Return the number of records that contain none of the ``by`` fields, or 0 if the count is not grouped."""

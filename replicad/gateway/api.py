@@ -40,6 +40,7 @@ from replicad.gateway import requests
 from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
+from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import TokenLimits
@@ -54,7 +55,7 @@ from replicad.gateway.problems import (
     problem_json,
     service_error,
 )
-from replicad.gateway.responses import in_chunks, send, send_json, text_response, write, write_all
+from replicad.gateway.responses import in_chunks, send, send_json, send_metrics, text_response, write, write_all
 from replicad.gateway.search_results import (
     RecordFormat,
     count_parts,
@@ -278,6 +279,9 @@ class Api:
         """Serve the number of matching records, optionally grouped by field values or time."""
         token = requests.token_of(request)
         options = requests.count_options(request)
+        if options.is_prometheus:
+            call = partial(self._cluster.count, token)
+            return await self._send_counted(request, token, peer, partial(count_metrics, call, options))
         return await self._send_counted(request, token, peer, partial(count_parts, self._cluster, token, options))
 
     async def _fields(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -287,9 +291,9 @@ class Api:
         return await self._send_counted(request, token, peer, partial(fields_parts, self._cluster, token, query))
 
     async def _send_counted(
-        self, request: web.BaseRequest, token: str, peer: str, count: Callable[[], Awaitable[Iterator[str]]]
+        self, request: web.BaseRequest, token: str, peer: str, count: Callable[[], Awaitable[Iterator[str] | bytes]]
     ) -> web.StreamResponse:
-        """Run the aggregation function ``count`` and send its result as JSON.
+        """Run the aggregation function ``count`` and send its result: JSON fragments, or metrics as bytes.
 
         If the aggregation times out, the request fails rather than returning a partial result.
         """
@@ -304,6 +308,8 @@ class Api:
                     f"the query timed out after {self._tuning.count_s:g} s; narrow the query or the time range, or use"
                     " replicad-cli, which has no such limit"
                 ) from exc
+            if isinstance(parts, bytes):
+                return await send_metrics(request, parts)
             return await send_json(request, parts)
 
         async with self._limits.admitted(request, token, peer), self._limits.count(token, peer, deadline=deadline):
@@ -463,9 +469,7 @@ class Api:
             await time_slice.wait()
             with time_slice:
                 text = exposition.text_of(METRICS, self.meter.values())
-        return await send(
-            request, web.Response(body=text, headers={**HEADERS, "Content-Type": exposition.CONTENT_TYPE})
-        )
+        return await send_metrics(request, text)
 
     async def _page(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
         """Serve a static file for the web UI."""

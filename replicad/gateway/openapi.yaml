@@ -248,6 +248,13 @@ paths:
         than 30 s, or with 400 if the result exceeds 100,000 rows or 4 million characters of values before `top` is
         applied.
       parameters:
+        - name: format
+          in: query
+          description: >-
+            `prometheus` returns gauges, with the values of the `by` fields copied into labels. A stale count then fails
+            with 503, and an oversized result is reduced to its total. `top` defaults to 100 and cannot exceed 1000, and
+            `every`, `buckets` and `rarest` are rejected.
+          schema: {type: string, enum: [json, prometheus], default: json}
         - name: by
           in: query
           description: Group by one or two fields, returning one row per value or pair of values.
@@ -290,7 +297,9 @@ paths:
       responses:
         "200":
           description: The counts.
-          content: {application/json: {schema: {$ref: "#/components/schemas/Counts"}}}
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Counts"}}
+            text/plain: {schema: {type: string}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/fields:

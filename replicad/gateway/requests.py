@@ -54,6 +54,7 @@ from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_SELECTED = 16  # limit on id= selectors, and separately on header= selectors; each costs a lookup per entry
 MAX_COLUMNS = 64  # each CSV column adds work for every record
+MAX_SERIES = 1000  # limit on top= for Prometheus, which stores a time series for each group
 FILE_NAME_BYTES = 2048  # the file name plus a position must fit in an entry key
 #: The query parameters accepted by each consumer action.
 CONSUMER_ACTIONS = {
@@ -95,6 +96,7 @@ class CountOptions(NamedTuple):
     top: int | None  # keep only the N most frequent values
     buckets: int | None  # maximum number of time buckets; the gateway chooses their width
     rarest: int | None = None  # keep only the N least frequent values
+    is_prometheus: bool = False
 
 
 def token_of(request: web.BaseRequest) -> str:
@@ -391,8 +393,14 @@ def tail_duration_s(request: web.BaseRequest) -> float:
 
 def count_options(request: web.BaseRequest) -> CountOptions:
     """Parse the parameters of a count query."""
-    known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset")
+    known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset", "format")
     options, record_filter = _options_and_filter(request, *known, repeatable=("by",))
+    count_format = options.get("format", "json")
+    if count_format not in ("json", "prometheus"):
+        raise BadRequest(f"format {count_format[:32]!r} is unknown; use json or prometheus")
+    is_prometheus = count_format == "prometheus"
+    if is_prometheus and any(name in options for name in ("every", "buckets", "rarest")):
+        raise BadRequest("format=prometheus does not support `every`, `buckets` or `rarest`; use `since` and `top`")
     if "buckets" in options and any(name in request.query for name in ("every", "by", "top", "rarest")):
         raise BadRequest(
             "`buckets` cannot be combined with `every`, `by`, `top` or `rarest`; specify a fixed bucket width "
@@ -410,9 +418,10 @@ def count_options(request: web.BaseRequest) -> CountOptions:
     )
     return CountOptions(
         count_request,
-        top=_number(options, "top", least=1, most=counting.MAX_ROWS),
+        top=_number(options, "top", least=1, most=MAX_SERIES if is_prometheus else counting.MAX_ROWS),
         buckets=_number(options, "buckets", least=MIN_BUCKETS, most=MAX_BUCKETS),
         rarest=_number(options, "rarest", least=1, most=counting.MAX_ROWS),
+        is_prometheus=is_prometheus,
     )
 
 

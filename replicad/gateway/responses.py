@@ -17,6 +17,7 @@ from replicad.gateway.problems import (
     HEADERS,
     json_response,
 )
+from replicad.process import exposition
 
 WRITE_BYTES = 64 << 10  # chunk size for encoding and sending responses
 
@@ -24,6 +25,11 @@ WRITE_BYTES = 64 << 10  # chunk size for encoding and sending responses
 def text_response(text: str) -> web.Response:
     """Return a text/plain response."""
     return web.Response(text=text, headers=HEADERS)
+
+
+async def send_metrics(request: web.BaseRequest, text: bytes) -> web.StreamResponse:
+    """Send metrics in the Prometheus text format."""
+    return await send(request, web.Response(body=text, headers={**HEADERS, "Content-Type": exposition.CONTENT_TYPE}))
 
 
 async def send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.StreamResponse:

@@ -11,7 +11,7 @@ from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
 from replicad.process.histogram import BOUNDS_S, Histogram
-from replicad.process.metric import PREFIX, Metric, Value, Values
+from replicad.process.metric import PREFIX, ByLabel, Metric, Values
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -19,16 +19,18 @@ _BOUNDS = (*map(str, BOUNDS_S), "+Inf")
 _BOOT_S = round(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
-def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
-    """Render the /metrics response, with the standard process metrics appended.
+def text_of(metrics: Sequence[Metric], values: Values, *, with_process: bool = True) -> bytes:
+    """Render the response to a scrape.
 
     Args:
         metrics: The definitions of replicad's metrics.
         values: A value for each metric. Metrics whose value is None are omitted.
+        with_process: Whether to append the standard process metrics.
     """
     registry = CollectorRegistry()
     registry.register(_Snapshot(metrics, values))
-    _ProcessMetrics(registry=registry)  # the constructor adds it to the registry
+    if with_process:
+        _ProcessMetrics(registry=registry)  # the constructor adds it to the registry
     return generate_latest(registry)
 
 
@@ -57,14 +59,15 @@ class _Snapshot(Collector):
                 yield _family(metric, value if isinstance(value, Mapping) else {"": value})
 
 
-def _family(metric: Metric, by_label: Mapping[str, Value]) -> Family:
-    """Return all samples of a metric. ``by_label`` is keyed by comma-separated label values."""
+def _family(metric: Metric, by_label: ByLabel) -> Family:
+    """Return all samples of a metric."""
     name = PREFIX + metric.name
     family = Family(name.removesuffix("_total"), metric.help, metric.kind)  # the library appends it to counters
     for label, value in by_label.items():
         labels = {}
         if metric.label:
-            labels = dict(zip(metric.label.split(","), label.split(","), strict=True))
+            label_values = label.split(",") if isinstance(label, str) else label
+            labels = dict(zip(metric.label.split(","), label_values, strict=True))
         if isinstance(value, Histogram):
             # Prometheus buckets are cumulative.
             for bound, count in zip(_BOUNDS, accumulate(value.counts), strict=True):

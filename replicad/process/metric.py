@@ -11,8 +11,10 @@ from replicad.process.histogram import Histogram
 PREFIX = "replicad_"
 
 Value = float | Histogram
+#: Keys are comma-separated label values, or tuples if the values can contain commas.
+ByLabel = Mapping[str, Value] | Mapping[tuple[str, ...], Value]
 #: Maps each metric name to its value, to its values by label, or to None if it does not apply to this process.
-Values = Mapping[str, Value | Mapping[str, Value] | None]
+Values = Mapping[str, Value | ByLabel | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +26,7 @@ class Metric:
         help: The help text.
         kind: The Prometheus metric type.
         label: The label name, if any. Multiple label names, and their values, are comma-separated. Each value creates a
-            separate time series, so values must come from a fixed list or be chosen by an administrator.
+            separate time series, so the number of values must be bounded.
     """
 
     name: str

@@ -40,6 +40,7 @@ class CallerService(Service):
         Metric("sockets_limit", "The value of limits.sockets, reduced if necessary to fit the open file limit."),
         Metric("limits_reached_total", "Times a client was rejected, throttled or disconnected.", "counter", "limit"),
         Metric("authentication_failures_total", "Requests with a rejected token or certificate.", "counter", "reason"),
+        Metric("access_denials_total", "Authenticated requests that were denied (403).", "counter", "principal"),
     )
 
     def __init__(self, node: NodeContext, gate: Gate, forwarder: Forwarder) -> None:
@@ -68,6 +69,7 @@ class CallerService(Service):
             "sockets_limit": self._sockets.limit,
             "limits_reached_total": dict(gate.limit_log.counts),
             "authentication_failures_total": {**dict.fromkeys(REASONS, 0), **gate.rejected_logins},
+            "access_denials_total": {**dict.fromkeys(gate.access.principals.names, 0), **gate.traces.denials},
         }
 
     async def _principal(self, call: Call) -> bytes:

@@ -10,6 +10,7 @@ the local count, so a caller cannot evade auditing by making its request look fo
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
@@ -97,6 +98,8 @@ class Traces:
         self._live = live
         #: Called for each activity; must not block or raise. None while read auditing is disabled.
         self.on_activity: Callable[[Principal, Activity], None] | None = None
+        #: Denied requests since startup, by principal name. Counted even if read auditing is disabled.
+        self.denials = Counter[str]()
 
     def node_of(self, certificate: bytes) -> str:
         """Return the name of the cluster node that the certificate identifies, or "" if there is none."""
@@ -190,6 +193,7 @@ class Trace:
 
     def denied_messages(self, ids: Sequence[str]) -> None:
         """Report individual messages that were denied with error 403 while the RPC itself continued."""
+        self._count_denial()
         if self._is_wanted:
             self._report(self._activity()._replace(refused=len(ids), ids=ids))
 
@@ -209,6 +213,8 @@ class Trace:
 
     def ended(self, error: Exception | None) -> None:
         """Report that the RPC has finished. ``error`` is None on success or if the caller disconnected."""
+        if isinstance(error, Forbidden):
+            self._count_denial()
         if not self._is_wanted:
             return
         if error is None:
@@ -228,6 +234,10 @@ class Trace:
     @property
     def _is_wanted(self) -> bool:
         return self._traces.on_activity is not None and not self.is_forwarded
+
+    def _count_denial(self) -> None:
+        if not self.is_forwarded:
+            self._traces.denials[self._caller.principal.name] += 1
 
     def _activity(self) -> Activity:
         """Return an ``Activity`` that describes this RPC's request. The caller fills in the results."""

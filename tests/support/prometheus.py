@@ -22,6 +22,8 @@ from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
 RULES = ROOT / "packaging/monitoring/prometheus-rules.yml"
+SECURITY_RULES = ROOT / "packaging/monitoring/prometheus-security-rules.yml"
+COUNT_SCRAPE = ROOT / "packaging/monitoring/prometheus-count-scrape.yml"
 DASHBOARD = ROOT / "packaging/monitoring/grafana-dashboard.json"
 RANGE = "6s"  # replaces range selectors that span minutes
 POLL_INTERVAL_S = 0.25  # Prometheus scrapes only once per second
@@ -100,8 +102,13 @@ class Prometheus:
 
 
 @contextmanager
-def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[Prometheus]:
-    """Run Prometheus with the shortened rules, and yield once it has scraped all targets in ``jobs``."""
+def running_prometheus(
+    directory: Path, jobs: Mapping[str, Sequence[str]], *, scrape_configs: Sequence[object] = (), **sections: object
+) -> Iterator[Prometheus]:
+    """Run Prometheus with the shortened rules, and yield once it has scraped all targets in ``jobs``.
+
+    ``scrape_configs`` are additional jobs, and ``sections`` override top-level keys in prometheus.yml.
+    """
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
         "rule_files": ["rules.yml"],
@@ -110,8 +117,10 @@ def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> It
                 "job_name": "files",
                 "authorization": {"credentials": TOKEN},
                 "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "1s"}],
-            }
+            },
+            *scrape_configs,
         ],
+        **sections,
     }
     (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
     (directory / "rules.yml").write_text(shorten_durations(RULES.read_text()))

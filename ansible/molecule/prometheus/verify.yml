@@ -26,4 +26,7 @@
             == [{'targets': ['log-1.example.org:9469', '[2001:db8::2]:9500']},
                 {'targets': ['log-1.example.org:8443'], 'labels': {'component': 'gateway'}}]
           - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.token') is search('of-prometheus')
+          - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.count.token') is search('for-counts')
+          - verify_config.stdout is search('security-rules.yml')
+          - (replicad_prometheus_lines.msg | from_yaml).scrape_configs[1].params.by == ['source.ip', 'event.action']
         quiet: true

@@ -63,6 +63,8 @@ class AuditRecorder:
         self._compared_keys: KeysInUse | None = None  # as of the last config comparison; None if one is due
         self._campaign: dict[str, object] = {}  # fields for the "elected" event; empty unless campaigning
         self._logins = _LoginInterval(Counter(), now_text(), time.monotonic())
+        self._enabled = set(live.config.audit.events)
+        self.settings_changes = 0  # reloads that changed audit.events
         live.on_replaced(self._reloaded)
 
     @property
@@ -176,6 +178,10 @@ class AuditRecorder:
 
     def _reloaded(self) -> None:
         """Queue audit events for the config changes made by a reload. Count them as dropped if the queue is full."""
+        enabled = set(self._live.config.audit.events)
+        if enabled != self._enabled:
+            self._enabled = enabled
+            self.settings_changes += 1
         for name in self._record_changes():
             # The change will be recorded later if it persists. However, a token that is added and then removed while
             # the queue is full would leave no trace, so count the event as dropped.

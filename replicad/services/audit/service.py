@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from replicad.config.model import AUDIT_KINDS
 from replicad.core.worker import Worker
 from replicad.errors import (
     BadRequest,
@@ -60,6 +61,8 @@ class AuditService(Service):
     METRICS = (
         Metric("audit_waiting_events", "Audit events from this node that are not yet in the log."),
         Metric("audit_dropped_total", "Audit events that this node has dropped because its queue was full.", "counter"),
+        Metric("audit_enabled", "1 if audit.events includes this kind of activity.", label="kind"),
+        Metric("audit_settings_changes_total", "Reloads that changed audit.events.", "counter"),
     )
 
     def __init__(self, node: NodeContext, gate: Gate, keys: KeyService) -> None:
@@ -86,7 +89,12 @@ class AuditService(Service):
         await run_together(self.recorder.run(), self._record_reads_forever(), self._send_forever())
 
     def metrics(self) -> Values:
-        return {"audit_waiting_events": self.recorder.waiting, "audit_dropped_total": self.recorder.dropped}
+        return {
+            "audit_waiting_events": self.recorder.waiting,
+            "audit_dropped_total": self.recorder.dropped,
+            "audit_enabled": {kind: int(kind in self._live.config.audit.events) for kind in AUDIT_KINDS},
+            "audit_settings_changes_total": self.recorder.settings_changes,
+        }
 
     async def close(self) -> None:
         self._reads.record_all(now_s=time.monotonic())  # covers reads served since flush()

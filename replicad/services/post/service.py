@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing
 
+from replicad.config.role import Role
 from replicad.errors import (
     NotMaster,
     OutcomeUnknown,
@@ -47,12 +48,18 @@ class PostService(Service):
             "histogram",
             "write_concern",
         ),
+        Metric(
+            "last_post_timestamp_seconds",
+            "When this node, as the master, last acknowledged a message from the writer; 0 if not since startup.",
+            label="principal",
+        ),
         Metric("queue_bytes", "Size of the messages waiting to be batched. Only on the master."),
         Metric("queue_limit_bytes", "Capacity of the post queue. Streaming posts block when it is full."),
     )
 
     def __init__(self, node: NodeContext, gate: Gate) -> None:
         self._node = node
+        self._access = gate.access
         self._intake = Intake(node, gate)
         self.rate_limits = self._intake.rate_limits
 
@@ -62,9 +69,11 @@ class PostService(Service):
     def metrics(self) -> Values:
         counts = self._intake.counts
         master = self._node.acting_master
+        writers = self._access.principals.names_with(Role.WRITER)
         return {
             "posts_total": {str(code): count for code, count in counts.by_code.items()},
             "post_duration_seconds": {concern: histogram.copy() for concern, histogram in counts.durations.items()},
+            "last_post_timestamp_seconds": {name: self._intake.last_post_s.get(name, 0) for name in writers},
             "queue_bytes": None if master is None else master.posts.queue_bytes,
             "queue_limit_bytes": QUEUE_BYTES,
         }

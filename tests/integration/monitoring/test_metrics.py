@@ -105,6 +105,7 @@ def test_posts_are_counted_by_code_and_timed_by_write_concern(cluster: DevCluste
     assert (rise['posts_total{code="200"}'], rise['posts_total{code="409"}'], rise["log_records"]) == (101, 2, 101)
     assert rise['post_duration_seconds_count{write_concern="all"}'] == 100
     assert rise['post_duration_seconds_count{write_concern="2"}'] == 3
+    assert rise['last_post_timestamp_seconds{principal="token"}'] > 0
     assert rise["written_bytes_total"] > 100_000
     assert 2 <= rise["sync_duration_seconds_count"] <= 101
     assert (after["is_master"], after["accepts_posts"], after["voters"]) == (1, 1, 3)

@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -12,15 +13,21 @@ from replicad.config.limits import Limits, Timeouts
 from replicad.config.sections import keys_of
 from replicad.process.events import EVENTS
 from tests.support.programs import ROOT
-from tests.support.prometheus import RULES
+from tests.support.prometheus import RULES, SECURITY_RULES
 from tests.unit.docs.test_documentation import parse_command, rows
 
 HERE = Path(__file__).parent
-ALERTS = {rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]}
+
+
+def alerts_in(file: Path) -> dict[str, Any]:
+    return {rule["alert"]: rule for group in yaml.safe_load(file.read_text())["groups"] for rule in group["rules"]}
+
+
+ALERTS = alerts_in(RULES) | alerts_in(SECURITY_RULES)
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
-@pytest.mark.parametrize("file", ["days.yml", "minutes.yml"])
+@pytest.mark.parametrize("file", ["days.yml", "minutes.yml", "security.yml"])
 @pytest.mark.timeout(240)
 def test_the_rules_pass_the_promtool_tests(file: str) -> None:
     ran = subprocess.run(["promtool", "test", "rules", file], cwd=HERE, capture_output=True, text=True, check=False)
@@ -30,8 +37,9 @@ def test_the_rules_pass_the_promtool_tests(file: str) -> None:
 def test_every_alert_is_seen_firing_in_a_test() -> None:
     faults = re.findall(r"wait_for_alerts\((.*)", (ROOT / "tests/integration/monitoring/test_alerts.py").read_text())
     days = re.findall(r'alertname="\w+"|alertname: \w+\n +exp_alerts', (HERE / "days.yml").read_text())
+    delivered = re.findall(r'\("Replicad\w+', (ROOT / "tests/third_party/recipes/test_security_alerts.py").read_text())
     simulated = ("ReplicadTwoMasters", "ReplicadLogForked")
-    assert {*re.findall(r"Replicad\w+", " ".join(faults + days)), *simulated} == set(ALERTS)
+    assert {*re.findall(r"Replicad\w+", " ".join(faults + days + delivered)), *simulated} == set(ALERTS)
     for name in simulated:
         assert f'alertname="{name}"' in (HERE / "minutes.yml").read_text()
 
@@ -50,6 +58,9 @@ def test_every_alert_starts_with_a_command_and_uses_only_existing_names(name: st
     assert all((ROOT / f"ansible/playbooks/{each}.yml").exists() for each in re.findall(r"(\w+) playbook", advice))
 
 
-def test_the_page_lists_the_alerts_as_they_are() -> None:
-    documented = [(row[0], row[1], row[2]) for row in rows("docs/operate/alerts.md", "Alert")]
-    assert documented == [(f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in ALERTS.items()]
+@pytest.mark.parametrize(("page", "file"), [("alerts.md", RULES), ("security-alerts.md", SECURITY_RULES)])
+def test_the_page_lists_the_alerts_as_they_are(page: str, file: Path) -> None:
+    documented = [(row[0], row[1], row[2]) for row in rows(f"docs/operate/{page}", "Alert")]
+    assert documented == [
+        (f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in alerts_in(file).items()
+    ]

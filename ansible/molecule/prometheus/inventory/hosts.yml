@@ -30,3 +30,5 @@ all:
           replicad_prometheus_dir: "{{ lab_dir }}/replicad"
           replicad_prometheus_group: "{{ lookup('ansible.builtin.pipe', 'id --group') }}"
           replicad_prometheus_service: ""
+          replicad_prometheus_security_alerts: true
+          replicad_prometheus_count_token: rpcd_the-token-for-counts-0123456789

@@ -1,0 +1,1 @@
+../../../../packaging/monitoring/prometheus-security-rules.yml

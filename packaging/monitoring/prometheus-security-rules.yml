@@ -1,0 +1,80 @@
+---
+# Optional security alerts for replicad; see docs/operate/security-alerts.md.
+#
+# The first three rules use node metrics. The others require the job in prometheus-count-scrape.yml.
+groups:
+  - name: replicad-security
+    rules:
+      # The range preserves timestamps across restarts and failovers. The second line excludes revoked senders.
+      - alert: ReplicadSenderSilent
+        expr: |
+          time() - max by (job, principal) (max_over_time(replicad_last_post_timestamp_seconds[7d]) > 0) > 3600
+          and on (job, principal) replicad_last_post_timestamp_seconds
+          unless on (job) ALERTS{alertname="ReplicadAcceptsNoPosts", alertstate="firing"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.principal }} has not posted to {{ $labels.job }} for {{ $value | humanizeDuration }}."
+          description: Run `replicad-cli count --by @author --since 1h` to see who is still posting, then check the sender.
+
+      # Gateways deny log shippers without involving a node, and do not count those denials by principal.
+      - alert: ReplicadAccessDenied
+        expr: |
+          sum by (job, principal) (increase(replicad_access_denials_total[10m])) > 10
+          or sum by (job, source) (increase(replicad_gateway_refusals_total{reason="role", source!="webhook"}[10m])) > 10
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} is repeatedly denying access to {{ or $labels.principal "a log shipper" }}.'
+          description: >-
+            Run `replicad-cli list --header replicad:event=read --since 1h` to see the denied requests, if reads are audited.
+            For a log shipper, run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways.
+
+      # The three cases: a reload (even if reverted before the next scrape), a restart, and a restart after a long outage.
+      - alert: ReplicadAuditSettingsChanged
+        expr: |
+          group by (job, instance) (
+            increase(replicad_audit_settings_changes_total[15m]) > 0
+            or changes(replicad_audit_enabled[15m]) > 0
+            or replicad_audit_enabled != last_over_time(replicad_audit_enabled[7d] offset 15m)
+          )
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: The audit.events setting has changed on {{ $labels.instance }}.
+          description: Run `replicad-cli list --header replicad:event=audit` to see the change, and confirm that it was authorized.
+
+      # Use max, not sum: all gateways report the same records, and one connection can log both actions. The range keeps
+      # the alert firing through a failed scrape.
+      - alert: ReplicadSshBruteForce
+        expr: max by (job, value) (max_over_time(replicad_count_group_records{query="ssh"}[5m])) > 20
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} SSH logins from {{ or $labels.value "unknown addresses" }} failed within 10 minutes.'
+          description: Run `replicad-cli list event.action:ssh_login --since 1h` and check whether a login from that address succeeded.
+
+      # Keep this threshold below 100 (the number of reported groups) times the previous one. This alert then fires
+      # whenever truncation could hide an address from the previous rule.
+      - alert: ReplicadSshFailuresHigh
+        expr: max by (job) (max_over_time(replicad_count_records{query="ssh"}[5m])) > 1000
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} counted {{ $value }} failed or aborted SSH logins within 10 minutes."
+          description: Run `replicad-cli count event.action:ssh_login --by user.name --by event.outcome --since 1h` to see the targets.
+
+      # One working gateway is enough.
+      - alert: ReplicadCountScrapeFailing
+        expr: max by (job, query) (up{component="count"}) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.job }}, so the alerts on that query cannot fire.
+          description: Run `replicad-cli status`. If the cluster is healthy, check the Prometheus Targets page for the error.
