@@ -6,6 +6,7 @@ alert: the total is always exact, and the response reports what was left out.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from copy import copy
@@ -20,6 +21,7 @@ from replicad.process.metric import Metric, Values
 from replicad.v1 import log_pb2 as pb
 
 DEFAULT_GROUPS = 100
+GROUPING_S = 10.0  # leaves most of the gateway's count timeout for the much cheaper total
 LABEL_CHARS = 128
 HASH_DIGITS = 16
 
@@ -31,14 +33,23 @@ METRICS = (
 )
 
 
-async def count_metrics(call: Callable[[pb.CountRequest], Awaitable[pb.CountResponse]], options: CountOptions) -> bytes:
-    """Run a count and render it in the Prometheus text format. Raises ServiceError if it fails or is stale."""
+async def count_metrics(
+    call: Callable[[pb.CountRequest], Awaitable[pb.CountResponse]],
+    options: CountOptions,
+    *,
+    grouping_s: float = GROUPING_S,
+) -> bytes:
+    """Run a count and render it in the Prometheus text format. Raises ServiceError if it fails or is stale.
+
+    If grouping exceeds the memory limits or takes longer than ``grouping_s``, only the total is reported.
+    """
     request = options.request
     try:
         top = options.top or (DEFAULT_GROUPS if request.by else None)
-        counts = await count_all(request, call, top=top, max_value_chars=MAX_VALUE_CHARS)
+        async with asyncio.timeout(grouping_s if request.by else None):
+            counts = await count_all(request, call, top=top, max_value_chars=MAX_VALUE_CHARS)
         is_truncated = counts.distinct > len(counts.rows)
-    except ResultTooLarge:
+    except (ResultTooLarge, TimeoutError):
         ungrouped = copy(request)
         ungrouped.ClearField("by")
         counts = await count_all(ungrouped, call)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from aiohttp.test_utils import make_mocked_request
 from prometheus_client.parser import text_string_to_metric_families
@@ -42,6 +44,17 @@ async def test_an_oversized_result_keeps_its_total_unless_stale() -> None:
     assert samples == {"count_records": 7, "count_truncated": 1, "count_shortened_labels": 0}
     with pytest.raises(Unavailable, match="in sync"):
         await scrape("by=ip", groups, stale=True)
+
+
+async def test_slow_grouping_falls_back_to_the_total() -> None:
+    async def call(request: pb.CountRequest) -> pb.CountResponse:
+        if request.by:
+            await asyncio.Event().wait()
+        return pb.CountResponse(explanation=pb.Explanation(), total=7)
+
+    options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=ip"))
+    text = await count_metrics(call, options, grouping_s=0)
+    assert samples_in(text.decode()) == {"count_records": 7, "count_truncated": 1, "count_shortened_labels": 0}
 
 
 async def test_hostile_values_cannot_inject_or_duplicate_series() -> None:
