@@ -390,9 +390,9 @@ class Api:
                 raise Unavailable(f"a node's response failed verification: {error}") from error
 
         try:
-            # Each receipt includes a second copy of its record.
-            async with self._limits.admitted(request, token, peer, 2 * self._page_bytes):
-                await self._limits.time_slice(token).run(send_lines())
+            async with self._limits.admitted(request, token, peer):
+                with self._limits.export(token, peer):
+                    await self._limits.time_slice(token).run(send_lines())
         except Exception as exc:
             if not response.prepared:
                 raise

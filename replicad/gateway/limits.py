@@ -1,4 +1,4 @@
-"""Per-token limits on requests, event streams, count queries, memory and CPU time.
+"""Per-token limits on requests, event streams, exports, count queries, memory and CPU time.
 
 These limits prevent one busy client from starving the others.
 """
@@ -85,6 +85,7 @@ class TokenLimits:
         self._token_counts = Quota(tuning.token_counts)
         self._requests = Shares()
         self._streams = Shares()
+        self._exports = Shares()
         self._scheduler = FairScheduler(_log_slowed)
 
     def time_slice(self, token: str) -> TimeSlice:
@@ -141,10 +142,23 @@ class TokenLimits:
             raise _limit_exceeded("streams", text, token_hash, peer)
         return _held(self._streams, token_hash)
 
+    def export(self, token: str, peer: str) -> AbstractContextManager[None]:
+        """Return a context manager that holds an evidence export slot. Raises RateLimited.
+
+        An export can last for hours, so it would block posts and reads if it used the memory quota instead.
+        """
+        token_hash = hash_of(token)
+        token_limit = self._tuning.token_exports
+        total_limit = FULL_TOKENS * token_limit
+        if self._exports.total >= total_limit or self._exports.of(token_hash) >= token_limit:
+            text = f"too many exports: the limits are {token_limit} per token and {total_limit} in total; try again"
+            raise _limit_exceeded("memory", text, token_hash, peer)
+        return _held(self._exports, token_hash)
+
 
 @contextmanager
 def _held(shares: Shares, token_hash: str) -> Iterator[None]:
-    """Hold one of the token's request or stream slots for the duration of the block."""
+    """Hold one of the token's request, stream or export slots for the duration of the block."""
     shares.take(token_hash)
     try:
         yield

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from replicad.config.tuning import Tuning
 
 TIMEOUT_S = 20.0  # for each wait in a request; allows several elections within a typical 30 s client timeout
-CONNECTIONS = 1000  # each runs at most one RPC, and a node allows 1024 concurrent RPCs per connection
+CONNECTIONS = 1000  # each runs one RPC, except for exports; a node allows 1024 concurrent RPCs per connection
 ADDRESS_CONNECTIONS = 250  # per address; trusted proxies are exempt
 BUFFER_BYTES = 16 << 10  # aiohttp pauses reading a body once twice this amount is buffered
 
@@ -44,6 +44,8 @@ class GatewayTuning:
     token_streams: int = 64
     #: Concurrent count and field queries per token; additional queries wait. The web UI runs three at a time.
     token_counts: int = 3
+    #: Concurrent evidence exports per token. Each holds two copies of a page and runs up to 32 RPCs at once.
+    token_exports: int = 2
     #: Total size of a token's in-flight posts and pages. Actual memory use is several times higher.
     token_bodies_bytes: int = 16 << 20
     #: Bodies up to this size are exempt from the memory limits, because any connection can buffer this much anyway.

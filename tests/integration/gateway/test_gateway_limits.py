@@ -74,6 +74,26 @@ def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> It
         yield running
 
 
+async def test_exports_are_limited_and_do_not_block_other_requests(gateway: Gateway) -> None:
+    async with gateway.client() as http:
+        # These exports wait for a record that is never posted.
+        exports = [asyncio.create_task(http.get("/v1/evidence?min_offset=1000000")) for _ in range(3)]
+        try:
+            [rejected], _ = await asyncio.wait(exports, timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+            assert rejected.result().status == 429
+            assert (await http.post(bytes(1000))).status == 201
+            assert (await http.get("/v1/records?limit=1")).status == 200
+        finally:
+            for export in exports:
+                export.cancel()
+
+        async def an_export_succeeds() -> bool:
+            async with http.session.head("/v1/evidence", headers={"Authorization": f"Bearer {TOKEN}"}) as response:
+                return response.status == 200
+
+        await eventually(an_export_succeeds, what="disconnecting releases the slots")
+
+
 async def test_bodies_are_limited(gateway: Gateway) -> None:
     async def chunks() -> AsyncIterator[bytes]:
         for _ in range(3):
