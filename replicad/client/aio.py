@@ -1148,7 +1148,13 @@ class AsyncClient:
         last = checked_last(last, from_offset)
         query = evidence.describe(read_range, last)
         batches = list_or_tail(
-            self._nodes, read_range, last=last, on_progress=progress, on_deleted=dropped, on_explained=explained
+            self._nodes,
+            read_range,
+            last=last,
+            paged=True,
+            on_progress=progress,
+            on_deleted=dropped,
+            on_explained=explained,
         )
         return evidence.export(self._nodes, batches, query=query)
 

@@ -5,7 +5,7 @@ cheaper for the node, but the only filters it supports are arrival time and ``in
 the matching records. The first rule that applies determines the cursor:
 
 1. ``newest_first`` requires :class:`SearchBackwards`.
-2. A filter that the node must evaluate requires :class:`Search`; see :func:`_needs_search`.
+2. A filter that the node must evaluate requires :class:`Search`; see :func:`_needs_search`. So does ``paged``.
 3. A stream-limited token also requires :class:`Search`, because stored blocks contain records from all streams.
 4. Everything else uses :class:`BulkRead`.
 
@@ -68,6 +68,7 @@ async def list_or_tail(
     read_range: Range,
     *,
     last: int | None = None,
+    paged: bool = False,
     on_outage: OnOutage = lambda _: None,
     on_progress: OnProgress = lambda _: None,
     on_deleted: OnDeleted = lambda _: None,
@@ -76,6 +77,9 @@ async def list_or_tail(
     """Yield the records in the range. Raises ServiceError, PeerError.
 
     If ``last`` is set, the read starts that many matching records before the end of the log.
+
+    Set ``paged`` to avoid a bulk read if the caller sends other reads between batches. A paused bulk read holds part of
+    the principal's read quota on the node, so those reads could deadlock with it.
     """
     read = partial(
         _read, nodes, on_outage=on_outage, on_progress=on_progress, on_deleted=on_deleted, on_explained=on_explained
@@ -83,7 +87,7 @@ async def list_or_tail(
     # Look up the principal only if a bulk read could be used: either for the records themselves, or to fetch the log
     # size, which ``last`` and linearizable searches do first.
     wants_bulk_read = last is not None or read_range.level == "linearizable" or not _needs_search(read_range)
-    may_bulk_read = wants_bulk_read and not (await nodes.principal.recent()).streams
+    may_bulk_read = wants_bulk_read and not paged and not (await nodes.principal.recent()).streams
     while True:
         try:
             batches = _read_range(nodes, read, read_range, last=last, may_bulk_read=may_bulk_read)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -22,6 +23,7 @@ from replicad.log.checkpoint import parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy
 from replicad.log.receipt import parse_receipt
 from replicad.storage.sqlite.tree import tile_row
+from replicad.transport.gate import PRINCIPAL_READ_BYTES
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest
@@ -277,3 +279,14 @@ async def test_export_survives_a_change_of_master(own_cluster: DevCluster) -> No
         await client.switchover("node-2")
         lines += [line async for line in export]
     assert [record.id for record in verify_evidence(lines, policy)] == [post.id for post in posts]
+
+
+@pytest.mark.slow
+async def test_export_of_large_records_leaves_read_quota_for_their_receipts(tmp_path: Path) -> None:
+    payload = os.urandom(PRINCIPAL_READ_BYTES // 2)
+    with running_cluster(tmp_path, nodes=1, settings=PATIENT | {"limits": {"payload": len(payload)}}) as cluster:
+        async with client_of(cluster) as client:
+            offsets = [(await client.post(payload)).offset for _ in range(5)]
+            lines = [line async for line in client.evidence()]
+            assert [record.offset for record in verify_evidence(lines, await client.policy())] == offsets
+        assert "stalled" not in events(cluster.master)
