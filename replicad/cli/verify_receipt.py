@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
+from io import BytesIO
 from itertools import chain
 from pathlib import Path
 
@@ -15,11 +16,12 @@ from replicad.admin.proof_files import read_file, read_policy
 from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
 from replicad.cli.output import Output, OutputClosed, headers_text, payload_text
 from replicad.cli.proofs import policy_option
-from replicad.cli.tables import Columns, value_on_terminal
+from replicad.cli.tables import Columns, shortened, value_on_terminal
+from replicad.errors import VerificationError
 from replicad.log.checkpoint import MAX_TEXT_BYTES
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
-from replicad.wire.evidence import MAX_LINE_BYTES, PREFIX, Evidence, verify_evidence
+from replicad.wire.evidence import MAX_LINE_BYTES, Evidence, is_evidence, verify_evidence
 from replicad.wire.output.json_text import time_text
 from replicad.wire.output.text import cosigners_fields, cosigners_text, count_text, escape_text, second_text
 from replicad.wire.records import Record
@@ -77,18 +79,18 @@ def command(
         raise click.UsageError("--header and --headers-file are mutually exclusive")
     _, policy = read_policy(policy_file)
     with receipt_file.open("rb") as file:  # read it only once, because it may be a pipe
-        start = file.readline(MAX_TEXT_BYTES + 1)
-        if start.startswith(PREFIX):
+        start = file.read(MAX_TEXT_BYTES + 1)
+        if is_evidence(start):
             if payload_file or headers or headers_file:
                 raise click.UsageError("an evidence file includes its payloads and headers; pass only --policy")
+            first_lines = BytesIO(start + file.readline(MAX_LINE_BYTES + 1))
             rest = iter(partial(file.readline, MAX_LINE_BYTES + 1), b"")
-            _show_evidence(Output(session), verify_evidence(chain([start], rest), policy))
+            _show_evidence(Output(session), verify_evidence(chain(first_lines, rest), policy))
             return
-        receipt = start + file.read(MAX_TEXT_BYTES)
     payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
     # A payload or headers value of None means that the user supplied nothing to compare against.
     all_headers = _headers_in(headers_file) if headers_file else (headers or None)
-    verified = verify_receipt(receipt, policy, payload=payload, headers=all_headers)
+    verified = verify_receipt(start, policy, payload=payload, headers=all_headers)
     fields = verified._asdict() | {
         "time": time_text(verified.time_ms),
         "cosigners": cosigners_fields(verified.cosigners),
@@ -109,13 +111,12 @@ def _show_evidence(output: Output, evidence: Evidence) -> None:
                 output.lines(columns.lines([_TITLES, _row(record)]))
             else:
                 output.lines(columns.lines([_row(record)]))
-    if evidence.count:
-        verdict = f"verified: {count_text(evidence.count, 'record')} of {escape_text(evidence.origin)}"
-    else:
-        verdict = "the file contains no records, so it proves nothing"
+    if evidence.count == 0:  # anyone can write such a file, so it must not exit with 0
+        raise VerificationError("count", "the file contains no records, so it proves nothing")
     lines = (
-        verdict,
-        f"query (NOT VERIFIED): {escape_text(evidence.query)}",
+        f"verified: {count_text(evidence.count, 'record')} of {escape_text(evidence.origin)}",
+        # A forger could use a long query to scroll the verdict off the screen and draw a fake table.
+        f"query (NOT VERIFIED): {shortened(escape_text(evidence.query))}",
         "deliberate omissions cannot be detected, so other records may also match the query",
     )
     fields = {"origin": evidence.origin, "count": evidence.count, "query": evidence.query, "query_checked": False}

@@ -25,10 +25,14 @@ from replicad.log.record import ENCRYPTION_HEADER
 from replicad.wire.output.json_text import time_text, to_json
 from replicad.wire.records import Record
 
-PREFIX = b'{"format":"replicad-evidence/'
 FORMAT = "replicad-evidence/1"
 MAX_TEXT_BYTES = 64 << 10  # larger payloads use base64, because JSON escapes can make text six times larger
 MAX_LINE_BYTES = MAX_PAYLOAD_BYTES * 3 // 2  # the largest payload in base64, plus its headers and receipt
+
+
+def is_evidence(start: bytes) -> bool:
+    """Recognize an evidence file by its first bytes, even if it was re-encoded, so that the error can say so."""
+    return b'"replicad-evidence/' in start[:128].replace(b"\0", b"")
 
 
 def header_line(query: str) -> str:
@@ -76,10 +80,20 @@ class Evidence:
         self._first_offset = 0
         self._last_offset = 0
         self._is_complete = False
+        self._is_verified = False
         self._records = self._verify(lines)
 
     def __iter__(self) -> Iterator[Record]:
-        return self._records
+        return self
+
+    def __next__(self) -> Record:
+        # A generator that has raised appears exhausted, so a second loop would mistake a rejected file for a valid one.
+        record = next(self._records, None)
+        if record is not None:
+            return record
+        if not self._is_verified:
+            raise VerificationError("format", "verification of this file has already failed")
+        raise StopIteration
 
     def _verify(self, lines: Iterable[bytes | str]) -> Iterator[Record]:
         for number, line in enumerate(lines, start=1):
@@ -91,9 +105,12 @@ class Evidence:
                 yield record
         if not self._is_complete:
             raise VerificationError("count", "the closing count is missing: the export was interrupted; repeat it")
+        self._is_verified = True
 
     def _verify_line(self, line: str, *, is_first: bool) -> Record | None:
         if self._is_complete:
+            if line == "\n":  # editors and email clients append blank lines
+                return None
             raise VerificationError("format", "the file continues after its closing count")
         fields = _object_in(line)
         if is_first:
@@ -189,7 +206,7 @@ def _ascii_line(line: bytes | str) -> str:
     if len(line) > MAX_LINE_BYTES:
         raise VerificationError("format", "the line is too long")
     if not line.isascii():
-        raise VerificationError("format", "the line is not ASCII; request the original file")
+        raise VerificationError("format", "the line is not ASCII: it was re-encoded; request the original file")
     text = line if isinstance(line, str) else line.decode()
     return text.removesuffix("\n").removesuffix("\r") + "\n"
 

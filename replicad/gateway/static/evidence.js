@@ -5,8 +5,6 @@ import { VerificationError } from "./checkpoint.js";
 import { parsePolicy, verifyCheckpoint } from "./policy.js";
 import { ENCRYPTION_HEADER, sortedHeaders, verifyReceiptWith } from "./receipt.js";
 
-export const EVIDENCE_PREFIX = '{"format":"replicad-evidence/';
-
 const FORMAT = "replicad-evidence/1";
 const MAX_TEXT_BYTES = 64 << 10;
 const MAX_LINE_BYTES = 96 << 20;
@@ -16,6 +14,11 @@ const malformed = (why) => new VerificationError("format", why);
 const isObject = (value) => value instanceof Object && !Array.isArray(value);
 const escaped = (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
 const toJson = (value) => JSON.stringify(value).replace(/[^ -~]/g, escaped);
+
+/** Recognize an evidence file by its first bytes, even if it was re-encoded, so that the error can say so. */
+export function isEvidence(bytes) {
+  return new TextDecoder().decode(bytes?.subarray(0, 128)).replaceAll("\0", "").includes('"replicad-evidence/');
+}
 
 /**
  * Verify a Blob and return its unverified `query`, its `origin` and its `count`.
@@ -56,6 +59,7 @@ class Evidence {
 
   /** Return the verified record, or null for the first and last lines. */
   async verifyLine(line, isFirst) {
+    if (this.isComplete && line === "") return null;
     if (this.isComplete) throw malformed("the file continues after its closing count");
     const fields = objectIn(line);
     if (isFirst) {
@@ -149,7 +153,7 @@ async function* linesOf(file) {
 function asciiLine(bytes) {
   if (bytes.length > MAX_LINE_BYTES) throw malformed("the line is too long");
   const text = fromUtf8(bytes);
-  if (text?.length !== bytes.length) throw malformed("the line is not ASCII; request the original file");
+  if (text?.length !== bytes.length) throw malformed("the line is not ASCII: it was re-encoded; request the original file");
   return text.replace(/\n$/, "").replace(/\r$/, "");
 }
 

@@ -2,7 +2,7 @@
 
 import { areEqual, fromUtf8, requireCryptography } from "./bytes.js";
 import { MAX_TEXT_BYTES } from "./checkpoint.js";
-import { EVIDENCE_PREFIX, verifyEvidence } from "./evidence.js";
+import { isEvidence, verifyEvidence } from "./evidence.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile, utcText } from "./proof-view.js";
 import { ENCRYPTION_HEADER, FIRST_LINE, verifyReceipt } from "./receipt.js";
 import { $, countText, element, numberText, visible } from "./text.js";
@@ -80,7 +80,7 @@ async function check(prepare) {
       verdict.show("waiting", `Choose a ${missing.join(" and a ")}.`);
       return;
     }
-    if (new TextDecoder().decode(receipt).startsWith(EVIDENCE_PREFIX)) {
+    if (isEvidence(receipt)) {
       if (payload || headers) throw new Error("an evidence file includes its payloads and headers; remove those files");
       await checkEvidence(slots.receipt.file.blob, policy, signal);
       return;
@@ -146,7 +146,7 @@ function requireRightPlaces(policy, receipt) {
 /** Return "receipt", "policy" or null. */
 function kindByContent(bytes) {
   const text = new TextDecoder().decode(bytes);
-  if (text.startsWith(FIRST_LINE) || text.startsWith(EVIDENCE_PREFIX)) return "receipt";
+  if (text.startsWith(FIRST_LINE) || isEvidence(bytes)) return "receipt";
   return LINE_OF_POLICY.test(text) ? "policy" : null;
 }
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from replicad.log.receipt import FIRST_LINE, parse_receipt
 from replicad.log.record import parse_leaf
-from replicad.wire.evidence import PREFIX
+from replicad.wire.evidence import is_evidence
 
 #: Protobuf fields, JSON fields and HTTP headers whose values are masked. Their presence is still compared.
 _FIELDS = frozenset({"time", "Date", "root", "key_id", "public_keys", "consistency_proof"})
@@ -44,7 +44,7 @@ def masked(value: Any) -> Any:
 def _masked_text(text: str) -> str:
     if "\n" not in text:
         return text
-    if text.startswith(PREFIX.decode()):
+    if is_evidence(text.encode()):
         return "\n".join(json.dumps(masked(json.loads(line))) for line in text.splitlines())
     if text.startswith(FIRST_LINE):  # keep only the leaf's ID and author; its timestamp and salted hashes differ
         leaf = parse_leaf(parse_receipt(text).leaf)
