@@ -13,6 +13,7 @@ SUBCOMMANDS = {
     "indexing": Subcommand("indexing", "throughput including search indexing"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),
+    "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),
     "archive": Subcommand("archive", "archiver run time, memory use and output size"),
     "sweep": Subcommand("sweep", "throughput while retention deletes records"),
     "deploy": Subcommand("deploy", "playbook run times, compared with the previous release"),

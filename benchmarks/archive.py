@@ -20,8 +20,8 @@ from replicad.client import Client, NewMessage, Posted
 from replicad.dev import DevCluster, create, free_ports
 
 STEP = 100_000  # events generated at a time
-#: A child process inherits its parent's peak memory figure, so the archiver is launched from this small wrapper.
-_MEASURED = (
+#: A child process inherits its parent's peak memory figure, so commands are launched from this small wrapper.
+MEASURED = (
     "import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL);"
     "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss >> 10)"
 )
@@ -43,7 +43,7 @@ def post(client: Client, count: int, *, large: bool) -> float:
 def measure(env: Mapping[str, str], *arguments: str) -> tuple[float, int]:
     """Run replicad-archive and return the elapsed seconds and its peak memory in MiB."""
     command, started_at = [sys.executable, "-m", "replicad.archive", *arguments], time.perf_counter()
-    peak_mib = int(subprocess.check_output([sys.executable, "-c", _MEASURED, *command], env=os.environ | dict(env)))
+    peak_mib = int(subprocess.check_output([sys.executable, "-c", MEASURED, *command], env=os.environ | dict(env)))
     return time.perf_counter() - started_at, peak_mib
 
 
