@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from replicad.client import AsyncClient
+from replicad.client import AsyncClient, Unavailable, verify_evidence
 from replicad.config.file import load_config
 from replicad.config.principals import Principal
 from replicad.config.role import Role
@@ -265,14 +265,26 @@ async def test_a_node_that_is_down_during_a_rotation_catches_up(cluster: DevClus
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(cluster.client_env()["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S) as client:
         await client.post("by the old key")
+        early_export = client.evidence()
+        await anext(early_export)
         prepared = await step_output(cluster, master, "prepare")
         assert prepared["unreachable"] == ["node-3"]
         for node in cluster.nodes:
             introduce(cluster, master, prepared, to=node.name)
         await reload(cluster, "node-1", "node-2")
+        policy = await client.policy()
+        late_export = client.evidence()
+        lines = [await anext(late_export)]
         await step_output(cluster, master, "activate")
         await reload(cluster, "node-1")
         await client.post("by the new key")
+
+        # An export survives the rotation only if the policy already listed the new key when the export started.
+        with pytest.raises(Unavailable, match="policy changed during the export"):
+            await anext(early_export)
+        lines += [line async for line in late_export]
+        assert [record.text for record in verify_evidence(lines, policy)] == ["by the old key"]
+
         retired = await step_output(cluster, master, "retire")
         assert retired["former_keys"][0]["until"] == 2
         for node in cluster.nodes:

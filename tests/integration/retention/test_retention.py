@@ -12,12 +12,13 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull
+from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull, VerificationError, verify_evidence
 from replicad.dev.layout import CLUSTER
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.wire.output.json_text import time_text
@@ -51,6 +52,7 @@ class Story(NamedTuple):
     idle_at: int
     policy: str
     receipt: str  # of a dropped record
+    export: Iterator[str]  # started before its records were deleted
 
 
 @pytest.fixture(scope="module")
@@ -69,6 +71,8 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         clocks.cluster.kill("node-3")
         post(client, "old")
         receipt, _ = client.receipt("old-7", policy=policy)
+        lines = client.evidence(text="old")
+        export = chain([next(lines), next(lines)], lines)
         idle_at = client.add_consumer("idle", "end").position  # only its own record follows, which an archive needs
         begin = clocks.advance(0.5)
         clocks.days += 0.7
@@ -78,7 +82,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         (directory / "state").write_text(client.checkpoint().note)
         clocks.advance(0.4)
         clocks.wait_for_start_offset(begin)
-        yield Story(clocks, client, cli, begin, idle_at, policy, receipt)
+        yield Story(clocks, client, cli, begin, idle_at, policy, receipt, export)
 
 
 def test_reads_default_to_start_offset_and_fail_below_it(story: Story) -> None:
@@ -156,6 +160,16 @@ def test_receipts_and_saved_checkpoints_survive_retention(story: Story, tmp_path
     check = ("checkpoint", "--policy", "policy", "--keep", "1d", "--state")
     assert story.cli.succeeds(*check, "state").out.startswith("consistent")
     assert story.cli.fails(10, *check, "too-old")["check"] == "dropped"
+
+
+def test_export_overtaken_by_retention_fails_and_can_be_repeated(story: Story) -> None:
+    lines: list[str] = []
+    with pytest.raises(OffsetExpired):
+        lines.extend(story.export)
+    assert len(lines) > 1
+    with pytest.raises(VerificationError, match="the export was interrupted"):
+        list(verify_evidence(lines, story.policy))
+    assert [record.text for record in verify_evidence(story.client.evidence(text="7"), story.policy)] == ["new 7"]
 
 
 def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -> None:
