@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import sys
+import time
 from collections.abc import Mapping
 from dataclasses import asdict
 from importlib import import_module
@@ -43,6 +45,9 @@ def _read_tuning(config_file: Path) -> Tuning:
 def main() -> int:
     """Run the daemon."""
     grpc_tuning.tune(os.environ)  # before gRPC is imported
+    if "FAKETIME_DONT_FAKE_MONOTONIC" in os.environ:
+        # Under libfaketime, time.sleep() fails with EINVAL. The node calls it when it waits for a child process.
+        time.sleep = lambda seconds: select.select([], [], [], float(seconds))  # type: ignore[assignment]
     tuning = _read_tuning(Path(sys.argv[-1]))
     reload = import_module("replicad.daemon.reload")
     load_config = reload.load_config
