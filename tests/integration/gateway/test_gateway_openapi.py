@@ -13,6 +13,7 @@ import pytest
 from replicad.dev import DevCluster
 from replicad.gateway.tuning import GatewayTuning
 from tests.support.gateway import TOKEN, running_gateway
+from tests.support.programs import ROOT
 
 NOT_CHECKED = (
     "positive_data_acceptance",  # a schema cannot say, for example, which write concerns the cluster can meet
@@ -51,4 +52,5 @@ def test_the_gateway_conforms_to_its_openapi_document(cluster: DevCluster, tmp_p
         ran = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
     print(ran.stdout)
     assert ran.returncode == 0, ran.stderr
-    assert "Tested: 23" in ran.stdout
+    operations = (ROOT / "replicad/gateway/openapi.yaml").read_text().count("operationId:")
+    assert f"Tested: {operations - CONFIG.count('enabled = false')}\n" in ran.stdout
