@@ -1,5 +1,5 @@
 ---
-# The scrape job for the SSH alerts. Merge it into prometheus.yml; see docs/operate/security-alerts.md.
+# The scrape jobs for the SSH alerts. Merge them into prometheus.yml; see docs/operate/security-alerts.md.
 #
 # WARNING: the values of the "by" fields are copied into Prometheus, outside replicad's access control and retention.
 scrape_configs:
@@ -21,3 +21,21 @@ scrape_configs:
     static_configs:
       - targets: ["gateway.example.org:8443"]
         labels: {component: count, query: ssh}
+
+  # Checks that the job above can see sshd logs at all, so it must use the same token.
+  - job_name: replicad-ssh-logs
+    metrics_path: /v1/count
+    params:
+      format: [prometheus]
+      q: ["event.action:(ssh_login OR ssh_abort)"]
+      since: [7d]
+    scrape_interval: 1m
+    scrape_timeout: 35s
+    scheme: https
+    tls_config:
+      ca_file: /etc/prometheus/replicad-ca.crt
+    authorization:
+      credentials_file: /etc/prometheus/replicad-count.token
+    static_configs:
+      - targets: ["gateway.example.org:8443"]
+        labels: {component: count, query: ssh-logs}

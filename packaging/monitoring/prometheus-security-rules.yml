@@ -1,21 +1,29 @@
 ---
 # Optional security alerts for replicad; see docs/operate/security-alerts.md.
 #
-# The first three rules use node metrics. The others require the job in prometheus-count-scrape.yml.
+# The first three alerts use node metrics. The others require the jobs in prometheus-count-scrape.yml.
 groups:
   - name: replicad-security
     rules:
-      # The range preserves timestamps across restarts and failovers. The second line excludes revoked senders.
+      # Nodes forget these timestamps when they restart, so this rule carries its own result forward. It ignores times
+      # far in the future, which would hide silence long after a clock is corrected. The last line excludes revoked senders.
+      - record: principal:replicad_last_post_timestamp_seconds:max
+        expr: |
+          max by (job, principal) (
+            max_over_time(replicad_last_post_timestamp_seconds[10m]) > 0 < time() + 3600
+            or last_over_time(principal:replicad_last_post_timestamp_seconds:max[7d])
+          )
+          and on (job, principal) replicad_last_post_timestamp_seconds
+
       - alert: ReplicadSenderSilent
         expr: |
-          time() - max by (job, principal) (max_over_time(replicad_last_post_timestamp_seconds[7d]) > 0) > 3600
-          and on (job, principal) replicad_last_post_timestamp_seconds
+          time() - principal:replicad_last_post_timestamp_seconds:max > 3600
           unless on (job) ALERTS{alertname="ReplicadAcceptsNoPosts", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.principal }} has not posted to {{ $labels.job }} for {{ $value | humanizeDuration }}."
+          summary: "{{ $labels.principal }} has posted nothing new to {{ $labels.job }} for {{ $value | humanizeDuration }}."
           description: Run `replicad-cli count --by @author --since 1h` to see who is still posting, then check the sender.
 
       # Gateways deny log shippers without involving a node, and do not count those denials by principal.
@@ -48,9 +56,13 @@ groups:
           description: Run `replicad-cli list --header replicad:event=audit` to see the change, and confirm that it was authorized.
 
       # Use max, not sum: all gateways report the same records, and one connection can log both actions. The range keeps
-      # the alert firing through a failed scrape.
+      # the alert firing through a failed scrape. If grouping was too expensive, all failures count as one unknown address.
       - alert: ReplicadSshBruteForce
-        expr: max by (job, value) (max_over_time(replicad_count_group_records{query="ssh"}[5m])) > 20
+        expr: |
+          (
+            max by (job, value) (max_over_time(replicad_count_group_records{query="ssh"}[5m]))
+            or on (job) max by (job) (max_over_time(replicad_count_records{query="ssh"}[5m]))
+          ) > 20
         for: 1m
         labels:
           severity: warning
@@ -68,6 +80,18 @@ groups:
         annotations:
           summary: "{{ $labels.job }} counted {{ $value }} failed or aborted SSH logins within 10 minutes."
           description: Run `replicad-cli count event.action:ssh_login --by user.name --by event.outcome --since 1h` to see the targets.
+
+      # A wrong stream or an unrecognized log format would otherwise look like an absence of attacks.
+      - alert: ReplicadSshLogsMissing
+        expr: max by (job) (replicad_count_records{query="ssh-logs"}) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} finds no SSH logins, successful or not, so the SSH alerts may be unable to fire."
+          description: >-
+            Run `replicad-cli count event.action:ssh_login --by @stream --since 7d` and check that the count token can read
+            those streams. If there are none, log in through SSH and check that the sshd logs arrive.
 
       # One working gateway is enough.
       - alert: ReplicadCountScrapeFailing

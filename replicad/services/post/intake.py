@@ -121,7 +121,7 @@ class Intake:
         self._limit_log = gate.limit_log
         self.rate_limits = RateLimits(node.live, gate)
         self.counts = PostCounts()
-        self.last_post_s: dict[str, float] = {}  # Unix time of the last acknowledged message, by author
+        self.last_post_s: dict[str, float] = {}  # Unix time of the last new message, by author
         self._waiting = Shares()  # weight of the posts whose results have not been sent, by author
         self._throttle = ConflictThrottle()
         self._delayed = Shares()  # number of results delayed by the throttle, by author
@@ -203,7 +203,8 @@ class Intake:
             if rejection is not None:
                 result = rejection.complete(result)
             self.counts.completed(result, messages=message_count, write_concern=label, duration_s=duration_s)
-            if result.error is None and result.runs:
+            # A sender that is stuck resending old messages must not look healthy.
+            if result.error is None and any(not run.duplicate for run in result.runs):
                 self.last_post_s[results.author] = time.time()
             call.trace.compared(result.comparisons)
             if delay_s := self._throttle.charge(results.author, result, now=time.monotonic()):

@@ -50,7 +50,7 @@ class PostService(Service):
         ),
         Metric(
             "last_post_timestamp_seconds",
-            "When this node, as the master, last acknowledged a message from the writer; 0 if not since startup.",
+            "When this node, as the master, last acknowledged a new message from the writer; 0 if not since startup.",
             label="principal",
         ),
         Metric("queue_bytes", "Size of the messages waiting to be batched. Only on the master."),

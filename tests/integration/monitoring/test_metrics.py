@@ -89,6 +89,15 @@ def client_of_cluster(cluster: DevCluster) -> Client:
     return Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S)
 
 
+def test_duplicates_do_not_advance_the_last_post_time(cluster: DevCluster) -> None:
+    series = 'last_post_timestamp_seconds{principal="token"}'
+    with client_of_cluster(cluster) as client:
+        client.post(b"one", id="resent")
+        posted_at = scrape(cluster.master)[series]
+        client.post(b"one", id="resent")
+    assert scrape(cluster.master)[series] == posted_at > 0
+
+
 def test_posts_are_counted_by_code_and_timed_by_write_concern(cluster: DevCluster) -> None:
     before = scrape(cluster.master)
     with client_of_cluster(cluster) as client:

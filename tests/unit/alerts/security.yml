@@ -78,3 +78,39 @@ tests:
       - eval_time: 18m
         expr: count by (alertname) (ALERTS{alertstate="firing"})
         exp_samples: [{labels: '{alertname="ReplicadCountScrapeFailing"}', value: 1}]
+
+  - name: a wrong clock on a former master does not hide silence
+    interval: 1m
+    input_series:
+      - {series: 'replicad_last_post_timestamp_seconds{job="replicad",instance="a",principal="shop"}', values: 999999x70}
+      - {series: 'replicad_last_post_timestamp_seconds{job="replicad",instance="b",principal="shop"}', values: 1x70}
+    promql_expr_test:
+      - eval_time: 70m
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="ReplicadSenderSilent"}', value: 1}]
+
+  - name: brute force is detected when grouping fails, but not inferred from a total that has groups
+    interval: 1m
+    input_series:
+      - {series: 'replicad_count_records{job="replicad-ssh",query="ssh"}', values: 900x20}
+      - {series: 'replicad_count_group_records{job="replicad-ssh",query="ssh",value="192.0.2.1"}', values: 9x10 stale}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 18m
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="ReplicadSshBruteForce"}', value: 1}]
+
+  - name: the count token loses access to the sshd logs
+    interval: 1m
+    input_series:
+      - {series: 'replicad_count_records{job="replicad-ssh",query="ssh"}', values: 0x60}
+      - {series: 'replicad_count_records{job="replicad-ssh-logs",query="ssh-logs"}', values: 3x30 0x30}
+    promql_expr_test:
+      - eval_time: 30m
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 40m
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="ReplicadSshLogsMissing"}', value: 1}]

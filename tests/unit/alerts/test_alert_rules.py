@@ -20,14 +20,15 @@ HERE = Path(__file__).parent
 
 
 def alerts_in(file: Path) -> dict[str, Any]:
-    return {rule["alert"]: rule for group in yaml.safe_load(file.read_text())["groups"] for rule in group["rules"]}
+    groups = yaml.safe_load(file.read_text())["groups"]
+    return {rule["alert"]: rule for group in groups for rule in group["rules"] if "alert" in rule}
 
 
 ALERTS = alerts_in(RULES) | alerts_in(SECURITY_RULES)
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
-@pytest.mark.parametrize("file", ["days.yml", "minutes.yml", "security.yml"])
+@pytest.mark.parametrize("file", ["days.yml", "minutes.yml", "security.yml", "security-days.yml"])
 @pytest.mark.timeout(240)
 def test_the_rules_pass_the_promtool_tests(file: str) -> None:
     ran = subprocess.run(["promtool", "test", "rules", file], cwd=HERE, capture_output=True, text=True, check=False)

@@ -25,7 +25,7 @@
     quiet: true
     fail_msg: >-
       replicad_prometheus_count_token requires replicad_prometheus_security_alerts and a gateway that listens on the network
-      with a certificate from the cluster CA. For other gateways, unset the token and add the scrape job manually
+      with a certificate from the cluster CA. For other gateways, unset the token and add the scrape jobs manually
   when: replicad_prometheus_count_token | length > 0
 
 - name: Create the directory

@@ -8,4 +8,4 @@ replicad_prometheus_fleet_dir: >-
 replicad_prometheus_nodes: "{{ groups | replicad.cluster.peers(hostvars, replicad_prometheus_fleet_dir) }}"
 # Path prefix for per-cluster files. The alerting rules are shared by all clusters.
 replicad_prometheus_prefix: "{{ replicad_prometheus_dir }}/{{ replicad_prometheus_name }}"
-replicad_prometheus_count_job: "{{ (lookup('ansible.builtin.file', 'prometheus-count-scrape.yml') | from_yaml).scrape_configs[0] }}"
+replicad_prometheus_count_jobs: "{{ (lookup('ansible.builtin.file', 'prometheus-count-scrape.yml') | from_yaml).scrape_configs }}"
