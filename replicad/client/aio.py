@@ -81,7 +81,6 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
 from replicad.wire.public import PAGE_RECORDS
-from replicad.wire.v1 import log_pb2 as internal
 
 Results = list[PostResult]  # defined here because the `list` method shadows the builtin inside the class
 Consumers = list[Consumer]
@@ -1236,7 +1235,7 @@ class AsyncClient:
             >>> [node.name for node in status.nodes]
             ['node-1', 'node-2', 'node-3']
         """
-        request = internal.StatusRequest()
+        request = rpcs.FULL_STATUS_REQUEST
         if address:
             connection = self._connections.to(checked_address(address))
             response = await connection.call(rpcs.FULL_STATUS, request, timeout_s=self._settings.timeout_s)

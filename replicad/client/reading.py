@@ -52,7 +52,6 @@ from replicad.wire import rpcs
 from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.hints import Hint
 from replicad.wire.public import record_of
-from replicad.wire.v1 import log_pb2
 
 PROBE_EVERY_S = 10.0  # how often a tail checks whether it has skipped records that its query cannot inspect
 REMIND_EVERY_S = 600.0  # the probe interval after such records have been reported
@@ -364,6 +363,6 @@ async def _log_size(nodes: Nodes, read_range: Range, *, may_bulk_read: bool) -> 
             async for _ in nodes.read(cursor):
                 pass
     if read_range.level == "local":
-        status = await nodes.call(rpcs.FULL_STATUS, log_pb2.StatusRequest())
+        status = await nodes.call(rpcs.FULL_STATUS, rpcs.FULL_STATUS_REQUEST)
         return status.size
     return cursor.commit_size

@@ -207,3 +207,6 @@ class Status(NamedTuple):
     public_keys: tuple[str, ...] = ()  # all configured keys, including retired ones
     wait_for_unset: bool = False  # retention is enabled and wait_for is absent (as opposed to empty)
     id_key_fingerprint: str = ""  # as configured on the node
+    erasures: int = 0  # erasure orders committed to the node's log
+    erasures_digest: str = ""  # identifies those orders
+    erasures_finished: int = 0  # how many of them the node has finished

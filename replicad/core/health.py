@@ -36,6 +36,7 @@ class Reason(StrEnum):
     """
 
     FORK = "fork"
+    ERASURE_DIFFERS = "erasure_differs"
     ROLLED_BACK = "rolled_back"
     DISK_STALLED = "disk_stalled"
     DISK_FULL = "disk_full"
@@ -58,6 +59,8 @@ class Reason(StrEnum):
     CHECKPOINT_BLOCKED = "checkpoint_blocked"
     CERTIFICATE_EXPIRY = "certificate_expiry"
     NEEDS_RESTART = "needs_restart"
+    ERASURE_PENDING = "erasure_pending"
+    ERASURE_COPIES = "erasure_copies"
     RETENTION_WAITS = "retention_waits"
     INDEX_BEHIND = "index_behind"
     SEARCH_FAILED = "search_failed"

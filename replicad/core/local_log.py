@@ -25,7 +25,7 @@ class RecentBatches:
     """A cache of the newest batches, so that in-sync workers can be served without disk reads.
 
     1. Batches are consecutive and end at the log's tip.
-    2. A batch is evicted only if it is on disk and the cached bodies exceed ``limit_bytes``.
+    2. A batch is evicted only if it is on disk.
     """
 
     __slots__ = ("_batches", "_by_offset", "_limit_bytes", "size_bytes")
@@ -41,10 +41,11 @@ class RecentBatches:
         self._by_offset[batch.first_offset] = batch
         self.size_bytes += len(batch.body)
 
-    def trim(self, *, stored_size: int) -> Batch | None:
-        """Evict the oldest stored batches until the cache fits its limit, and return the last one evicted."""
+    def trim(self, *, stored_size: int, fully: bool = False) -> Batch | None:
+        """Evict stored batches until the cache fits its limit, or all if ``fully``. Return the last one evicted."""
+        limit_bytes = 0 if fully else self._limit_bytes
         oldest = None
-        while self.size_bytes > self._limit_bytes and self._batches[0].end <= stored_size:
+        while self.size_bytes > limit_bytes and self._batches[0].end <= stored_size:
             oldest = self._batches.popleft()
             del self._by_offset[oldest.first_offset]
             self.size_bytes -= len(oldest.body)
@@ -136,6 +137,11 @@ class LocalLog:
         )
         self.stored_size = size
         if dropped := self.recent.trim(stored_size=size):
+            self._root_before_recent = dropped.root
+
+    def evict_stored(self) -> None:
+        """Evict all stored batches from the cache, which would otherwise keep sending erased content to workers."""
+        if dropped := self.recent.trim(stored_size=self.stored_size, fully=True):
             self._root_before_recent = dropped.root
 
     def commit(self, size: int) -> None:

@@ -219,7 +219,8 @@ class Node:
     # --- running ------------------------------------------------------------------------------------------------------
 
     async def _apply_config(self, config: Config, signer: signing_key.Signer) -> None:
-        """Apply a reloaded config and signing key."""
+        """Apply a reloaded config and signing key. Raises ConfigError before changing anything."""
+        self._services.erasure.check_reload(config)
         had_tokens = not self._gate.access.principals.is_open
         set_up_logging(config.log.level, config.log.format, burst=self._live.tuning.log_burst)
         self._services.keys.use(signer)

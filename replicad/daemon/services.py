@@ -17,6 +17,7 @@ from replicad.services.consumers.service import ConsumerService
 from replicad.services.context import NodeContext
 from replicad.services.control import ControlService
 from replicad.services.disk import DiskService
+from replicad.services.erasure.service import ErasureService
 from replicad.services.health import HealthService
 from replicad.services.keys import KeyService
 from replicad.services.outcome import OutcomeService
@@ -57,6 +58,8 @@ class Services:
         post = PostService(node, gate)
         outcomes = OutcomeService(node)
         retention = RetentionService(node, written_ms=store.written_ms)
+        search = SearchService(node)
+        self.erasure = ErasureService(node, store, search, corruption)
         self.keys = KeyService(node, signer)
         self.audit = AuditService(node, gate, self.keys)
         self.monitoring = Monitoring(node, gate, health)
@@ -77,7 +80,8 @@ class Services:
             ReadingService(node),
             RepairService(node, store, corruption, fetch=same_log_fetcher(node.config, node.tls, store)),
             ReplicationService(node, peers),
-            SearchService(node),
+            search,
+            self.erasure,
         ]
         self.status = StatusService(node, features)
         self.all = [*features, self.status]

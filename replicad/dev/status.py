@@ -30,7 +30,9 @@ def status_of(cluster: Layout, node: DevNode) -> Status:
     metadata = (("authorization", f"Bearer {cluster.token}"),) if cluster.token else ()
     with channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
-        return status.status_of(call(b"", metadata=metadata, timeout=_TIMEOUT_S))
+        return status.status_of(
+            call(rpcs.FULL_STATUS_REQUEST.SerializeToString(), metadata=metadata, timeout=_TIMEOUT_S)
+        )
 
 
 def why_not_open(cluster: Layout, nodes: list[DevNode], *, whole: bool) -> str:

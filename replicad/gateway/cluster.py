@@ -234,7 +234,12 @@ class ClusterClient:
                 )
             connection = self._verified.to(address)
             return status_of(
-                await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)
+                await connection.unary(
+                    rpcs.FULL_STATUS.path,
+                    rpcs.FULL_STATUS_REQUEST.SerializeToString(),
+                    token=token,
+                    timeout_s=self._status_timeout_s,
+                )
             )
 
         def forget(task: asyncio.Task[dict[str, StatusResult]]) -> None:

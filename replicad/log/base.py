@@ -15,6 +15,7 @@ from typing import NamedTuple
 from replicad.errors import OffsetExpired, PeerError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.check import check_batch
+from replicad.log.erasure import OrderChain
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX, TYPE_HEADER, Messages, encode_headers
@@ -31,11 +32,14 @@ class RetentionRecord(NamedTuple):
     epoch: int  # epoch of the record at ``begin``
     epoch_offset: int  # offset of that epoch's first record
     epoch_record: bytes  # payload of that epoch's first record
+    erasures: OrderChain = OrderChain()  # the erasure records below ``begin``, whose numbers must not be reused
 
     def encode(self) -> bytes:
         """Encode the record's payload as compact JSON."""
         fields = self._asdict()
         fields["epoch_record"] = self.epoch_record.decode()
+        if not self.erasures.length:
+            del fields["erasures"]
         return json.dumps(fields, separators=(",", ":")).encode()
 
     def message(self) -> Messages:
@@ -64,14 +68,21 @@ def parse_retention_record(payload: bytes) -> RetentionRecord:
     try:
         fields = json.loads(payload)
         retain = RetentionRecord(
-            fields["begin"], fields["epoch"], fields["epoch_offset"], fields["epoch_record"].encode()
+            fields["begin"],
+            fields["epoch"],
+            fields["epoch_offset"],
+            fields["epoch_record"].encode(),
+            OrderChain(*fields.get("erasures", ())),
         )
     except (TypeError, KeyError, AttributeError, RecursionError) as exc:
         raise ValueError("not a valid retention record") from exc
-    numbers = (retain.begin, retain.epoch, retain.epoch_offset)
+    numbers = (retain.begin, retain.epoch, retain.epoch_offset, retain.erasures.length)
     are_numbers = all(type(number) is int and 0 <= number <= MAX_INT64 for number in numbers)
     if not (are_numbers and retain.begin > 0 and retain.epoch > 0 and retain.epoch_offset <= retain.begin):
         raise ValueError("invalid offset or epoch in retention record")
+    digest = retain.erasures.digest
+    if not (isinstance(digest, str) and digest.isascii() and bool(digest) == bool(retain.erasures.length)):
+        raise ValueError("invalid erasures in retention record")
     parse_lists(retain.epoch_record)  # validation only
     return retain
 

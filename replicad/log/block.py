@@ -29,6 +29,7 @@ from replicad.log.record import (
     SALT_BYTES,
     VERSION_AT,
     Records,
+    erased_digests,
     headers_digest,
     payload_digest,
 )
@@ -109,17 +110,10 @@ class Block:
         ):
             version, epoch, time_ms, author = arrival
             salt = self.salts[salt_at : salt_at + SALT_BYTES]
-            head = LEAF_HEAD.pack(
-                version,
-                epoch,
-                offset,
-                time_ms,
-                len(payload),
-                payload_digest(salt, payload),
-                headers_digest(version, salt, headers),
-                len(record_id),
-                len(author),
-            )
+            digests = None if payload else erased_digests(salt, headers, payload)
+            if digests is None:
+                digests = (len(payload), payload_digest(salt, payload), headers_digest(version, salt, headers))
+            head = LEAF_HEAD.pack(version, epoch, offset, time_ms, *digests, len(record_id), len(author))
             leaves.append(head + record_id + author)
             offset += 1
             salt_at += SALT_BYTES

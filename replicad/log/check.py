@@ -11,6 +11,7 @@ from hashlib import sha256
 from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import decode_records
+from replicad.log.erasure import Orders, erased_leaves, unauthorized_text
 from replicad.log.keyring import Keyring
 from replicad.log.record import (
     LEAF_HEAD,
@@ -20,6 +21,7 @@ from replicad.log.record import (
     SALT_BYTES,
     Records,
     epoch_record_id,
+    erased_digests,
     headers_digest,
 )
 from replicad.log.tree import Tree, leaf_hashes
@@ -41,11 +43,12 @@ def check_batch(
     1. The batch starts at the end of the log.
     2. Its epoch is at least the last record's epoch.
     3. It is signed by a configured node, with a key that is valid at these offsets.
-    4. Each leaf matches its record's position, payload and headers.
+    4. Each leaf matches its record's position, payload and headers, and the keyring's orders cover erased records.
     5. If the batch starts an epoch, its voter lists are valid.
     6. Appending the records to the tree produces the signed root.
 
-    Raises PeerError with reason gap, epoch, signer, signature, revoked, malformed, leaf, payload, headers or root.
+    Raises PeerError with reason gap, epoch, signer, signature, revoked, malformed, leaf, payload, headers, erased
+    or root.
     """
     if batch.first_offset != tree.size:
         raise PeerError("gap", f"the batch starts at offset {batch.first_offset}, but the log ends at {tree.size}")
@@ -54,6 +57,7 @@ def check_batch(
     keyring.check(batch, signed_bytes(batch, cluster=cluster))
     records = decode_records(batch.body)
     ids = check_records(batch, records)
+    _check_erased(records, keyring.orders)
     if records.headers and not any(records.headers):  # the encoding must be canonical
         raise PeerError(
             "malformed",
@@ -70,6 +74,16 @@ def check_batch(
             f"the signed root of the batch at offset {batch.first_offset} does not match the computed Merkle root",
         )
     return Append(batch, ids, tiles, records, lists), after
+
+
+def _check_erased(records: Records, orders: Orders | None) -> None:
+    try:
+        leaves = list(erased_leaves(records))
+    except ValueError as exc:
+        raise PeerError("leaf", "an erased record has an invalid leaf") from exc
+    for leaf in leaves:
+        if orders is not None and not orders.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
+            raise PeerError("erased", unauthorized_text(leaf.offset))
 
 
 def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:
@@ -118,10 +132,14 @@ def check_records(batch: Batch, records: Records) -> list[str]:
         if len(leaf) != head_bytes + id_length + author_length or not id_length:
             raise PeerError("leaf", f"the leaf at offset {offset} has an invalid length ({len(leaf)} bytes)")
         salt = salts[salt_at : salt_at + SALT_BYTES]
-        if length != len(payload) or sha256(salt + payload).digest() != payload_digest:
+        if not payload and (digests := erased_digests(salt, encoded_headers, payload)):
+            if digests != (length, payload_digest, digest_of_headers):
+                raise PeerError("headers", f"the erased record at offset {offset} does not match its leaf")
+        elif length != len(payload) or sha256(salt + payload).digest() != payload_digest:
             raise PeerError("payload", f"the payload at offset {offset} does not match its hash")
-        expected = headers_digest(version, salt, encoded_headers) if encoded_headers else NO_HEADERS_DIGEST
-        if digest_of_headers != expected:
+        elif digest_of_headers != (
+            headers_digest(version, salt, encoded_headers) if encoded_headers else NO_HEADERS_DIGEST
+        ):
             raise PeerError("headers", f"the headers at offset {offset} do not match their hash")
         try:
             ids.append(leaf[head_bytes : head_bytes + id_length].decode("ascii"))

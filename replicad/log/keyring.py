@@ -7,11 +7,13 @@ it cannot be used to sign new records if it is stolen.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from typing import Protocol
 
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
+from replicad.log.erasure import NO_ORDERS, Orders
 
 
 class SignatureCheck(Protocol):
@@ -35,11 +37,21 @@ class TrustedKey:
 class Keyring:
     """The public keys of all nodes. Verification is stateless, so its result never depends on earlier calls."""
 
-    def __init__(self, keys: Mapping[str, Sequence[TrustedKey]]) -> None:
-        """``keys`` maps each node name to its keys, newest first."""
+    def __init__(self, keys: Mapping[str, Sequence[TrustedKey]], orders: Orders | None = NO_ORDERS) -> None:
+        """``keys`` maps each node name to its keys, newest first.
+
+        Signatures do not reveal erasure, so ``orders`` determines which erased records to accept. None accepts all.
+        """
+        self.orders = orders
         self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}
         # Each node's most recently matched key is tried first, so most batches need only one verification.
         self._matched: dict[str, TrustedKey] = {}
+
+    def accepting_erased(self) -> Keyring:
+        """Return a copy that accepts every erased record, for callers that check them with an ErasureAudit."""
+        keyring = copy(self)
+        keyring.orders = None
+        return keyring
 
     def check(self, batch: Batch, statement: bytes) -> None:
         """Verify ``batch.signature`` over ``statement``, using the signer's keys that are valid for this batch.

@@ -70,6 +70,12 @@ _ENCRYPTION_VALUE = re.compile(r"fernet:[A-Za-z0-9_-]{43}")
 _RESERVED_HEADER_BYTES = RESERVED_HEADER_PREFIX.encode()
 _ENCRYPTION_HEADER_BYTES = ENCRYPTION_HEADER.encode()
 
+#: The only header of an erased record. Its value is the leaf's payload length and two digests, in hexadecimal.
+ERASED_HEADER = "replicad:erased"
+ERASED_SALT = bytes(SALT_BYTES)
+_DIGESTS = struct.Struct(">I32s32s")
+_ERASED_HEADERS = re.compile(rb"\x0freplicad:erased\x00\x88([0-9a-f]{136})")  # see encode_headers()
+
 
 class Leaf(NamedTuple):
     """A parsed leaf. Lengths are in bytes, and ``time_ms`` is Unix time in milliseconds."""
@@ -122,6 +128,18 @@ def headers_digest(version: int, salt: bytes, headers: bytes) -> bytes:
     if not headers:
         return NO_HEADERS_DIGEST
     return sha256(headers if version == 1 else salt + headers).digest()
+
+
+def erased_headers(leaf: bytes) -> bytes:
+    """Return the encoded headers of a record after its erasure (:mod:`replicad.log.erasure`)."""
+    return encode_headers({ERASED_HEADER: leaf[TIME_END:ID_LENGTH_AT].hex()})
+
+
+def erased_digests(salt: bytes, headers: bytes, payload: bytes) -> tuple[int, bytes, bytes] | None:
+    """Return the original payload length, payload digest and headers digest, or None if the record is not erased."""
+    if payload or salt != ERASED_SALT or not (match := _ERASED_HEADERS.fullmatch(headers)):
+        return None
+    return _DIGESTS.unpack(bytes.fromhex(match[1].decode()))
 
 
 def encode_headers(headers: Mapping[str, str]) -> bytes:
@@ -284,6 +302,10 @@ class StoredRecord(NamedTuple):
     @property
     def id(self) -> str:
         return parse_leaf(self.leaf).id
+
+    @property
+    def is_erased(self) -> bool:
+        return erased_digests(self.salt, self.headers, self.payload) is not None
 
     @property
     def author(self) -> str:

@@ -9,7 +9,16 @@ from typing import NamedTuple
 
 from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import encode_records
-from replicad.log.record import LEAF_HEAD, NO_HEADERS, NO_HEADERS_DIGEST, SALT_BYTES, Messages, Records, headers_digest
+from replicad.log.record import (
+    LEAF_HEAD,
+    NO_HEADERS,
+    NO_HEADERS_DIGEST,
+    SALT_BYTES,
+    Messages,
+    Records,
+    erased_digests,
+    headers_digest,
+)
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists
 
@@ -89,6 +98,8 @@ def make_records(
                 len(id_bytes),
                 author_length,
             )
+            if not payload and (digests := erased_digests(salt, encoded, payload)):  # read back from an archive
+                head = pack_head(version, epoch, offset, time_ms, *digests, len(id_bytes), author_length)
             leaves.append(head + id_bytes + author)
             offset += 1
             salt_at += SALT_BYTES

@@ -88,6 +88,13 @@ class KnownCorruption:
         self.noticed.set()
         self._changed()
 
+    def recheck(self) -> None:
+        """Forget the corrupt records, and schedule a scrub that reports those that are still corrupt."""
+        if self.offsets:
+            self.clear(0)
+            self.scrubs_needed = max(1, self.scrubs_needed)
+            self.noticed.set()
+
     def clear_state(self) -> None:
         """Mark the stored promise and sizes as repaired."""
         self.clear(_IN_STATE, _IN_STATE + 1)

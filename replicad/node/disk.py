@@ -20,7 +20,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar, cast
 
-from replicad.errors import DiskFullError
+from replicad.errors import CorruptionError, DiskFullError
 from replicad.log.batch import Append
 from replicad.log.state import StoreState
 from replicad.net.fair_scheduling import FairScheduler, FairThreads
@@ -150,6 +150,20 @@ class Disk:
         self.write(function, set_result)
         result = await future
         if isinstance(result, DiskFullError):
+            raise result
+        return result
+
+    async def repaired(self, function: Callable[[], T]) -> T:
+        """Like :meth:`written`, but raise CorruptionError to the caller instead of stopping the node."""
+
+        def write() -> T | CorruptionError:
+            try:
+                return function()
+            except CorruptionError as exc:
+                return exc
+
+        result = await self.written(write)
+        if isinstance(result, CorruptionError):
             raise result
         return result
 

@@ -180,16 +180,8 @@ class Repairer:
 
     async def _write(self, change: Callable[[], None]) -> ReplicadError | None:
         """Run ``change`` in the writer thread and return the error, if any."""
-
-        def write() -> CorruptionError | None:
-            try:
-                change()
-            except CorruptionError as exc:
-                # The file structure is corrupt. Raising this in the writer thread would stop the node.
-                return exc
-            return None
-
         try:
-            return await self._runtime.disk.written(write)
-        except DiskFullError as exc:
+            await self._runtime.disk.repaired(change)
+        except (CorruptionError, DiskFullError) as exc:
             return exc
+        return None

@@ -117,6 +117,16 @@ EVENTS: dict[str, EventKind] = {
     "index_behind": EventKind(
         "6219ce3955704c2b8132a7a0cde0bd08", "The search index is far behind the log and is not catching up."
     ),
+    "erased": EventKind("9bc1f1de2fa245c7a95bc62648d7536a", "This node has finished all committed erasure orders."),
+    "erasure_pending": EventKind(
+        "bbb7467afbef40bc9a39e957e56aa7c7", "This node has an erasure order that is not finished yet."
+    ),
+    "erasure_differs": EventKind(
+        "c87a2bed9c6149ce91a32f42fa40b259", "The log's erasure records do not match this node's erasures_file."
+    ),
+    "erasure_copies": EventKind(
+        "144e5ae9cc5d485e82273a2855b96052", "The data directory holds copies of records that erasure does not modify."
+    ),
     "search_failed": EventKind(
         "6da1252c57a340c1bfbce9786776e7cb", "A search process crashed, hung or could not be started."
     ),

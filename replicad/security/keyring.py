@@ -52,7 +52,7 @@ def public_lines(config: Config) -> Iterator[str]:
 
 def keyring_of(config: Config) -> Keyring:
     """Return the keyring of all nodes in a config."""
-    return Keyring(keys_by_node(config))
+    return Keyring(keys_by_node(config), config.orders)
 
 
 def current_keys(node: NodeEntry) -> list[Verifier]:

@@ -17,6 +17,7 @@ Only the last check contacts other nodes. A partitioned master that has unknowin
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from replicad.config.live import LiveConfig
@@ -29,13 +30,17 @@ from replicad.errors import (
     IdConflict,
     Unavailable,
 )
+from replicad.log.parsing import parse_peer
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.transport.addresses import redirect
 from replicad.transport.forwarding import RETRY_S
+from replicad.transport.peers.calls import call_node
 from replicad.transport.tls import NodeTls
+from replicad.wire import rpcs
+from replicad.wire.v1.log_pb2 import StatusResponse
 
 # Minimum retry delays for rejected clients. They are rough estimates of how long it takes before a retry can succeed.
 _RETRY_DEPOSED_S = 0.02  # this node only has to become a worker, which then redirects or forwards the post
@@ -56,6 +61,8 @@ class NodeContext:
     is_stopping: bool = False
     #: Set in the second phase of shutdown, in which the node only completes posts that it has already accepted.
     is_draining: bool = False
+    #: Raises Unavailable if the log may contain erased content. Set by the erasure service.
+    check_content_readable: Callable[[], None] = lambda: None
 
     @property
     def config(self) -> Config:
@@ -113,6 +120,13 @@ class NodeContext:
         """
         self.master(f"{what} requires the master")
         await self.runtime.confirm_master(wait_s)
+
+    async def peer_status(self, name: str) -> StatusResponse:
+        """Return another node's status, or an empty one if it has another log. Raises ServiceError or PeerError."""
+        response = await call_node(name, rpcs.PEER_STATUS, b"", config=self.config, tls=self.tls)
+        status = parse_peer(StatusResponse, response)
+        has_this_log = status.node == name and status.log_id == f"{self.runtime.log.membership.log_id:016x}"
+        return status if has_this_log else StatusResponse()
 
     async def append_committed(self, messages: Messages, author: str) -> None:
         """Append system records on the master and wait for them to commit. Raises ServiceError.

@@ -18,6 +18,7 @@ from replicad.core.health import Problem, Reason, rank_of
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
+from replicad.errors import BadRequest
 from replicad.log.block import BLOCK_RECORDS
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import origin_at, role_of
@@ -125,8 +126,10 @@ class StatusService(Service):
 
     async def _full_status(self, call: Call) -> bytes:
         """Handle Status for the client library, the gateway and other nodes."""
-        parse_request(pb.StatusRequest, call.request)
+        request = parse_request(pb.StatusRequest, call.request)
         status = await self.report()
+        if status.erasures and not request.knows_erasure and not call.rpc.is_for_nodes:
+            raise BadRequest("this log contains erased records, which release 0.5 cannot handle; upgrade the client")
         if call.principal.streams.is_limited:
             _hide_others(status, call.principal)
         return status.SerializeToString()
@@ -220,6 +223,10 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.retention_waits = ""
     status.expired_size = 0
     status.overdue = 0
+
+    # A digest could confirm a guess of an order.
+    status.erasures_digest = ""
+    del status.pending_orders[:]
 
     # The index ends at a block boundary, which would leak information about record sizes.
     status.indexed -= status.indexed % BLOCK_RECORDS

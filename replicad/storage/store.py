@@ -114,6 +114,14 @@ class Readable(Protocol):
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         """Return the greatest reserved ID in ``[start, stop)`` among the first ``size`` records, and its offset."""
 
+    def check_unedited(self, offsets: range) -> None:
+        """Check the batches in ``offsets`` for tampering that checksums cannot detect.
+
+        Raises RootMismatchError if a batch, or the Merkle tree of the records before it, does not match the
+        corresponding signed root. If a committed batch fails this check, :meth:`blocks` and :meth:`records` refuse to
+        read the batch until it is repaired.
+        """
+
     def root_at(self, size: int) -> bytes:
         """Return the Merkle root of the first ``size`` records, which must be on disk."""
 
@@ -211,14 +219,6 @@ class Store(Readable, Protocol):
 
         Use this when sending batches to a recipient that verifies them. With :meth:`read`, the recipient would keep
         rejecting a modified batch, and this node would never discover that the batch needs repair.
-        """
-
-    def check_unedited(self, offsets: range) -> None:
-        """Check the batches in ``offsets`` for tampering that checksums cannot detect.
-
-        Raises RootMismatchError if a batch, or the Merkle tree of the records before it, does not match the
-        corresponding signed root. If a committed batch fails this check, :meth:`blocks` and :meth:`records` refuse to
-        read the batch until it is repaired.
         """
 
     def next_intact(self, offset: int) -> int:

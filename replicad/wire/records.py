@@ -20,6 +20,7 @@ from replicad.log.body import decode_records
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import (
     ENCRYPTION_HEADER,
+    ERASED_HEADER,
     RESERVED_ID_PREFIX,
     StoredRecord,
     decode_headers,
@@ -103,6 +104,11 @@ class Record(NamedTuple):
     def stream(self) -> str:
         """The record's stream name, taken from the ID's ``NAME:`` prefix, or "" if the ID has no valid prefix."""
         return stream_of(self.id)
+
+    @property
+    def erased(self) -> bool:
+        """Whether the record's payload and headers have been erased."""
+        return ERASED_HEADER in self.headers
 
     @property
     def is_system(self) -> bool:

@@ -173,6 +173,7 @@ TAIL_STORED = Rpc(f"{_INTERNAL}/Tail", internal.TailRequest, internal.ListRespon
 BATCHES = Rpc(
     f"{_INTERNAL}/Batches", internal.StoredRequest, internal.StoredResponse, _READERS, Shape.UNARY_WITH_RECORDS
 )
+FULL_STATUS_REQUEST = internal.StatusRequest(knows_erasure=True)
 FULL_STATUS = Rpc(f"{_INTERNAL}/Status", internal.StatusRequest, internal.StatusResponse, _OBSERVERS)
 PRINCIPAL = Rpc(f"{_INTERNAL}/Principal", internal.PrincipalRequest, internal.PrincipalResponse, _CLIENTS)
 PROMOTE = Rpc(f"{_CONTROL}/Promote", control.PromoteRequest, control.PromoteResponse, _ADMINS)

@@ -168,7 +168,9 @@ class Prober:
         metadata = token_metadata(self._config) if with_token else ()
         sent_s = time.time()
         try:
-            probe.status = status_of(await call(b"", timeout=self._timeout_s, metadata=metadata))
+            probe.status = status_of(
+                await call(rpcs.FULL_STATUS_REQUEST.SerializeToString(), timeout=self._timeout_s, metadata=metadata)
+            )
         except aio.AioRpcError as exc:
             probe.error = service_error(exc, probe.node.name)
         except PeerError as exc:

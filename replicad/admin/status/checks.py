@@ -227,6 +227,16 @@ def _fork(master: Status, rows: Sequence[Row]) -> Verdict | None:
     return None
 
 
+def _erasure_differs(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    """Report a node that disagrees with the log's erasures. It may be serving erased content, or an order is forged."""
+    for row in rows:
+        for problem in row.problems:
+            if problem.reason == Reason.ERASURE_DIFFERS:
+                summary = f"{row.name} rejects an erasure: {problem.text}"
+                return Verdict(Condition.CRITICAL, problem.reason, summary, problem.remedy)
+    return None
+
+
 def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
     names = _unreachable(rows)
     if not names:
@@ -330,6 +340,7 @@ _CHECKS = (
     _two_masters,
     _master_cannot_commit,
     _fork,
+    _erasure_differs,
     _node_unreachable,
     _nodes_differ,
     _node_has_fault,

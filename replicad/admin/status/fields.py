@@ -29,6 +29,8 @@ _COPIED = (
     "expired_size",
     "overdue",
     "retention_waits",
+    "erasures",
+    "erasures_finished",
 )
 
 #: Status fields for which 0 or "" means unset.

@@ -21,10 +21,10 @@ class Verdict:
     def accepts_posts(self) -> bool:
         """Whether posts can commit at the default write concern.
 
-        A critical verdict normally means that posts cannot commit. The exception is a fork verdict, which is issued
-        only if the master can still commit.
+        A critical verdict normally means that posts cannot commit. The exceptions are forks and differing erasures,
+        which are reported only if the master can still commit.
         """
-        return self.condition is not Condition.CRITICAL or self.reason == Reason.FORK
+        return self.condition is not Condition.CRITICAL or self.reason in (Reason.FORK, Reason.ERASURE_DIFFERS)
 
     @property
     def message(self) -> str:

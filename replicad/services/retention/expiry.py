@@ -25,6 +25,7 @@ from replicad.log.record import epoch_record_id
 from replicad.log.tree import edge_of
 from replicad.services.consumers.positions import Positions
 from replicad.services.retention.blockers import Wait, WaitKind
+from replicad.storage.erasure import logged_orders
 from replicad.storage.store import Readable, batch_at, head_at
 
 MARKS_NAME = "marks"
@@ -216,13 +217,14 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> RetentionRecord 
     batch = head_at(store, first_kept)  # only whole batches are deleted
     if batch.first_offset <= proposed_begin:
         return None
+    erasures = logged_orders(store, size=batch.first_offset)
     # A retention record embeds the first record of the epoch at its start offset. The original may already be deleted.
     if last and last.epoch == batch.epoch:
-        return last._replace(begin=batch.first_offset)
+        return last._replace(begin=batch.first_offset, erasures=erasures)
     record_id = epoch_record_id(batch.epoch)
     if (offset := store.find_ids([record_id]).get(record_id)) is None:
         raise CorruptionError(f"the ID index is missing the first record of epoch {batch.epoch}")
-    return RetentionRecord(batch.first_offset, batch.epoch, offset, _payload(store, record_id, offset))
+    return RetentionRecord(batch.first_offset, batch.epoch, offset, _payload(store, record_id, offset), erasures)
 
 
 def base_for(store: Readable, retain: RetentionRecord) -> Base:

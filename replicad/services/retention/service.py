@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from replicad.core.health import Problem
-from replicad.log.parsing import parse_peer
 from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext
 from replicad.services.retention.ages import keep_ms_of
@@ -14,8 +13,7 @@ from replicad.services.retention.expiry import last_retain
 from replicad.services.retention.retainer import Retainer
 from replicad.services.retention.sweeper import Sweeper
 from replicad.services.service import Service, run_together
-from replicad.transport.peers.calls import call_node
-from replicad.wire import problems, rpcs
+from replicad.wire import problems
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 
@@ -101,8 +99,5 @@ class RetentionService(Service):
 
     async def _request_vote(self, name: str) -> int:
         """Return the offset below which node ``name`` allows deletion. Raises ServiceError or PeerError."""
-        node = self._node
-        response = await call_node(name, rpcs.PEER_STATUS, b"", config=node.config, tls=node.tls)
-        status = parse_peer(StatusResponse, response)
-        has_this_log = status.node == name and status.log_id == f"{node.runtime.log.membership.log_id:016x}"
-        return status.expired_size if has_this_log else 0
+        status = await self._node.peer_status(name)
+        return status.expired_size

@@ -218,6 +218,11 @@ class Answers:
         self._recent_fields = RecentFields(runtime, self._searching.with_limits(far))
         self._caveat_search = CaveatSearch(self._searching)
 
+    def clear_caches(self) -> None:
+        """Forget the field names and hints found in records."""
+        self._recent_fields.clear()
+        self._caveat_search = CaveatSearch(self._searching)
+
     async def question(self, request: ReadRequest, principal: Principal, share: Share) -> Question:
         """Parse and authorize a request. Raises BadRequest, Forbidden or Unavailable."""
         match = request.filter

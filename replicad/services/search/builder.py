@@ -14,6 +14,7 @@ from functools import partial
 
 from replicad.errors import CorruptionError
 from replicad.log.block import BLOCK_BYTES, EncodedBlock
+from replicad.log.erasure import Orders
 from replicad.services.reading.reader import contents_bytes
 from replicad.services.search import writer
 from replicad.services.search.index import SearchIndex
@@ -30,6 +31,7 @@ class _Batch:
     offsets: range  # to be added, unless the batch is committed early
     next_offset: int
     commit_at: float  # monotonic time
+    orders: Orders  # applied before any of its records were read
 
     @property
     def split_offsets(self) -> range:
@@ -89,6 +91,7 @@ class IndexBuilder:
 
     def _next_batch(self, commit_size: int, min_backlog: int) -> _Batch | None:
         limits = self._limits
+        orders = self._index.orders
         gaps = self._index.gaps(commit_size)
         if gaps and gaps[-1].stop == commit_size and not self._is_worth_a_commit(gaps[-1], min_backlog):
             gaps.pop()
@@ -100,7 +103,9 @@ class IndexBuilder:
         if base is not None and (self._is_full(base) or self._failures.get(gap.start, 0) >= MAX_FAILURES - 1):
             base = None
         room = limits.split_records - (len(base.offsets) if base else 0)
-        return _Batch(base, gap[: min(room, limits.batch_records)], gap.start, time.monotonic() + limits.batch_s)
+        return _Batch(
+            base, gap[: min(room, limits.batch_records)], gap.start, time.monotonic() + limits.batch_s, orders
+        )
 
     def _is_worth_a_commit(self, backlog: range, min_backlog: int) -> bool:
         if len(backlog) < min_backlog:
@@ -142,7 +147,8 @@ class IndexBuilder:
 
     def _commit(self, batch: _Batch) -> None:
         root = self._store.root_at(batch.next_offset)
-        split = self._pool.run(partial(writer.commit, self._index.draft, batch.split_offsets, root))
+        erasures = batch.orders.affecting(batch.split_offsets).digest
+        split = self._pool.run(partial(writer.commit, self._index.draft, batch.split_offsets, root, erasures))
         self._batch = None
         self._failures.pop(batch.offsets.start, None)
         if batch.offsets.start in self._lost:

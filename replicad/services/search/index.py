@@ -15,6 +15,7 @@ from pathlib import Path
 from replicad.config.model import SearchSettings
 from replicad.errors import CorruptionError, OffsetExpired
 from replicad.files import exists
+from replicad.log.erasure import NO_ORDERS, Orders
 from replicad.log.limits import MAX_INT64
 from replicad.services.search.offsets import part_within
 from replicad.services.search.splits import (
@@ -43,6 +44,7 @@ class SearchIndex:
         splits: Sorted and disjoint. The tuple is replaced on every change, so readers need no lock.
         suspects: The splits in which an operation has failed. The indexer verifies them promptly.
         draft: The directory in which the next split is written.
+        orders: The erasure orders that have been applied to the log.
     """
 
     def __init__(self, data_dir: Path, store: Store, limits: IndexLimits, settings: SearchSettings) -> None:
@@ -52,6 +54,7 @@ class SearchIndex:
         self.limits = limits
         self.settings = settings
         self.splits: tuple[Split, ...] = ()
+        self.orders = NO_ORDERS
         self.suspects: set[Split] = set()
         self.draft = self._directory / DRAFT_NAME
 
@@ -95,13 +98,26 @@ class SearchIndex:
             # A crash can leave both a split and its base on disk.
             overlaps = any(other.offsets.start in offsets or offsets.start in other.offsets for other in others)
             # If the base was deleted in the meantime, the reason applies to its extension too.
-            is_usable = not overlaps and (base is None or base in self.splits)
+            is_usable = self._is_current(split, self.orders) and not overlaps and (base is None or base in self.splits)
             if is_usable:
                 self.splits = tuple(sorted([*others, split], key=lambda other: other.offsets.start))
         if not is_usable:
             delete(Path(split.path))
         elif base is not None:
             delete(Path(base.path))
+
+    def set_orders(self, orders: Orders) -> None:
+        """Stop using the splits that were built before their records were erased. The indexer deletes them.
+
+        Such a split must be rebuilt, because tantivy would keep the terms of a deleted document.
+        """
+        with self._lock:
+            self.splits = tuple(split for split in self.splits if self._is_current(split, orders))
+            self.orders = orders  # last, so that the builder never pairs these orders with an outdated base
+
+    @staticmethod
+    def _is_current(split: Split, orders: Orders) -> bool:
+        return split.erasures == orders.affecting(split.offsets).digest
 
     def remove(self, path: Path) -> None:
         """Stop using a split, and delete it."""

@@ -18,6 +18,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.units import DAY_S
 from replicad.core.health import Problem
 from replicad.errors import CorruptionError, OffsetExpired
+from replicad.log.erasure import NO_ORDERS
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.services.search.builder import MAX_FAILURES, IndexBuilder
@@ -54,6 +55,7 @@ class Indexer:
         self._builder = IndexBuilder(index, runtime.store, pool)
         self._thread = PacedThread(runtime, live.tuning, pool, self._busy_share)
         self._lag = IndexLag(live.tuning)
+        self.purged_orders = NO_ORDERS  # no file contains content that these orders erased
         self._is_out_of_space = False
         self._failures = 0  # since the last commit
         self._recycle_at_cpu_s = RECYCLE_CPU_S
@@ -110,6 +112,7 @@ class Indexer:
         tuning = self._live.tuning
         try:
             await self._check_if_due()
+            await self._delete_erased()
             await self._delete_expired()
             if records := await self._thread.run(partial(self._extend, self._runtime.commit_on_disk)):
                 self._lag.note_indexed(records, used_s=self._thread.last_cpu_s)
@@ -147,6 +150,19 @@ class Indexer:
                     self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {corruption}")
             except OSError as exc:
                 self._log.warning("index_failed", f"{path} cannot be verified or deleted: {exc}")
+
+    async def _delete_erased(self) -> None:
+        """Delete the draft and the splits that an erasure has made unusable."""
+        index = self._index
+        orders = index.orders
+        if orders == self.purged_orders:
+            return
+        await self._thread.run(self._builder.abort)
+        in_use = {Path(split.path) for split in index.splits}
+        for path in [index.draft, *await self._thread.run(index.paths)]:
+            if path not in in_use:
+                await self._thread.run(partial(index.remove, path))
+        self.purged_orders = orders
 
     async def _delete_expired(self) -> None:
         """Delete the terms of records that retention has deleted.

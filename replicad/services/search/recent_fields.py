@@ -75,6 +75,9 @@ class RecentFields:
                 return pattern
         return ""
 
+    def clear(self) -> None:
+        self._by_streams.clear()
+
     def _fields_of(self, streams: Streams) -> _FieldsOfStreams:
         remembered = sum(fields.remembered for fields in self._by_streams.values())
         if remembered > MAX_REMEMBERED or len(self._by_streams) > MAX_STREAM_SETS:

@@ -12,6 +12,7 @@ from pathlib import Path
 from replicad.config.digests import QUERY_VERSION_GROUP
 from replicad.core.health import Problem, Reason
 from replicad.errors import ErrorVariant, NotMaster, Unavailable
+from replicad.log.erasure import Orders
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.process.metric import Metric, Values
 from replicad.query.words import check_texts
@@ -63,12 +64,29 @@ class SearchService(Service):
         indexing_pool = ProcessPool(hang_s=INDEXING_PATIENCE * hang_s, on_failure=self._record_failure)
         self._indexer = Indexer(node.live, node.runtime, self._index, indexing_pool, log=node.logger)
         self._answers = Answers(node.runtime, self._reader, self._index, self._query_pool, SearchLimits())
+        self._knows_orders = asyncio.Event()
 
     def methods(self) -> Methods:
         return {rpcs.LIST: self._list, rpcs.TAIL: self._tail, rpcs.COUNT: self._count, rpcs.FIELDS: self._fields}
 
     async def run(self) -> None:
-        await run_together(self._indexer.run(), self._release_resources())
+        await run_together(self._maintain_index(), self._release_resources())
+
+    async def _maintain_index(self) -> None:
+        if self._node.config.orders:  # otherwise the splits that were rebuilt after an erasure would look outdated
+            await self._knows_orders.wait()
+        await self._indexer.run()
+
+    def forget(self, orders: Orders) -> None:
+        """Stop using splits and cached hints that may reveal what these orders have erased."""
+        if orders != self._index.orders:
+            self._index.set_orders(orders)
+            self._answers.clear_caches()
+        self._knows_orders.set()
+
+    def has_deleted(self, orders: Orders) -> bool:
+        """Return whether the splits affected by :meth:`forget` are gone from the disk."""
+        return self._indexer.purged_orders == orders
 
     async def close(self) -> None:
         self._query_pool.close()
@@ -168,6 +186,7 @@ class SearchService(Service):
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Tail: send pages of matches as the log grows, and empty pages while it does not."""
         runtime = self._runtime
+        self._node.check_content_readable()
         request = public.decode_tail(call.request)
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter)

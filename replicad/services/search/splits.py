@@ -63,6 +63,7 @@ class Split(NamedTuple):
     arrival_times: range  # Unix milliseconds; includes the time of every record
     event_times: range
     size_bytes: int  # of the indexed records; see IndexLimits.split_bytes
+    erasures: str = ""  # the chain digest of the last applied erasure order that lists one of the offsets
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,10 +77,16 @@ class Manifest:
     event_times: list[int]
     size_bytes: int
     checksums: dict[str, str]  # by file name
+    erasures: str = ""  # needed because erasure does not change the root
 
     def split_at(self, path: Path) -> Split:
         return Split(
-            str(path), range(*self.offsets), range(*self.arrival_times), range(*self.event_times), self.size_bytes
+            str(path),
+            range(*self.offsets),
+            range(*self.arrival_times),
+            range(*self.event_times),
+            self.size_bytes,
+            self.erasures,
         )
 
 

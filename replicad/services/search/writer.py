@@ -53,9 +53,9 @@ def add(directory: Path, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> 
     return _writers[directory].add(blocks, is_opaque=is_opaque)
 
 
-def commit(directory: Path, offsets: range, root: bytes) -> Split:
+def commit(directory: Path, offsets: range, root: bytes, erasures: str) -> Split:
     """Finish the split, which covers ``offsets``, and rename its directory. Raises OSError or BrokenSplit."""
-    return _writers.pop(directory).commit(offsets, root)
+    return _writers.pop(directory).commit(offsets, root, erasures)
 
 
 @contextmanager
@@ -118,7 +118,7 @@ class _SplitWriter:
                 self._writer.add_document(document)
         return self._size_bytes
 
-    def commit(self, offsets: range, root: bytes) -> Split:
+    def commit(self, offsets: range, root: bytes, erasures: str) -> Split:
         with _writing():
             self._writer.commit()
             self._writer.wait_merging_threads()
@@ -133,6 +133,7 @@ class _SplitWriter:
             arrival_times=[min(self._arrival_times), max(self._arrival_times) + 1],
             event_times=[min(self._event_times), max(self._event_times) + 1],
             size_bytes=self._size_bytes,
+            erasures=erasures,
             checksums=self._checksums(),
         )
         return seal(self._directory, manifest)

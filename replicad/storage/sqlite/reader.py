@@ -17,8 +17,9 @@ from replicad.errors import CorruptionError, OffsetExpired, RootMismatchError, i
 from replicad.log.base import Base, check_kept, start_offset_of
 from replicad.log.batch import Batch
 from replicad.log.block import EncodedBlock
+from replicad.log.erasure import Orders
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import Records, StoredRecord
+from replicad.log.record import ERASED_SALT, Records, StoredRecord
 from replicad.log.source_ids import names_for
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.log.tree import Hashes, Tree, edge_of, root_at, tree_from_edge
@@ -29,6 +30,7 @@ from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.lookup import Lookup, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
+from replicad.storage.sqlite.scrub import check_authorized
 from replicad.storage.sqlite.state import (
     StoredState,
     base_unless_expired,
@@ -106,6 +108,8 @@ class LogReader:
         self._path = path
         self._idle: list[sqlite3.Connection] = []  # list.append and list.pop are atomic
         self._closed = False
+        #: Reads treat an erased record as corrupt unless these orders cover it. None leaves that check to the caller.
+        self.accepted_orders: Orders | None = None
         self._leaf_hashes = LeafHashCache()
         self._edited: set[range] = set()  # offset ranges of tampered batches awaiting repair
         # Prevents a truncation between an ID lookup's read of the waiting entries and its read of the database.
@@ -197,6 +201,7 @@ class LogReader:
                     for head, block in stored:
                         if head.time_ms not in times:
                             break
+                        check_authorized(block, self.accepted_orders)
                         batches.append(with_body(head, block.records()))
                         offset = head.end
                         remaining_bytes -= len(batches[-1].body)
@@ -236,6 +241,7 @@ class LogReader:
                 tree = _tree_before(connection, first, cache)
                 with closing(records_by_batch(connection, offsets.start, until=offsets.stop)) as stored:
                     for head, block in stored:
+                        check_authorized(block, self.accepted_orders)
                         records = block.records()
                         if tree is not None:
                             append_checked(tree, head, records)
@@ -247,7 +253,10 @@ class LogReader:
                 raise
 
     def _reject_edited(self, block: EncodedBlock) -> None:
-        """Raise RootMismatchError if the block overlaps a batch that is known to have been tampered with."""
+        """Raise CorruptionError if the block is known to be tampered with, or was erased without an order."""
+        if ERASED_SALT in block.salts:
+            with parsing_block(block.first_offset):
+                check_authorized(block.decode(), self.accepted_orders)
         for offsets in self._edited.copy():  # another thread may add one
             if offsets.start < block.end and block.first_offset < offsets.stop:
                 raise edited_batch(offsets)

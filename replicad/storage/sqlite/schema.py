@@ -21,6 +21,8 @@ NO_BASE = "none"  # explicit value for a log that starts at offset 0, so that a 
 ID_SECRET_KEY = "id_secret"  # noqa: S105 - the random secret used to hash IDs
 STAMPS_KEY = "stamps"  # rollback counters; absent until the node first hears from a peer
 SCHEMA_VERSION = 5
+#: The same tables, but with erased records, which release 0.5 would report as tampering.
+ERASED_SCHEMA_VERSION = 6
 
 
 # STRICT makes SQLite reject writes of the wrong type.
@@ -97,11 +99,12 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
     if not all(isinstance(text, str) for row in meta.items() for text in row):
         raise CorruptionError(f"{path}: table `meta` contains values that are not text: the file is corrupt")
     version = meta.get("schema_version")
-    if version != str(SCHEMA_VERSION):
+    if version not in (str(SCHEMA_VERSION), str(ERASED_SCHEMA_VERSION)):
         reject_old_format(connection, path)
         raise DataDirectoryError(
-            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}; run the release "
-            "that wrote the file, and if that release is older, upgrade one release at a time"
+            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION} and "
+            f"{ERASED_SCHEMA_VERSION}; run the release that wrote the file, and if that release is older, upgrade "
+            "one release at a time"
         )
     if cluster is not None and meta.get("cluster") != cluster:
         raise DataDirectoryError(
@@ -109,6 +112,12 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
             "use another file or correct the cluster name"
         )
     return meta
+
+
+def allow_erased_records(connection: sqlite3.Connection) -> None:
+    """Set the schema version that a log needs before it stores an erased record."""
+    update = "UPDATE meta SET value = :version WHERE key = 'schema_version' AND value != :version"
+    connection.execute(update, {"version": str(ERASED_SCHEMA_VERSION)})
 
 
 def reject_old_format(connection: sqlite3.Connection, path: Path) -> None:

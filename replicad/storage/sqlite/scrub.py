@@ -17,6 +17,8 @@ from replicad.errors import CorruptionError
 from replicad.log.base import start_offset_of
 from replicad.log.batch import Append, Batch
 from replicad.log.block import Block
+from replicad.log.erasure import Orders, apply_orders, unauthorized_text
+from replicad.log.record import ERASED_SALT, SALT_BYTES, erased_digests
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.sqlite.batches import (
     heads_from,
@@ -35,12 +37,14 @@ from replicad.storage.store import Corruption, Gap, ScrubStep
 
 
 def check_batches(
-    connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int
+    connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int, accepted: Orders | None, applied: Orders
 ) -> tuple[ScrubStep, list[Append]]:
     """Check the batches starting at offset ``tree.size``.
 
     Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Returns the result and the
     batches that passed, which the caller must still check against the ID index buckets.
+
+    A record may be erased only if the ``accepted`` orders cover it, and must be erased if the ``applied`` ones do.
     """
     begin = start_offset_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
@@ -50,10 +54,13 @@ def check_batches(
         ids_from = reserved.complete_from(connection)
         with closing(records_by_batch(connection, tree.size, until=until)) as batches:
             for head, block in batches:
-                append, after = _checked(tree, head, block)
+                append, after = checked_append(tree, head, block)
+                check_authorized(block, accepted)
                 check_no_overlap(connection, head.first_offset, head.end)
                 checked_bytes += len(append.batch.body)
                 fault = find_entry_corruption(connection, append, begin=begin, ids_from=ids_from)
+                if apply_orders(append, applied) is not append:
+                    fault = Corruption(head.first_offset, "erased content has reappeared")
                 if fault:
                     # The batch is intact, so it can be repaired locally. A corrupt tile hash may belong to a deleted
                     # record, so clamp the reported offset to the start offset.
@@ -72,7 +79,7 @@ def check_batches(
     return ScrubStep(tree, checked_bytes, fault), passed
 
 
-def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
+def checked_append(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
     """Verify a batch against ``tree`` and return it with the extended tree. Raises CorruptionError."""
     if head.first_offset != tree.size:
         raise CorruptionError(f"no batch starts at offset {tree.size}")
@@ -85,6 +92,18 @@ def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
         raise CorruptionError("the batch does not match its signed root")
     ids = [record_id.decode("ascii", "replace") for record_id in block.ids]
     return Append(with_body(head, records), ids, tiles, records), after
+
+
+def check_authorized(block: Block, orders: Orders | None) -> None:
+    """Raise CorruptionError if a record is erased but not covered by the orders. None skips the check."""
+    if orders is None or ERASED_SALT not in block.salts:
+        return
+    for index, headers in enumerate(block.headers):
+        if erased_digests(block.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)], headers, block.payloads[index]):
+            offset = block.first_offset + index
+            record_id = block.ids[index].decode("ascii", "replace")
+            if not orders.covers(record_id, offset=offset, time_ms=block.arrivals[index].time_ms):
+                raise CorruptionError(unauthorized_text(offset), offset=offset)
 
 
 def check_ids(

@@ -21,6 +21,7 @@ from replicad.errors import CorruptionError, RootMismatchError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import block_of, join_blocks
+from replicad.log.erasure import NO_ORDERS, apply_orders, erased_leaves
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.tree import Tree
@@ -28,7 +29,7 @@ from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
 from replicad.storage.reserve import Reserve
 from replicad.storage.sqlite import database, schema, scrub, sweep
-from replicad.storage.sqlite.batches import epoch_record, heads_from, log_end, next_intact
+from replicad.storage.sqlite.batches import epoch_record, heads_from, log_end, next_intact, records_by_batch
 from replicad.storage.sqlite.blocks import Loose, decoded_blocks, plan_append, splice, stored_loose
 from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
@@ -47,6 +48,7 @@ from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.sqlite.rows import check_deleted_from, store_rows
 from replicad.storage.sqlite.state import (
     StoredState,
+    base_unless_expired,
     intact_state,
     stored_stamps,
     stored_start_offset,
@@ -77,6 +79,8 @@ class SqliteStore(LogReader):
 
     Attributes:
         written_ms: The Unix time of the last write before the log was opened, or 0 for a new log.
+        committed_orders: :meth:`replace` erases the records that these orders cover.
+        applied_orders: The scrub reports content that these orders cover.
     """
 
     def __init__(self, data_dir: Path, *, cluster: str, node: str, reserve_bytes: int = 0) -> None:
@@ -95,6 +99,8 @@ class SqliteStore(LogReader):
         """
         super().__init__(database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
+        self.committed_orders = NO_ORDERS
+        self.applied_orders = NO_ORDERS
         with creating_files(data_dir):
             prepare_directory(data_dir)
             self._lock = DirectoryLock(data_dir)
@@ -210,6 +216,7 @@ class SqliteStore(LogReader):
             return
         check_appends(appends, size=self._size, commit_size=commit_size)
         state = self._state_after(appends, commit_size)
+        self._prepare_for_erased(appends)
         # Most appends are a single statement and need no explicit transaction.
         writing = self._writer.writing if len(appends) <= MAX_BATCHES else self._writer.transaction
         with writing("append") as connection:
@@ -230,6 +237,12 @@ class SqliteStore(LogReader):
         self._open_spans = times.open_spans
         self._state = state
         self._writer.checkpoint_if_due()
+
+    def _prepare_for_erased(self, appends: Sequence[Append]) -> None:
+        """Raise the schema version if the batches contain an erased record."""
+        if any(any(erased_leaves(append.records)) for append in appends):
+            with self._writer.writing("update the schema version") as connection:
+                schema.allow_erased_records(connection)
 
     def _state_after(self, appends: Sequence[Append], commit_size: int) -> StoredState:
         return self._state._replace(
@@ -287,6 +300,7 @@ class SqliteStore(LogReader):
         end = check_install(base, first, size=self._size)
         state = self._state_after([first], commit_size=end)
         appends = [replace(first, tiles=[*base.tiles(), *first.tiles])]
+        self._prepare_for_erased(appends)
         new = block_of(first)
         blocks = plan_append(Loose(), new)
         with self._writer.transaction("store the log base") as connection:
@@ -391,13 +405,36 @@ class SqliteStore(LogReader):
         self._reserve.wal_obstacle = obstacle
         return obstacle
 
+    def empty_wal(self) -> bool:
+        """Remove overwritten content from the database file and its WAL. Return False if that must be retried."""
+        return self._writer.empty_wal()
+
+    def verified_append(self, offset: int) -> Append:
+        """Return the batch containing ``offset``, checked against its root. Raises CorruptionError, OffsetExpired."""
+        with self.snapshot() as connection:
+            base_unless_expired(connection, needed_offset=offset)
+            [(head, block)] = records_by_batch(connection, offset, until=offset + 1)
+            tree = read_tree(connection, head.first_offset)
+        try:
+            append, _ = scrub.checked_append(tree, head, block)
+        except CorruptionError as exc:
+            raise CorruptionError(str(exc), offset=offset) from exc
+        return append
+
     def next_intact(self, offset: int) -> int:
         with self.snapshot() as connection:
             return min(next_intact(connection, offset), self._size)
 
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
         with self.snapshot() as connection:
-            step, appends = scrub.check_batches(connection, tree, until=until, max_bytes=max_bytes)
+            step, appends = scrub.check_batches(
+                connection,
+                tree,
+                until=until,
+                max_bytes=max_bytes,
+                accepted=self.accepted_orders,
+                applied=self.applied_orders,
+            )
         if step.fault is not None:
             with suppress(RootMismatchError):  # if the batch was tampered with, this blocks further reads of it
                 self.check_unedited(range(step.tree.size, step.tree.size + 1))
@@ -428,7 +465,7 @@ class SqliteStore(LogReader):
             return read_tree(connection, size)
 
     def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
-        """Repair a corrupt range with batches that the caller has verified, usually fetched from a peer."""
+        """Overwrite a range with batches that the caller has verified, in order to repair or erase records."""
         first = appends[0].batch.first_offset
         end = appends[-1].batch.end
         fills = (first, end) == (gap.start, gap.end)
@@ -443,6 +480,8 @@ class SqliteStore(LogReader):
                 "other nodes may have different records at those offsets",
                 offset=first,
             )
+        appends = [apply_orders(append, self.committed_orders) for append in appends]
+        self._prepare_for_erased(appends)
         self._replace(gap, appends)
 
     def _matches_stored_row(self, batch: Batch) -> bool:

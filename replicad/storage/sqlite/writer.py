@@ -133,6 +133,17 @@ class Writer:
         allowed_bytes = self._kept_wal_bytes if is_disk_full else database.WAL_KEEP_BYTES
         if size <= allowed_bytes or self._failure is not None:
             return ""
+        if not self.empty_wal() and (pid := self._wal.reader_pid()):
+            return (
+                f"{wal} has grown to {size >> 20} MiB and cannot shrink while process {pid} is reading the database; "
+                f"identify it with `ps -fp {pid}` and stop it"
+            )
+        return ""
+
+    def empty_wal(self) -> bool:
+        """Discard all old page versions in the WAL. Return False if a reader or the disk prevents this."""
+        if self._failure is not None:
+            return False
         # SQLite can only truncate the WAL to zero, so it must be preallocated again afterward.
         self.connection.execute(f"PRAGMA busy_timeout = {_READER_WAIT_MS}")
         is_empty = self._run_checkpoint("TRUNCATE")
@@ -140,12 +151,7 @@ class Writer:
             grown = database.grow_wal(self.connection, self._path, headroom=1)
             self._kept_wal_bytes = max(self._kept_wal_bytes, grown)  # or the next call would shrink it again
         self.connection.execute(f"PRAGMA busy_timeout = {int(database.BUSY_TIMEOUT_S * 1000)}")
-        if not is_empty and (pid := self._wal.reader_pid()):
-            return (
-                f"{wal} has grown to {size >> 20} MiB and cannot shrink while process {pid} is reading the database; "
-                f"identify it with `ps -fp {pid}` and stop it"
-            )
-        return ""
+        return is_empty
 
     def close(self) -> None:
         self._closed = True

@@ -148,11 +148,13 @@ class StoredResponse(_message.Message):
     def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("knows_erasure",)
+    KNOWS_ERASURE_FIELD_NUMBER: _ClassVar[int]
+    knows_erasure: bool
+    def __init__(self, knows_erasure: _Optional[bool] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "node", "version", "role", "state", "epoch", "size", "commit_size", "root", "master", "master_address", "uptime_ms", "rss_bytes", "nodes", "commit_quorum", "detail", "key_id", "certificate_expires_ms", "scrubbed_ms", "quarantined", "failover", "spare", "changes", "heard_ms", "log_id", "time_ms", "refusal", "obstacle", "successor", "problems", "origin", "indexed", "consumers", "begin", "keep_ms", "wait_for", "expired_size", "overdue", "retention_waits", "public_keys", "wait_for_unset", "id_key_fingerprint", "chores")
+    __slots__ = ("cluster", "node", "version", "role", "state", "epoch", "size", "commit_size", "root", "master", "master_address", "uptime_ms", "rss_bytes", "nodes", "commit_quorum", "detail", "key_id", "certificate_expires_ms", "scrubbed_ms", "quarantined", "failover", "spare", "changes", "heard_ms", "log_id", "time_ms", "refusal", "obstacle", "successor", "problems", "origin", "indexed", "consumers", "begin", "keep_ms", "wait_for", "expired_size", "overdue", "retention_waits", "public_keys", "wait_for_unset", "id_key_fingerprint", "chores", "erasures", "erasures_digest", "erasures_finished", "pending_orders")
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -196,6 +198,10 @@ class StatusResponse(_message.Message):
     WAIT_FOR_UNSET_FIELD_NUMBER: _ClassVar[int]
     ID_KEY_FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     CHORES_FIELD_NUMBER: _ClassVar[int]
+    ERASURES_FIELD_NUMBER: _ClassVar[int]
+    ERASURES_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    ERASURES_FINISHED_FIELD_NUMBER: _ClassVar[int]
+    PENDING_ORDERS_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     node: str
     version: str
@@ -239,7 +245,11 @@ class StatusResponse(_message.Message):
     wait_for_unset: bool
     id_key_fingerprint: str
     chores: _containers.RepeatedCompositeFieldContainer[Problem]
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: _Optional[bool] = ..., id_key_fingerprint: _Optional[str] = ..., chores: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ...) -> None: ...
+    erasures: int
+    erasures_digest: str
+    erasures_finished: int
+    pending_orders: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: _Optional[bool] = ..., id_key_fingerprint: _Optional[str] = ..., chores: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., erasures: _Optional[int] = ..., erasures_digest: _Optional[str] = ..., erasures_finished: _Optional[int] = ..., pending_orders: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ("reason", "text", "remedy", "values")

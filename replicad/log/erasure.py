@@ -1,0 +1,305 @@
+"""Erasure orders, and the removal of a record's content (docs/operate/erasure.md).
+
+Erasure removes a record's payload, headers and salt, but keeps its leaf, so every Merkle root and proof stays valid.
+Because anyone could blank a record in this way without breaking a signature, an erased record is accepted only if an
+*order* covers it. Each order exists twice:
+
+- as line N of each node's ``erasures_file``, which neither a token nor another node can change;
+- as the payload of *erasure record* N, which makes the erasure part of the signed history.
+
+Nodes check erased records against their file (:class:`Orders`), because the erasure record comes later in the log.
+Offline verifiers check them against the erasure records (:class:`ErasureAudit`).
+"""
+
+from __future__ import annotations
+
+import heapq
+import json
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from copy import copy
+from dataclasses import dataclass, field, replace
+from hashlib import sha256
+from itertools import accumulate, repeat
+from typing import NamedTuple
+
+from replicad.errors import VerificationError
+from replicad.log.batch import Append
+from replicad.log.body import encode_records
+from replicad.log.limits import MAX_INT64
+from replicad.log.record import (
+    ERASED_SALT,
+    NO_HEADERS,
+    READ_PREFIX,
+    RESERVED_ID_PREFIX,
+    SALT_BYTES,
+    TYPE_HEADER,
+    Leaf,
+    Messages,
+    Records,
+    encode_headers,
+    erased_digests,
+    erased_headers,
+    parse_leaf,
+)
+
+ERASURE_PREFIX = f"{RESERVED_ID_PREFIX}erasure:"
+# These limits ensure that an order fits into one batch.
+MAX_ORDER_RECORDS = 10_000
+MAX_ORDER_BYTES = 512 << 10
+MAX_REASON_CHARS = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """A request to erase records. ``offsets`` and ``times_ms`` are parallel and sorted by offset."""
+
+    line: bytes  # without the line ending
+    by: str  # the requesting principal; an unverified claim
+    reason: str
+    offsets: Sequence[int] = field(repr=False, compare=False)
+    times_ms: Sequence[int] = field(repr=False, compare=False)  # needed because a restore reuses offsets
+
+    def message(self, number: int) -> Messages:
+        """Return the message that the master posts to commit this order."""
+        headers = encode_headers({TYPE_HEADER: "erasure"})
+        return Messages([erasure_record_id(number)], [self.line], [headers], len(self.line) + len(headers))
+
+
+def make_order(records: Iterable[tuple[int, int]], *, by: str, reason: str) -> Order:
+    """Create an order for (offset, time_ms) pairs. Raises ValueError."""
+    fields = {"by": by, "reason": reason, "records": sorted(set(records))}
+    return parse_order(json.dumps(fields, separators=(",", ":")).encode())
+
+
+def parse_order(line: bytes) -> Order:
+    """Parse a line of an order file, or the payload of an erasure record. Raises ValueError."""
+    if len(line) > MAX_ORDER_BYTES:
+        raise ValueError(f"the order is larger than {MAX_ORDER_BYTES} bytes")
+    try:
+        members = json.loads(line.decode(), object_pairs_hook=tuple)
+    except (ValueError, RecursionError) as exc:
+        raise ValueError("the order is not valid JSON") from exc
+    if not isinstance(members, tuple) or sorted(key for key, _ in members) != ["by", "reason", "records"]:
+        raise ValueError("the order must be a JSON object with the keys `by`, `reason` and `records`")
+    fields = dict(members)
+    for key in ("by", "reason"):
+        text = fields[key]
+        if not (isinstance(text, str) and 0 < len(text) <= MAX_REASON_CHARS and text.isprintable()):
+            raise ValueError(f"`{key}` must contain 1 to {MAX_REASON_CHARS} printable characters")
+    pairs = fields["records"]
+    if not (isinstance(pairs, list) and 0 < len(pairs) <= MAX_ORDER_RECORDS and all(map(_is_pair, pairs))):
+        raise ValueError(f"`records` must list 1 to {MAX_ORDER_RECORDS} [offset, time_ms] pairs of integers")
+    offsets, times_ms = zip(*sorted(pairs), strict=True)
+    return Order(line, fields["by"], fields["reason"], array("q", offsets), array("q", times_ms))
+
+
+def _is_pair(value: object) -> bool:
+    if not isinstance(value, list) or len(value) != 2:
+        return False
+    return all(type(number) is int and 0 <= number < MAX_INT64 for number in value)
+
+
+def erasure_record_id(number: int) -> str:
+    """Return the ID of the record that commits an order. Numbers start at 1."""
+    return f"{ERASURE_PREFIX}{number}"
+
+
+def is_erasable(record_id: str) -> bool:
+    """Return whether a record may be erased. Of the system records, only read records can, as they quote queries."""
+    return not record_id.startswith(RESERVED_ID_PREFIX) or record_id.startswith(READ_PREFIX)
+
+
+class OrderChain(NamedTuple):
+    """Identifies the first ``length`` orders by a hash chain, so that files and logs can be compared cheaply."""
+
+    length: int = 0
+    digest: str = ""
+
+    def extended(self, line: bytes) -> OrderChain:
+        return OrderChain(self.length + 1, sha256(self.digest.encode() + line).hexdigest())
+
+
+class Orders:
+    """An immutable sequence of orders, indexed by the offsets that they list."""
+
+    def __init__(self, orders: Iterable[Order] = ()) -> None:
+        self._orders = tuple(orders)
+        self._chains = list(accumulate((order.line for order in self), OrderChain.extended, initial=OrderChain()))
+        # Parallel arrays, sorted by offset. A file can list millions of records.
+        self._offsets = array("q")
+        self._times_ms = array("q")
+        self._numbers = array("q")
+        listed = [zip(order.offsets, order.times_ms, repeat(number)) for number, order in enumerate(self, start=1)]
+        for offset, time_ms, number in heapq.merge(*listed):
+            self._offsets.append(offset)
+            self._times_ms.append(time_ms)
+            self._numbers.append(number)
+
+    def __len__(self) -> int:
+        return len(self._orders)
+
+    def __iter__(self) -> Iterator[Order]:
+        return iter(self._orders)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Orders) and self.chain() == other.chain()
+
+    def __hash__(self) -> int:
+        return hash(self.chain())
+
+    def order(self, number: int) -> Order:
+        """Return an order by its number, which starts at 1."""
+        return self._orders[number - 1]
+
+    def first(self, count: int) -> Orders:
+        """Return the first ``count`` orders. They share this object's index."""
+        prefix = copy(self)
+        prefix._orders = self._orders[:count]
+        return prefix
+
+    def chain(self, length: int = MAX_INT64) -> OrderChain:
+        """Return the chain of the first ``length`` orders, or of all if there are fewer."""
+        return self._chains[min(length, len(self))]
+
+    def starts_with(self, chain: OrderChain) -> bool:
+        return self.chain(chain.length) == chain
+
+    def covers(self, record_id: str, *, offset: int, time_ms: int) -> bool:
+        """Return whether any of these orders authorizes erasing the record."""
+        times_ms = (self._times_ms[index] for index in self._indexes(range(offset, offset + 1)))
+        return time_ms in times_ms and is_erasable(record_id)
+
+    def offsets_in(self, offsets: range) -> Iterator[int]:
+        """Yield the listed offsets within the range in ascending order, possibly with repetitions."""
+        return (self._offsets[index] for index in self._indexes(offsets))
+
+    def affecting(self, offsets: range) -> OrderChain:
+        """Return the chain up to the last order that lists an offset within the range."""
+        return self.chain(max((self._numbers[index] for index in self._indexes(offsets)), default=0))
+
+    def _indexes(self, offsets: range) -> Iterator[int]:
+        indexes = range(bisect_left(self._offsets, offsets.start), bisect_left(self._offsets, offsets.stop))
+        return (index for index in indexes if self._numbers[index] <= len(self._orders))
+
+
+NO_ORDERS = Orders()
+
+
+def parse_orders(content: bytes) -> Orders:
+    """Parse an order file. Raises ValueError with the number of the first invalid line."""
+    orders = []
+    for number, line in enumerate(content.rstrip().splitlines(), start=1):
+        try:
+            orders.append(parse_order(line.strip()))
+        except ValueError as exc:
+            raise ValueError(f"line {number}: {exc}") from exc
+    return Orders(orders)
+
+
+def erased_leaves(records: Records) -> Iterator[Leaf]:
+    """Yield the leaves of the erased records. Raises ValueError if such a leaf is malformed."""
+    if ERASED_SALT not in records.salts:  # keeps the common case cheap
+        return
+    for index, headers in enumerate(records.headers):
+        salt = records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
+        if erased_digests(salt, headers, records.payloads[index]):
+            yield parse_leaf(records.leaves[index])
+
+
+def unauthorized_text(offset: int) -> str:
+    """Describe a record that is erased although the node's file does not cover it."""
+    return (
+        f"the record at offset {offset} was erased without an order in this node's erasures_file: "
+        "either the log was tampered with, or that file must be updated and reloaded"
+    )
+
+
+def apply_orders(append: Append, orders: Orders) -> Append:
+    """Erase the covered records in a verified batch. Return ``append`` itself if there is nothing to erase."""
+    batch = append.batch
+    records = append.records
+    indexes = []
+    for offset in orders.offsets_in(range(batch.first_offset, batch.end)):
+        index = offset - batch.first_offset
+        is_covered = orders.covers(append.ids[index], offset=offset, time_ms=batch.time_ms)
+        if is_covered and not records.at(index, offset=offset).is_erased:
+            indexes.append(index)
+    if not indexes:
+        return append
+    salts = bytearray(records.salts)
+    payloads = list(records.payloads)
+    headers = list(records.headers) or [NO_HEADERS] * batch.count
+    for index in indexes:
+        salts[SALT_BYTES * index : SALT_BYTES * (index + 1)] = ERASED_SALT
+        payloads[index] = b""
+        headers[index] = erased_headers(records.leaves[index])
+    erased = Records(records.leaves, bytes(salts), payloads, headers)
+    return replace(append, batch=replace(batch, body=encode_records(erased)), records=erased)
+
+
+class Erasure(NamedTuple):
+    """An erasure record."""
+
+    number: int
+    offset: int
+    time_ms: int
+    order: Order
+
+
+def erasures_in(append: Append) -> Iterator[Erasure]:
+    """Yield a batch's erasure records. Malformed ones are skipped, because they authorize nothing."""
+    batch = append.batch
+    for index, record_id in enumerate(append.ids):
+        if record_id.startswith(ERASURE_PREFIX):
+            with suppress(ValueError):
+                number = int(record_id.removeprefix(ERASURE_PREFIX))
+                order = parse_order(append.records.payloads[index])
+                yield Erasure(number, batch.first_offset + index, batch.time_ms, order)
+
+
+class ErasureAudit:
+    """Checks that every erased record in a copy of the log is covered by an erasure record.
+
+    Attributes:
+        erasures: The erasure records added so far.
+    """
+
+    def __init__(self) -> None:
+        self.erasures: list[Erasure] = []
+        # The erased records, as parallel arrays.
+        self._offsets = array("q")
+        self._times_ms = array("q")
+        self._system_offset: int | None = None  # an erased record that no order can cover
+
+    @property
+    def erased_records(self) -> int:
+        return len(self._offsets)
+
+    def add(self, append: Append) -> None:
+        """Note the erased records and the erasure records in a verified batch."""
+        self.erasures += erasures_in(append)
+        for leaf in erased_leaves(append.records):
+            self._offsets.append(leaf.offset)
+            self._times_ms.append(leaf.time_ms)
+            if not is_erasable(leaf.id):
+                self._system_offset = leaf.offset
+
+    def uncovered(self, orders: Orders) -> int | None:
+        """Return the offset of an erased record that these orders do not cover, or None."""
+        for offset, time_ms in zip(self._offsets, self._times_ms, strict=True):
+            if not orders.covers("", offset=offset, time_ms=time_ms):
+                return offset
+        return self._system_offset
+
+    def check(self, *, size: int = MAX_INT64) -> None:
+        """Raise VerificationError unless the erasure records below offset ``size`` cover all erased records."""
+        offset = self.uncovered(Orders(erasure.order for erasure in self.erasures if erasure.offset < size))
+        if offset is not None:
+            raise VerificationError(
+                "erasure",
+                f"the record at offset {offset} was erased, but no verified erasure record covers it: either the log "
+                "was tampered with, or the copy or its checkpoint predates the erasure record",
+            )

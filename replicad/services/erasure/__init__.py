@@ -1,0 +1,1 @@
+"""Erase the content of records on every node, once all nodes have been given the same order."""
