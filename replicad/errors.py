@@ -57,6 +57,7 @@ class ExitCode(IntEnum):
     CHECK_FAILED = 13  # a `replicad-cli doctor` check failed
     POLICY_OUTDATED = 14  # the proof is consistent, but was signed by keys that are not in the policy
     DROPPED = 15  # an auditor found deleted records but has no retention period to check them against
+    ERASED = 16  # an auditor found a new erasure, or an archive still contains erased content
 
 
 class ReplicadError(Exception):

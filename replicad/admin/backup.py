@@ -45,7 +45,7 @@ def back_up_node(config: Config, config_file: Path, target: Path) -> BackupResul
         try:
             return _back_up_once(config, config_file, target)
         except OffsetExpired:
-            continue  # Retention deleted records during the copy. Retry from the new start offset.
+            continue  # Retention or an erasure overtook the copy. Retry with a newer checkpoint.
     return _back_up_once(config, config_file, target)
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from replicad.address import split_address
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode
+from replicad.security import erasures_file
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import Evidence
 from replicad.storage.restore import check_source, restore
@@ -49,7 +50,7 @@ def restore_node(
         node=config.node,
         log_id=log_id,
         leads=config.role == "master",
-        keyring=keyring_of(config),
+        keyring=keyring_of(erasures_file.with_orders(config)),
         evidence=evidence,
         unproved=unproved,
     )

@@ -68,6 +68,7 @@ SECTIONS: dict[str, dict[str, Listed]] = {
         "bundle": Listed("bundle", "Set up the hosts of a new cluster."),
         "status": Listed("status", "Show the state of all nodes."),
         "switchover": Listed("switchover", "Move the master role to another node without data loss."),
+        "erase": Listed("erase", "Write an order to erase the content of records."),
         "promote": Listed("promote", "Promote a node to replace a failed master."),
     },
     "Local node": {
@@ -99,6 +100,7 @@ _EQUIVALENTS = {
     **dict.fromkeys(("send", "put", "append", "publish", "write"), "replicad-cli post"),
     **dict.fromkeys(("follow", "watch"), "replicad-cli tail"),
     **{verb: f"systemctl {verb} replicad" for verb in ("start", "stop", "restart", "reload")},
+    **dict.fromkeys(("delete", "redact", "purge"), "replicad-cli erase"),
     "dev": "replicad dev",
     "archive": "replicad-archive",
 }

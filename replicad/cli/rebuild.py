@@ -11,6 +11,7 @@ from replicad.cli.options import Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.node.missing_keys import require_keys
+from replicad.security import erasures_file
 from replicad.security.keyring import keyring_of
 from replicad.wire.output.text import count_text
 
@@ -53,7 +54,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
 
     output = Output(session)
     # A rebuild does not sign anything, so the node's signing key is not required.
-    config = load_config(config_file, signs=False, unused=["PORT"])
+    config = erasures_file.with_orders(load_config(config_file, signs=False, unused=["PORT"]))
     client = repair_client(config)
     require_keys(config, config_file)
     with output.busy(f"rebuilding {config.data_dir} ..."):

@@ -31,12 +31,13 @@ from replicad.node.missing_keys import missing_keys
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.evidence import TRUNCATED
 from replicad.storage.restore import UNPROVED
-from replicad.storage.verify import VerificationReport
+from replicad.storage.verify import MISSING_ORDERS, VerificationReport
 
 _WARNING = """\
 Restore only if all nodes have been lost. Every node must be stopped and restored from the same file.
 Records newer than the backup will be lost.
 To replace a single node in a cluster, start it with an empty data directory instead."""
+_LATER_ERASURES = "erasures newer than the backup are known only from erasures_file; ensure that it is current"
 _HOW_TO_PROVE = (
     "pass the --policy in effect when the backup was made, or a --checkpoint that covers it; if you are sure that the "
     "file has not been modified, pass --unproved"
@@ -128,6 +129,10 @@ def command(
                 exit_code=ExitCode.VERIFY_FAILED,
                 remedy="use another copy of this backup, or another backup",
             ) from exc
+    if report.fault and report.fault.check == MISSING_ORDERS:
+        for erasure in report.erasures:
+            line = erasure.order.line.decode()
+            output.show(line, {"erasure": erasure.number, "order": line})
     _require_restored(report, config, backup)
     text = (
         f"{data_dir}: node {config.node} of cluster {report.cluster} has "
@@ -135,7 +140,7 @@ def command(
     )
     if is_first_node and len(config.nodes) > 1:
         text += f"; restore the other nodes with --log-id {log_id:016x}"
-    output.show_completed(f"{text}\n{proof_text(report)}", _fields(report, config, log_id))
+    output.show_completed(f"{text}\n{proof_text(report)}\n{_LATER_ERASURES}", _fields(report, config, log_id))
 
 
 def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:
@@ -145,6 +150,8 @@ def _require_restored(report: VerificationReport, config: Config, backup: Path) 
         return
     if missing := missing_keys(config, backup):
         remedy = "; ".join(key.remedy for key in missing)
+    elif fault.check == MISSING_ORDERS:
+        remedy = "install the latest erasures_file; if it is lost, review the backup's orders on standard output"
     elif fault.check == TRUNCATED:
         remedy = NEWER_CHECKPOINT
     elif fault.check in (UNPROVED, OUTDATED):

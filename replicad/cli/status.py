@@ -200,6 +200,7 @@ def _show_cluster(rows: Sequence[Row], output: Output) -> None:
     output.write(_consumers_text(rows))
     if retention := retention_text(rows):
         output.write(f"retention: {escape_text(retention)}\n")
+    output.write(_erasures_text(rows))
     output.write(_verdict_text(verdict_of(rows), output))
     output.write(f"failover: {escape_text(failover_text(rows))}\n")
 
@@ -212,6 +213,16 @@ def _index_text(rows: Sequence[Row]) -> str:
             percent = 100 * status.indexed // status.commit_size
             behind.append(f"{escape_text(status.node)} {percent} %")
     return f"search index: {', '.join(behind)}; searches are slower but still complete\n" if behind else ""
+
+
+def _erasures_text(rows: Sequence[Row]) -> str:
+    """Return a line with the number of committed erasures, or "" if there are none."""
+    count = max((status.erasures for status in statuses_of(rows)), default=0)
+    if not count:
+        return ""
+    unfinished = [escape_text(row.name) for row in rows if row.status is None or row.status.erasures_finished < count]
+    state = f"not confirmed on {', '.join(unfinished)}" if unfinished else "finished on all nodes"
+    return f"erasures: {count}, {state}\n"
 
 
 def _consumers_text(rows: Sequence[Row]) -> str:

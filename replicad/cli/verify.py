@@ -36,7 +36,7 @@ from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import TRUNCATED
 from replicad.storage.verify import VerificationReport
-from replicad.wire.output.text import escape_text
+from replicad.wire.output.text import erasure_fields, erasure_text, escape_text
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log, run `replicad-cli rebuild`"
@@ -52,7 +52,7 @@ _COMPARE = "do not change the directory; run `replicad-cli verify` on other node
 JSON fields: ok (no errors found), proved (checkpoints cover all records),
   proved_size, origin, cosigners, data_dir, cluster, node, records, batches,
   epochs, last_epoch, root, commit_size, signers, signatures_checked,
-  bad_offset (null if no record is corrupt), reason.
+  erasures, erased_records, bad_offset (null if no record is corrupt), reason.
 Exit code 10: the log is corrupt or contradicts a checkpoint, or a public key
   is missing from the config; 3: DATA_DIR is not a data directory or backup,
   belongs to another cluster, or is in use; 11: disk read error;
@@ -224,7 +224,8 @@ def _text(result: CopyVerification, seconds: float) -> str:
     node = f"node {escape_text(report.node)} of cluster {report.cluster}"
     if report.ok:
         signers = _signers_text(report) if result.signatures_checked else "not checked; pass --config or --key"
-        return f"{proof_text(report)}\n{node}: {verified}\nbatch signatures: {signers}"
+        lines = [proof_text(report), f"{node}: {verified}", f"batch signatures: {signers}"]
+        return "\n".join([*lines, *map(erasure_text, report.erasures)])
     if report.fault is not None and report.fault.check:  # all records were read, but a checkpoint check failed
         headline = "intact but not verified" if report.fault.check in INCONCLUSIVE else "INVALID"
         return f"{headline}: {node}: {verified}"
@@ -259,6 +260,8 @@ def _fields(result: CopyVerification, path: Path) -> dict[str, object]:
         "root": report.root.hex(),
         "commit_size": report.commit_size,
         "signers": [signer._asdict() for signer in report.signers],
+        "erasures": list(map(erasure_fields, report.erasures)),
+        "erased_records": report.erased_records,
         "bad_offset": report.fault.offset if report.fault else None,
         "reason": report.fault.reason if report.fault else "",
         "signatures_checked": result.signatures_checked,

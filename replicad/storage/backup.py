@@ -19,7 +19,14 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.errors import CorruptionError, DataDirectoryError, OffsetExpired, PeerError, Unavailable
+from replicad.errors import (
+    CorruptionError,
+    DataDirectoryError,
+    OffsetExpired,
+    PeerError,
+    Unavailable,
+    VerificationError,
+)
 from replicad.files import sync_directory
 from replicad.log.base import retention_record_id
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
@@ -30,6 +37,7 @@ from replicad.log.tree import Tree
 from replicad.storage.copying import STEP_BYTES, LogCopy
 from replicad.storage.data_dir import open_log
 from replicad.storage.draft import check_free_space, draft_directory
+from replicad.storage.erasure import logged_orders
 from replicad.storage.errors import translated
 from replicad.storage.sqlite import SqliteStore, database, offline
 from replicad.storage.sqlite.database import sync_closed
@@ -84,7 +92,7 @@ def back_up(
         DataDirectoryError: The log is missing or belongs to another cluster, or ``target`` already exists or cannot
             be created.
         CorruptionError: A batch is invalid, or the log contradicts the checkpoint or was truncated during the backup.
-        OffsetExpired: Retention deleted records during the backup.
+        OffsetExpired: Retention or an erasure removed records during the backup.
         Unavailable: The node is still catching up after receiving a log base.
         StorageError: A disk is full or has failed.
     """
@@ -97,9 +105,10 @@ def back_up(
         size = checkpoint.size if checkpoint else reader.size()
         check_free_space(path, target.parent, remedy="free some space or specify a different --out")
         with new_backup(target, cluster=cluster, node=node, note=checkpoint.note if checkpoint else "") as store:
-            copy = LogCopy(store, cluster=cluster, keyring=keyring)
+            copy = LogCopy(store, cluster=cluster, keyring=keyring.accepting_erased())
             _copy_base(reader, copy, size=size)
             _copy_batches(reader, copy, size=size, read_bytes=read_bytes)
+            _check_erasures(reader, copy)
             root = copy.tree.root()
             # Read the state last, so that the promised epoch is at least the epoch of every copied record.
             size_now, state = reader.size_and_state()
@@ -209,6 +218,16 @@ def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: in
         if not batches:
             raise _truncation_error(size)
     copy.flush()
+
+
+def _check_erasures(reader: LogReader, copy: LogCopy) -> None:
+    """Check that the copy includes the erasure record of every erased record, without which it would not verify."""
+    try:
+        copy.erasure_audit.check()
+    except VerificationError as exc:
+        if logged_orders(reader, size=MAX_INT64) != logged_orders(reader, size=copy.tree.size):
+            raise OffsetExpired("records were erased during the backup; try again") from exc
+        raise CorruptionError(f"{exc}; run `replicad-cli status` and back up another node") from exc
 
 
 def _invalid_log_error(offset: int, exc: PeerError | CorruptionError) -> CorruptionError:

@@ -4,7 +4,7 @@ There are two levels of assurance:
 
 1. The log is *intact* if every retained batch passes the same checks as during replication, and the indexes and stored
    tree match the batches exactly. If the start offset is above 0, the log must also contain the retention record that
-   authorized deleting the older records.
+   authorized deleting the older records. Likewise, every erased record requires an erasure record.
 2. Anyone with a single node's key can forge an intact log, so records are *verified* only if they are covered by a
    checkpoint signed by a majority (:mod:`replicad.storage.evidence`).
 """
@@ -26,6 +26,7 @@ from replicad.errors import (
 from replicad.log.base import parse_retention_record, retention_record_id, tree_of
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
+from replicad.log.erasure import Erasure, ErasureAudit, OrderChain, Orders, unauthorized_text
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree, root_at
 from replicad.storage.errors import translated
@@ -33,6 +34,8 @@ from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, inspecting
+
+MISSING_ORDERS = "orders"  # the check that fails if a log does not match the erasures_file of the node to restore
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +77,8 @@ class VerificationReport:
     signers: tuple[SignerRun, ...] = ()
     proof: Proof = NO_PROOF
     begin: int = 0  # start offset; ``records`` includes the deleted records below it
+    erasures: tuple[Erasure, ...] = ()  # the retained erasure records
+    erased_records: int = 0
 
     @property
     def ok(self) -> bool:
@@ -86,6 +91,7 @@ def verify_directory(
     cluster: str,
     keyring: Keyring,
     evidence: Evidence = NO_EVIDENCE,
+    orders: Orders | None = None,
 ) -> VerificationReport:
     """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
 
@@ -96,6 +102,8 @@ def verify_directory(
         cluster: The expected cluster name.
         keyring: The public keys of all nodes that may have signed batches.
         evidence: The operator's policy and checkpoints.
+        orders: For a restore, the node's erasure orders. They must include those in the log, and they authorize erased
+            records in place of the log's erasure records.
 
     Returns:
         A report, even if the log is invalid.
@@ -108,12 +116,14 @@ def verify_directory(
     path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
         database.check_backup(path)
-        return _verify_file(path, cluster, keyring, evidence)
+        return _verify_file(path, cluster, keyring, evidence, orders)
     with closing(DirectoryLock(data_dir, shared=True)):
-        return _verify_file(path, cluster, keyring, evidence)
+        return _verify_file(path, cluster, keyring, evidence, orders)
 
 
-def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence) -> VerificationReport:
+def _verify_file(
+    path: Path, cluster: str, keyring: Keyring, evidence: Evidence, orders: Orders | None
+) -> VerificationReport:
     """Verify a database file, recording the first error as the report's fault."""
     with inspecting(path, cluster=cluster) as stored:
         verification = _Verification(stored, cluster, keyring)
@@ -121,6 +131,8 @@ def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence)
             with translated(f"read {path}"):
                 verification.check_intact()
                 verification.prove(evidence)
+                verification.check_erasures(orders)
+                verification.check_comparable()
         except VerificationError as exc:
             return verification.report(Violation(None, str(exc), check=exc.check))
         except InvalidLogError as exc:
@@ -140,7 +152,8 @@ class _Verification:
     def __init__(self, stored: Inspection, cluster: str, keyring: Keyring) -> None:
         self._stored = stored
         self._cluster = cluster
-        self._keyring = keyring
+        self._keyring = keyring.accepting_erased()
+        self._erasure_audit = ErasureAudit()
         self._tree = Tree()
         self._batches = 0
         self._last_epoch = 0
@@ -198,6 +211,27 @@ class _Verification:
                 "begin",
                 f"{text}: either older records were removed without authorization, or you need a newer checkpoint",
             )
+
+    def check_erasures(self, orders: Orders | None) -> None:
+        """Check that every erased record is authorized. Raises VerificationError."""
+        audit = self._erasure_audit
+        if orders is None:
+            # As with retention, one node's key is enough to append an erasure record that no checkpoint covers.
+            audit.check(size=self._proof.size if self._proof.cosigned else self.size)
+            return
+        base = self._stored.base
+        chain = base.retain.erasures if base else OrderChain()
+        for erasure in audit.erasures:
+            chain = chain.extended(erasure.order.line)
+        if not orders.starts_with(chain):
+            text = f"this node's erasures_file does not start with the orders in the log, which has {chain.length}"
+            raise VerificationError(MISSING_ORDERS, text)
+        if (offset := audit.uncovered(orders)) is not None:
+            raise VerificationError(MISSING_ORDERS, unauthorized_text(offset))
+
+    def check_comparable(self) -> None:
+        """Raise VerificationError if retention has overtaken a checkpoint. This is inconclusive, so it comes last."""
+        begin = self._stored.begin
         if self._proof.expired:
             names = ", ".join(self._proof.expired)
             text = f"retention deleted the records below offset {begin}, so the log cannot be compared with {names}"
@@ -217,6 +251,8 @@ class _Verification:
             signers=tuple(self._signers),
             proof=self._proof,
             begin=self._stored.begin,
+            erasures=tuple(self._erasure_audit.erasures),
+            erased_records=self._erasure_audit.erased_records,
         )
 
     def _check_batch(self, batch: Batch) -> None:
@@ -230,6 +266,7 @@ class _Verification:
             raise InvalidLogError(self.size, f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
         self._stored.check_entries(append)
         self._find_retention_record(append)
+        self._erasure_audit.add(append)
         self._tree = tree
         self._batches += 1
         if batch.epoch != self._last_epoch or batch.signer != self._signers[-1].signer:

@@ -165,16 +165,16 @@ async def reload(cluster: DevCluster, *names: str) -> None:
 
 
 async def _reload_node(cluster: DevCluster, node: DevNode) -> None:
-    count_before = _reload_count(node)
+    count_before = reload_count(node)
 
     async def has_reloaded() -> bool:
-        return _reload_count(node) > count_before
+        return reload_count(node) > count_before
 
     cluster.send_signal(node.name, signal.SIGHUP)
     await eventually(has_reloaded, what=f"{node.name} has reloaded")
 
 
-def _reload_count(node: DevNode) -> int:
+def reload_count(node: DevNode) -> int:
     logged = events(node)
     return logged.count("reloaded") + logged.count("reload_refused")
 

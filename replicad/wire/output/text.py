@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from replicad.wire.output.json_text import time_text
 from replicad.wire.visible import is_visible
+
+if TYPE_CHECKING:
+    from replicad.log.erasure import Erasure
 
 _JOINERS = "\u200c\u200d"
 _EMOJI_SELECTOR = "\ufe0f"
@@ -76,3 +80,19 @@ def cosigners_text(cosigners: Mapping[str, int], nodes: int) -> str:
 def cosigners_fields(cosigners: Mapping[str, int]) -> dict[str, str]:
     """Convert each node's cosignature time from a Unix timestamp to a string for JSON output."""
     return {node: second_text(time_s) for node, time_s in cosigners.items()}
+
+
+def erasure_text(erasure: Erasure) -> str:
+    """Describe an erasure record in one line."""
+    order = erasure.order
+    return (
+        f"erasure {erasure.number} at offset {erasure.offset}, {second_text(erasure.time_ms // 1000)}: "
+        f"{count_text(len(order.offsets), 'record')}, requested by {escape_text(order.by)}: {escape_text(order.reason)}"
+    )
+
+
+def erasure_fields(erasure: Erasure) -> dict[str, object]:
+    """Return the JSON equivalent of :func:`erasure_text`."""
+    order = erasure.order
+    place = {"number": erasure.number, "offset": erasure.offset, "time": second_text(erasure.time_ms // 1000)}
+    return place | {"records": len(order.offsets), "by": order.by, "reason": order.reason}

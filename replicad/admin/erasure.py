@@ -1,0 +1,299 @@
+"""Find the records to erase, and append orders for them to a local file.
+
+Nodes can record every query in the log, so searching for a secret would store it again. Only arrival time, offset,
+stream and author filters are therefore sent to a node. Everything else is evaluated here.
+"""
+
+from __future__ import annotations
+
+import csv
+import os
+import re
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+from replicad.client import AsyncClient, Explanation, Record, Status
+from replicad.errors import BadRequest, ConfigError
+from replicad.files import exists, replace_atomically, take_lock
+from replicad.log.erasure import MAX_ORDER_RECORDS, NO_ORDERS, OrderChain, Orders, is_erasable, make_order
+from replicad.log.limits import MAX_INT64
+from replicad.log.record import PART_HEADER, READ_PREFIX
+from replicad.log.source_ids import HASH_CHARS
+from replicad.log.streams import SYSTEM_STREAM
+from replicad.query.conditions import And, Condition, HasText, HasValue, Not, Or, leaves_of
+from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
+from replicad.query.filters import condition_of
+from replicad.query.parser import query_regexes
+from replicad.query.regexes import check_regexes
+from replicad.security import erasures_file
+from replicad.wire.filters import Filter
+
+Pair = tuple[int, int]  # a record's offset and time_ms
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_PART_ID = re.compile(r"(?P<event>.+)\.(?P<number>[0-9]{1,9})(?:~[0-9])?")
+_READ_GAP = 256  # reading this many unneeded records is cheaper than another request
+
+
+class Terms:
+    """The filters that must not reach a node. Raises BadRequest if they are invalid."""
+
+    def __init__(self, match: Filter) -> None:
+        if match.clock == "arrival":  # the node applies this range, and parts of a split event may lie outside it
+            match = replace(match, since_ms=0, until_ms=MAX_INT64)
+        self._condition = condition_of(replace(match, include_system=True))
+        if match.query:
+            check_regexes(query_regexes(match.query))
+        self.uses_fields = any(_is_content_value(leaf) for leaf in leaves_of(self._condition))
+
+    def match(self, event: Event) -> bool:
+        """Like a query, except that words also match in headers."""
+        return _matches(self._condition, event)
+
+    def occur_in(self, text: str) -> bool:
+        """Return whether ``text`` contains the words and field values that are being searched for."""
+        return bool(_occurs(self._condition, text))
+
+
+def _matches(condition: Condition, event: Event) -> bool:
+    match condition:
+        case And(parts):
+            return all(_matches(part, event) for part in parts)
+        case Or(parts):
+            return any(_matches(part, event) for part in parts)
+        case Not(part):
+            return not _matches(part, event)
+        case HasText() if event.record.headers:
+            headers = "\n".join(f"{key} {value}" for key, value in event.record.headers.items())
+            return condition.matches(event) or condition.matches(_text_event(headers))
+    return condition.matches(event)
+
+
+def _occurs(condition: Condition, text: str) -> bool | None:
+    """Return None if the condition, such as a negation or a time range, has no words to look for."""
+    match condition:
+        case And(parts) | Or(parts):
+            results = [result for part in parts if (result := _occurs(part, text)) is not None]
+            if results:
+                return all(results) if isinstance(condition, And) else any(results)
+        case HasText():
+            return condition.matches(_text_event(text))
+        case HasValue(_, test) if _is_content_value(condition):
+            if needles := list(filter(None, test.needles())):
+                return all(needle.casefold() in text.casefold() for needle in needles)
+            return any(map(test.accepts, re.split(r"[\s\"'()=:,]+", text)))  # for example, an IP address
+    return None
+
+
+def _is_content_value(leaf: Condition) -> bool:
+    return isinstance(leaf, HasValue) and (leaf.field.startswith(HEADER_PREFIX) or not is_builtin_field(leaf.field))
+
+
+def _text_event(text: str) -> Event:
+    return Event(Record(0, 0, 0, "", "", {}, text.encode(errors="replace"), committed=True))
+
+
+class Selection:
+    """Collects the records to erase. The methods that read raise ServiceError.
+
+    Attributes:
+        pairs: The selected records.
+        skipped_reads: The offsets of matching read records, which are selected only with ``include_system``.
+        caveats: The number of records, by the reason that they cannot be searched or fully erased.
+    """
+
+    def __init__(self, client: AsyncClient, *, include_system: bool, show: Callable[[Record], None]) -> None:
+        """``show`` is called once for each selected record that the nodes still store."""
+        self._client = client
+        self._include_system = include_system
+        self._show = show
+        self._time_fields = time_fields_with(())
+        self._split_events: set[tuple[str, ...]] = set()  # those of which a part has been read
+        self.pairs: set[Pair] = set()
+        self.skipped_reads: set[int] = set()
+        self.caveats = Counter[str]()
+
+    async def add_matches(self, filters: dict[str, Any], terms: Terms, progress: Callable[[float], None]) -> None:
+        """Select the records that match the command's filter options."""
+        async for _ in self._client.list(query="*", limit=1, explained=self._use_time_fields):
+            pass
+        sent = ("stream", "author", "since", "until") if filters["clock"] == "arrival" else ("stream", "author")
+        scope = {name: filters[name] for name in sent}
+        batches = self._client.list_batches(level="linearizable", include_system=True, progress=progress, **scope)
+        async for records in batches:
+            for record in records:
+                self._examine(record, terms)
+        await self._add_parts(terms)
+        async for record in self._client.list(level="linearizable", stream=SYSTEM_STREAM):
+            if record.id.startswith(READ_PREFIX) and not record.erased and terms.occur_in(_queries_in(record)):
+                self._select(record)
+
+    def _use_time_fields(self, explanation: Explanation) -> None:
+        self._time_fields = time_fields_with(explanation.event_time_fields)
+
+    def _examine(self, record: Record, terms: Terms) -> None:
+        event = Event(record, self._time_fields)
+        is_match = not record.erased and terms.match(event)
+        if (is_match or record.erased) and terms.occur_in(f"{record.id} {record.author}"):
+            self.caveats["in_id"] += 1
+        self._note_part(record)
+        if is_match:
+            self._select(record)
+        elif record.encrypted and not record.decrypted:
+            self.caveats["encrypted"] += 1
+        elif terms.uses_fields and not _event_key(record) and "true" in event.values(UNPARSED):
+            self.caveats["unparsed"] += 1
+
+    async def add_listed(self, offsets: Collection[int], pairs: Collection[Pair], *, begin: int) -> None:
+        """Select records by offset alone, or by offset and time. Only the latter need not exist on the nodes."""
+        missing_offsets = set(offsets)
+        missing_pairs = set(pairs)
+        listed = {*offsets, *(offset for offset, _ in pairs)}
+        for run in _runs(sorted(offset for offset in listed if offset >= begin)):
+            records = self._client.list(
+                run.start, before_offset=run.stop, level="linearizable", stream=False, include_system=True
+            )
+            async for record in records:
+                if record.offset in missing_offsets or (record.offset, record.time_ms) in missing_pairs:
+                    missing_offsets.discard(record.offset)
+                    missing_pairs.discard((record.offset, record.time_ms))
+                    self._note_part(record)
+                    self._select(record)
+        if missing_offsets:
+            raise BadRequest(f"offset {min(missing_offsets)} is not in the log; for archived records, use --records")
+        self.pairs |= missing_pairs
+        self.caveats["not_on_nodes"] += len(missing_pairs)
+        await self._add_parts(terms=None)
+
+    def _select(self, record: Record) -> None:
+        pair = (record.offset, record.time_ms)
+        if record.erased or pair in self.pairs:
+            return
+        if not is_erasable(record.id):
+            self.caveats["system"] += 1
+        elif record.is_system and not self._include_system:
+            self.skipped_reads.add(record.offset)
+        else:
+            self.pairs.add(pair)
+            self._show(record)
+
+    def _note_part(self, record: Record) -> None:
+        if key := _event_key(record):
+            self._split_events.add(key)
+
+    async def _add_parts(self, terms: Terms | None) -> None:
+        """Select all parts of each split event that has a selected part, or that matches once it is rejoined."""
+        if not self._split_events:
+            return
+        events: dict[tuple[str, ...], list[Record]] = {}
+        all_parts = f"{HEADER_PREFIX}{PART_HEADER}:*"
+        async for record in self._client.list(query=all_parts, level="linearizable", stream=False):
+            key = _event_key(record)
+            if key in self._split_events:
+                events.setdefault(key, []).append(record)
+                *_, part_count = key
+                if str(len(events[key])) == part_count:
+                    self._add_event(events.pop(key), terms)
+        for parts in events.values():
+            if self._add_event(parts, terms):
+                self.caveats["incomplete"] += len(parts)
+
+    def _add_event(self, parts: list[Record], terms: Terms | None) -> bool:
+        parts.sort(key=lambda part: (len(part.headers[PART_HEADER]), part.headers[PART_HEADER]))  # "9/10" < "10/10"
+        headers = {key: value for key, value in parts[0].headers.items() if key != PART_HEADER}
+        whole = parts[0]._replace(payload=b"".join(part.payload for part in parts), headers=headers)
+        has_selected_part = any((part.offset, part.time_ms) in self.pairs for part in parts)
+        if not (has_selected_part or (terms and terms.match(Event(whole, self._time_fields)))):
+            return False
+        for part in parts:
+            self._select(part)
+        return True
+
+
+def _event_key(record: Record) -> tuple[str, ...]:
+    """Identify the event that the gateway split into this record and others. Return () if it is not such a part."""
+    number, _, count = record.headers.get(PART_HEADER, "").partition("/")
+    part_id = _PART_ID.fullmatch(record.id) if count else None
+    if part_id is None or part_id["number"] != number:
+        return ()
+    # Long part IDs are trimmed at the start. The author keeps other writers from attaching their own records.
+    return (record.author, record.stream, part_id["event"][-HASH_CHARS:], count)
+
+
+def _queries_in(read_record: Record) -> str:
+    """Return the text that clients supplied for the reads in a read record."""
+    fields = Event(read_record).fields
+    names = [name for name in fields if name.startswith(("entries.filter.", "entries.ids"))]
+    return "\n".join(value for name in names for value in fields[name])
+
+
+def _runs(offsets: Sequence[int]) -> Iterator[range]:
+    """Cover sorted offsets with a few ranges."""
+    start = 0
+    for index, offset in enumerate(offsets, start=1):
+        if index == len(offsets) or offsets[index] - offset > _READ_GAP:
+            yield range(offsets[start], offset + 1)
+            start = index
+
+
+def parse_pairs(content: bytes) -> set[Pair]:
+    """Parse CSV rows of offset and time, with an optional header row. Raises ValueError."""
+    pairs = set()
+    for number, line in enumerate(content.decode("utf-8-sig").splitlines(), start=1):
+        if not line.strip() or (number == 1 and "offset" in line.lower()):
+            continue
+        try:
+            [(offset, time)] = csv.reader([line])
+            pair = (int(offset), _time_ms(time.strip()))
+        except (ValueError, csv.Error) as exc:
+            raise ValueError(f"line {number}: expected OFFSET,TIME with an ISO 8601 time or Unix milliseconds") from exc
+        if not all(0 <= value < MAX_INT64 for value in pair):
+            raise ValueError(f"line {number}: the offset or time is out of range")
+        pairs.add(pair)
+    return pairs
+
+
+def _time_ms(text: str) -> int:
+    if text.isdigit():
+        return int(text)
+    time = datetime.fromisoformat(text)
+    return (time.replace(tzinfo=time.tzinfo or UTC) - _EPOCH) // timedelta(milliseconds=1)
+
+
+def current_orders(path: Path, status: Status) -> Orders:
+    """Load the local order file, which need not exist. Raises ConfigError unless it has all committed orders."""
+    orders = erasures_file.load(path) if exists(path) else NO_ORDERS
+    if not orders.starts_with(OrderChain(status.erasures, status.erasures_digest)):
+        raise ConfigError(
+            [f"{path} is missing orders that the cluster has committed; use the current file, or copy it from a node"]
+        )
+    return orders
+
+
+def append_orders(path: Path, pairs: Collection[Pair], status: Status, *, by: str, reason: str) -> range:
+    """Add orders for the records that the file does not cover yet, and return their numbers.
+
+    Raises ConfigError or OSError.
+    """
+    lock = take_lock(path.with_name(f".{path.name}.lock"))
+    try:
+        orders = current_orders(path, status)
+        new = sorted(pair for pair in pairs if not orders.covers("", offset=pair[0], time_ms=pair[1]))
+        lines = [order.line for order in orders]
+        for start in range(0, len(new), MAX_ORDER_RECORDS):
+            lines.append(make_order(new[start : start + MAX_ORDER_RECORDS], by=by, reason=reason).line)
+        content = b"".join(line + b"\n" for line in lines)
+        if len(content) > erasures_file.MAX_BYTES:
+            raise ConfigError([f"{path} would exceed {erasures_file.MAX_BYTES >> 20} MiB; select fewer records"])
+        if exists(path):  # a node may be reading this very file, so preserve its permissions
+            former = path.stat()
+            replace_atomically(path, content, mode=former.st_mode & 0o777, owner=(former.st_uid, former.st_gid))
+        else:
+            replace_atomically(path, content, mode=0o640)
+        return range(len(orders) + 1, len(lines) + 1)
+    finally:
+        os.close(lock)
