@@ -5,7 +5,7 @@ As on the command line, TARGET refers to the directory or bucket that holds the 
 - Storage: layout.py (paths and footers); parquet.py, structure.py and thrift.py (file format); manifest.py (manifest
   entries); keys.py (public keys); target.py and s3.py (storage backends).
 - Archiving: inventory.py locates the file for an offset, writing.py creates a file, and position.py records it in the
-  log. archiver.py coordinates them in rounds, which service.py schedules.
+  log. archiver.py coordinates them in rounds, which service.py schedules. erasing.py applies erasure orders.
 - Offline tools: reading.py reads the files, model.py links them into histories, verify.py checks the histories, and
   report.py formats the result. model.py and verify.py perform no I/O. restore.py and receipt.py use the same model.
 

@@ -8,7 +8,7 @@ The files, not the position, are the source of truth. The archiver works in roun
 
 1. **Walk** the chain from the log's start offset, rebuilding missing or corrupt files from the log. Then set the
    position to the end of the chain, overriding any outside change to the position.
-2. **Extend** the chain by writing new files until no more are due.
+2. **Extend** the chain by writing new files until no more are due, and apply any erasure orders (erasing.py).
 3. **Approve** the deletion of expired records, after rereading the files that contain them. Nodes delete a record only
    if its deletion is approved or it is below the consumer's ``given_up`` offset.
 
@@ -27,10 +27,11 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple, Protocol
 
+from replicad.archive.erasing import FileEraser
 from replicad.archive.inventory import FileState, Inventory, first_held_offset
 from replicad.archive.keys import keys_prefix, store_keys
-from replicad.archive.layout import FileName
-from replicad.archive.manifest import ManifestEntry
+from replicad.archive.layout import FileName, cluster_in
+from replicad.archive.manifest import ManifestEntry, Rewrite
 from replicad.archive.parquet import FileReader
 from replicad.archive.position import ArchivePosition
 from replicad.archive.target import StoredFile, Target, find, sha256_of
@@ -45,6 +46,7 @@ from replicad.errors import (
     VerificationError,
 )
 from replicad.log.base import check_kept
+from replicad.log.erasure import OrderChain, Orders
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.position import NOTE_CHARS
 
@@ -104,6 +106,10 @@ class Archiver:
         self._target = target
         self._observer = observer
         self._position = ArchivePosition(client, name)
+        self._eraser = FileEraser(target)
+        self._handled = (self._eraser.own, self._eraser.logged)  # the orders as of the last complete round
+        self._noticed = OrderChain()
+        self._urgent_size = 0  # the erasure records in ``_noticed`` are below this offset
         self._checked_policy = ""  # the policy that the newest file was last checked against
 
     def prepare(self) -> None:
@@ -115,6 +121,13 @@ class Archiver:
         self._target.prepare()
         self._check_target()
 
+    def update_orders(self, own: Orders) -> bool:
+        """Set the orders from the archiver's file, and fetch the log's. Return whether a round is due as a result."""
+        status = self._client.status()
+        self._eraser.own = own
+        self._eraser.logged = OrderChain(status.erasures, status.erasures_digest)
+        return self._handled != (own, self._eraser.logged)
+
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
         """Run one archiving round, adding files while ``is_due`` returns True, and return the updated consumer.
 
@@ -123,13 +136,30 @@ class Archiver:
         whole archive verifiable with the new policy.
         """
         position = self._position.consumer.position
-        consumer = self._run_round(is_due)
+        own = self._eraser.own
+        logged = self._eraser.logged
+        if not own.starts_with(logged):
+            self._observer.warn(
+                f"erasure is pending: the archiver's orders ({len(own)}) do not match the log's ({logged.length}); "
+                "if the log's orders are genuine, pass the nodes' erasures_file as --erasures"
+            )
+        consumer = self._run_round(self._or_new_erasure(is_due))
+        self._handled = (own, logged)
         is_idle = consumer.position == position and not consumer.lag
         if is_idle and (policy := self._client.policy()) != self._checked_policy:
             if self._rejects_newest_file(parse_policy(policy)):
                 consumer = self._run_round(lambda current: current.position == position)
             self._checked_policy = policy
         return consumer
+
+    def _or_new_erasure(self, is_due: Callable[[Consumer], bool]) -> Callable[[Consumer], bool]:
+        """Extend ``is_due`` to archive erasure records at once, because erased rows look forged without them."""
+        logged = self._eraser.logged
+        if logged != self._noticed:
+            consumer = self._position.refresh()
+            self._urgent_size = consumer.commit_size if logged.length > consumer.erasures_finished else 0
+            self._noticed = logged
+        return lambda current: is_due(current) or (current.lag > 0 and current.position < self._urgent_size)
 
     def _rejects_newest_file(self, policy: Policy) -> bool:
         newest = self._position.ledger.newest
@@ -155,7 +185,7 @@ class Archiver:
             self._check_target()
             self._check_other_archivers(previous_entry)
             try:
-                _ArchiveRound(self._client, self._target, self._position, self._observer).run(is_due)
+                _ArchiveRound(self._client, self._target, self._position, self._eraser, self._observer).run(is_due)
                 return self._position.consumer
             except (IdConflict, _FileChanged) as error:
                 if races >= MAX_RACES:
@@ -205,7 +235,10 @@ class Archiver:
 class _ArchiveRound:
     """A single archiving round. Raises IdConflict or _FileChanged on concurrent modification."""
 
-    def __init__(self, client: Client, target: Target, position: ArchivePosition, observer: Observer) -> None:
+    def __init__(
+        self, client: Client, target: Target, position: ArchivePosition, eraser: FileEraser, observer: Observer
+    ) -> None:
+        self._eraser = eraser
         self._client = client
         self._target = target
         self._position = position
@@ -222,7 +255,9 @@ class _ArchiveRound:
 
     def _new_inventory(self) -> Inventory:
         """Return a fresh view of TARGET, without cached listings."""
-        return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.directory)
+        return Inventory(
+            self._client, self._target, self._consumer, self._ledger, self._position.directory, orders=self._eraser.own
+        )
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
         """Check the existing archive files, write new ones, and approve the deletion of expired records.
@@ -242,6 +277,7 @@ class _ArchiveRound:
         try:
             self._walk(read_below=0)  # do not read files whose fingerprints are unchanged
             self._extend(is_due)
+            obstacles = self._erase()
             if is_approval_due(self._consumer):
                 self._approve_deletion()
         except (VerificationError, CommandRejected) as error:
@@ -251,6 +287,9 @@ class _ArchiveRound:
             raise TargetError(self._break.text)
         if self._consumer.fault:  # an earlier break has been repaired; committing without a fault clears it
             self._position.commit(self._end, self._last)
+        if obstacles:
+            more = f" (and {len(obstacles) - 1} more files)" if len(obstacles) > 1 else ""
+            raise TargetError(obstacles[0] + more)
 
     # --- the three steps ----------------------------------------------------------------------------------------------
 
@@ -288,6 +327,33 @@ class _ArchiveRound:
                 self._write(self._consumer.commit_size)
             if self._consumer.position != self._end:
                 self._commit()
+
+    def _erase(self) -> list[str]:
+        """Rewrite the files that contain covered content, and describe those that cannot be rewritten."""
+        if not self._eraser.agreed:
+            return []
+        plan = self._eraser.plan(cluster_in(self._position.directory), reported=self._consumer.erasures_finished)
+        for rewrite in plan.rewrites:
+            if rewrite.replaces not in self._ledger.rewrites.lineage(rewrite.name, rewrite.sha256):
+                self._report_erasures(plan.finished_before, rewrite)
+        if plan.rewrites:
+            self._report_erasures(plan.finished_before)
+            self._extend(is_due=lambda _: False)  # archives the declarations
+            for rewrite, stored in plan.rewrites.items():
+                if not self._eraser.replace(rewrite, stored):
+                    raise _FileChanged(stored.path)
+                self._observer.warn(f"erased records in {self._target}/{stored.path}")
+            self._inventory = self._new_inventory()
+            self._walk(read_below=0)  # records the new fingerprints
+        if plan.finished_after > self._consumer.erasures_finished:
+            self._target.prepare()  # a killed archiver's draft may contain the content too
+        self._report_erasures(plan.finished_after)
+        return plan.obstacles
+
+    def _report_erasures(self, finished: int, rewrite: Rewrite | None = None) -> None:
+        if rewrite or finished != self._consumer.erasures_finished:
+            entry = rewrite or self._last
+            self._position.commit(self._end, entry, fault=self._consumer.fault, erasures_finished=finished)
 
     def _approve_deletion(self) -> None:
         """Approve the deletion of expired records after rereading the archive files that contain them.
@@ -351,7 +417,14 @@ class _ArchiveRound:
         self._warn_of_late_start()
         stop = min(stop, self._consumer.commit_size)
         offsets = range(self._end, self._inventory.next_file_at(self._end, default=stop))
-        entry = write_file(self._client, self._target, self._position.directory, offsets, self._observer.progress)
+        entry = write_file(
+            self._client,
+            self._target,
+            self._position.directory,
+            offsets,
+            orders=self._eraser.agreed,
+            progress=self._observer.progress,
+        )
         if entry is None:  # another archiver created it first
             raise _FileChanged(f"offset {self._end}")
         self._append(entry, is_new=True)
@@ -374,7 +447,9 @@ class _ArchiveRound:
 
     def _set_aside(self, name: FileName, stored: StoredFile, reason: str) -> None:
         """Move a corrupt file out of the archive, then raise _FileChanged so that TARGET is listed again."""
-        if find(self._target, name.path) == stored:  # otherwise another archiver has repaired it
+        # Another archiver may have repaired the file, or declared a rewrite that our ledger does not contain yet.
+        is_ledger_current = self._client.consumer(self._consumer.name).version == self._consumer.version
+        if is_ledger_current and find(self._target, name.path) == stored:
             place = self._target.set_aside(stored)
             self._observer.warn(f"{self._target}/{name.path}: {reason}; preserved as {place}")
             self._commit()  # rewinds the position to this file, revoking any approval to delete its records
@@ -387,13 +462,23 @@ class _ArchiveRound:
         retention may already have deleted some of the file's records from the log.
         """
         hashes = {entry.sha256 for entry in self._ledger.of(name)}
+        generations = {}  # by version; each erasure adds one
         for version in reversed(stored.versions):
             with suppress(UnreadableFileError), self._target.open(name.path, version) as content:
-                if sha256_of(content) in hashes:
-                    self._target.create(name.path, content)
-                    self._observer.warn(f"{self._target}/{name.path} was deleted; restored version {version}")
-                    self._commit()
-                    raise _FileChanged(name.path)
+                lineage = self._ledger.rewrites.lineage(name, sha256_of(content))
+                if lineage & hashes:
+                    generations[version] = len(lineage)
+        if not generations:
+            return
+        version = max(generations, key=generations.__getitem__)
+        with self._target.open(name.path, version) as content, self._eraser.erased(content, name) as draft:
+            if draft:
+                rewrite = Rewrite(name, sha256_of(draft), replaces=sha256_of(content))
+                self._report_erasures(self._consumer.erasures_finished, rewrite)
+            self._target.create(name.path, draft or content)
+        self._observer.warn(f"{self._target}/{name.path} was deleted; restored version {version}")
+        self._commit()
+        raise _FileChanged(name.path)
 
     def _pass_break(self, error: TargetError) -> None:
         """Skip an unrepairable file so that archiving can continue, and stop retention from deleting its records."""

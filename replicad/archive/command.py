@@ -21,7 +21,7 @@ from replicad.admin.proof_files import read_checkpoint, read_policy
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
-from replicad.archive.verify import COLD, UNREADABLE, ArchiveProblem, VerifyOptions
+from replicad.archive.verify import COLD, UNERASED, UNREADABLE, ArchiveProblem, VerifyOptions
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.options import (
@@ -149,10 +149,26 @@ Examples:
     metavar="PERIOD",
     help="Lock each file for this period, such as 400d or 7y, with S3 Object Lock in compliance mode. Irreversible.",
 )
+@click.option(
+    "--erasures",
+    type=FilePath(),
+    metavar="FILE",
+    help="A copy of the nodes' erasures_file. Archived records are erased only if this file and the log contain the "
+    "same orders. Changes take effect without a restart.",
+)
 @common_options
 @click.pass_obj
 def run(
-    session: Session, /, *, url: str, timeout_s: float, lock_s: float | None, consumer: str, once: bool, every_s: float
+    session: Session,
+    /,
+    *,
+    url: str,
+    timeout_s: float,
+    lock_s: float | None,
+    consumer: str,
+    once: bool,
+    every_s: float,
+    erasures: Path | None,
 ) -> None:
     """Continuously copy the log to TARGET.
 
@@ -176,7 +192,9 @@ def run(
         # Exiting is safe at any point. SIGTERM is a normal stop for a service, but leaves a --once run incomplete.
         exit_code = TERMINATED if once else ExitCode.OK
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))
-        ArchiveService(client, target, Output(session), consumer=consumer, once=once, every_s=every_s).run()
+        ArchiveService(
+            client, target, Output(session), consumer=consumer, once=once, every_s=every_s, erasures=erasures
+        ).run()
 
 
 @program.command(
@@ -184,10 +202,12 @@ def run(
         """\
 JSON fields, one object per log: log, cluster, first, size, root, files,
   files_without_hash, continues, alone_from, needed_by, proved, proved_size,
-  proved_time, cosigners. Errors include problems, each with check, path, text.
+  proved_time, cosigners, erasures, erased_records, unerased_copies.
+  Errors include problems, each with check, path, text.
 Exit code 10: a file is modified, missing, unknown or not verified by the
   specified keys; 7: the only problem is that files cannot be read; 14: the
-  newest file was signed with keys that --config lists as retired.""",
+  newest file was signed with keys that --config lists as retired; 16: queries
+  still return content that an erasure order covers.""",
         """\
 Examples:
   # Verify the archive with the cluster's public keys
@@ -288,6 +308,14 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
             "or use --policy to add the policy from before the key change",
             facts=facts,
         )
+    if all(problem.check in (COLD, UNREADABLE, OUTDATED, UNERASED) for problem in problems):
+        return Failure(
+            f"An erasure is incomplete:\n  {lines}",
+            exit_code=ExitCode.ERASED,
+            remedy="ensure that the nodes have the current order file, then run "
+            "`replicad-archive run --once --erasures FILE TARGET`",
+            facts=facts,
+        )
     return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)
 
 
@@ -343,7 +371,7 @@ def restore(
     target = _open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive.reading import ArchiveReader
-    from replicad.archive.restore import history_to_restore, write_backup
+    from replicad.archive.restore import history_to_restore, orders_to_apply, write_backup
     from replicad.storage.backup import check_missing
 
     check_missing(out)
@@ -352,12 +380,14 @@ def restore(
     cluster = _cluster_of(policies, config)
     options = _verify_options(policies, config, cluster=cluster, consumer=consumer, before_offset=before_offset)
     with closing(ProgressLine("verifying", output)) as progress:
-        archive, history = history_to_restore(ArchiveReader(target, options, progress.show), log=log, unproved=unproved)
+        reader = ArchiveReader(target, options, progress.show)
+        archive, history = history_to_restore(reader, log=log, unproved=unproved)
+        orders = orders_to_apply(reader, archive, history, lambda text: output.note(escape_text(text)))
     report.note_problems(archive, history, target, options, output)
     candidates = [key for policy in policies for key in policy_keys(policy)]
     keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
     with closing(ProgressLine("writing", output)) as progress:
-        write_backup(target, archive, history, out, keys=keys, progress=progress.show)
+        write_backup(target, archive, history, out, keys=keys, orders=orders, progress=progress.show)
     report.show_restored(out, archive, history, keys, output)
 
 

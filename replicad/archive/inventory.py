@@ -16,6 +16,7 @@ days for which the log still has records need to be listed. A file is recognized
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from enum import Enum, auto
 from typing import BinaryIO, NamedTuple
@@ -27,7 +28,9 @@ from replicad.archive.target import StoredFile, Target, sha256_of
 from replicad.archive.writing import batches_of
 from replicad.client import Client, Consumer, archiving
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
+from replicad.log.erasure import ERASURE_PREFIX, ErasureAudit, Orders, parse_order
 from replicad.log.policy import parse_policy
+from replicad.log.record import TYPE_HEADER
 
 
 class FileState(Enum):
@@ -63,7 +66,10 @@ def _entry_with_fingerprint(entries: Sequence[ManifestEntry], stamp: str) -> Man
 class Inventory:
     """A cached view of TARGET for the log in ``directory``. Methods may raise TargetError or ServiceError."""
 
-    def __init__(self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, directory: str) -> None:
+    def __init__(
+        self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, directory: str, *, orders: Orders
+    ) -> None:
+        self._orders = orders  # from the archiver's own file
         self._client = client
         self._target = target
         self._consumer = consumer
@@ -151,8 +157,9 @@ class Inventory:
         """
         reader = parquet.FileReader(content, name)
         sha256 = sha256_of(content)
+        lineage = self._ledger.rewrites.lineage(name, sha256)
         for entry in entries:
-            if entry.sha256 == sha256:
+            if entry.sha256 in lineage:
                 return Examination(
                     FileState.INTACT, ManifestEntry(name, sha256, min(entry.end, reader.footer.end), stored.stamp)
                 )
@@ -163,7 +170,9 @@ class Inventory:
         # If the file shares no records with the log, its entry covers an empty range.
         entry = ManifestEntry(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
-        if entries and not is_whole:
+        # A restored log may not know that a file which it shares only in part has since been rewritten.
+        is_rewritten = reader.footer.has_erased and any(earlier.end == end for earlier in entries)
+        if entries and not (is_whole or is_rewritten):
             raise VerificationError("root", "file was replaced by one with different records")
         # A restore may have to rely on this file's checkpoint alone. If the current keys did not sign it, it is either
         # forged or signed with former keys. Either way, rebuilding the file is safe while the log retains its records.
@@ -174,7 +183,27 @@ class Inventory:
             raise VerificationError("signature", "the file's checkpoint is not signed with the nodes' current keys")
         if end is None and name.directory != self._directory:
             return Examination(FileState.FOREIGN)
+        if (offset := self._erased_without_order(reader, end=entry.end)) is not None:
+            reason = f"the record at offset {offset} was erased without an order in the log or the --erasures file"
+            # If the file has records that the log cannot replace, leave it in place and block retention instead.
+            can_rebuild = is_replaceable and name.directory == self._directory
+            return Examination(FileState.CORRUPT if can_rebuild else FileState.UNREADABLE, reason=reason)
         return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
+
+    def _erased_without_order(self, reader: parquet.FileReader, *, end: int) -> int | None:
+        """Return the offset of a record below ``end`` that someone has blanked, which Merkle roots do not reveal."""
+        if not reader.footer.has_erased:
+            return None
+        audit = ErasureAudit()
+        for batch in reader.batches():
+            if batch.head.end <= end:
+                audit.add(batch.as_append(with_body=False))
+        orders = list(self._orders)
+        for record in self._client.list(level="linearizable", headers={TYPE_HEADER: "erasure"}, include_system=True):
+            if record.id.startswith(ERASURE_PREFIX):
+                with suppress(ValueError):  # a malformed order authorizes nothing
+                    orders.append(parse_order(record.payload))
+        return audit.uncovered(Orders(orders))
 
     def _is_cosigned(self, reader: parquet.FileReader) -> bool:
         """Return whether this cluster's nodes cosigned the file's checkpoint.

@@ -18,6 +18,9 @@ from replicad.errors import VerificationError
 from replicad.log.checkpoint import Consistency, from_base64, parse_consistency, to_base64
 
 FORMAT = 1
+ERASED_FORMAT = 2  # for files with erased records, which release 0.5 would otherwise report as tampered with
+#: Holds an empty marker for each file with erasure records, so that they can be found without reading every file.
+MARKERS = "_erasures/"
 
 _PATH = re.compile(
     r"(?P<directory>log=[a-z0-9._-]+-[0-9a-f]{16}-[0-9a-f]{16})/day=(?P<day>[0-9-]{10})/(?P<first>[0-9]{20})\.parquet"
@@ -34,6 +37,10 @@ class FileName(NamedTuple):
     @property
     def path(self) -> str:
         return f"{day_prefix(self.directory, self.day)}{self.first:020}.parquet"
+
+    @property
+    def marker_path(self) -> str:
+        return f"{MARKERS}{self.path}.marker"
 
     @property
     def cluster(self) -> str:
@@ -68,6 +75,7 @@ class Footer(NamedTuple):
     root: bytes  # the log's root at the end of the file
     edge: Sequence[bytes]  # the right edge of the Merkle tree before ``first``, sufficient to extend the tree
     consistency: Consistency  # the proof from the file's end to a cosigned checkpoint
+    has_erased: bool = False
 
     @property
     def end(self) -> int:
@@ -76,7 +84,8 @@ class Footer(NamedTuple):
 
     def encode(self) -> str:
         """Serialize the footer as canonical JSON, the only form that readers accept."""
-        fields = {"format": FORMAT, "first": self.first, "end": self.end, "root": self.root.hex()}
+        version = ERASED_FORMAT if self.has_erased else FORMAT
+        fields = {"format": version, "first": self.first, "end": self.end, "root": self.root.hex()}
         return json.dumps(fields | {"edge": list(map(to_base64, self.edge)), "checkpoint": self.consistency.text})
 
 
@@ -84,13 +93,17 @@ def parse_footer(text: bytes) -> Footer:
     """Parse a footer without verifying it. Raises VerificationError."""
     try:
         fields = json.loads(text)
-        if fields["format"] != FORMAT:
+        if fields["format"] not in (FORMAT, ERASED_FORMAT):
             raise VerificationError(
                 "format", f"unsupported format {fields['format']!r:.20}; use a newer replicad-archive"
             )
         edge = [from_base64(encoded, "edge") for encoded in fields["edge"]]
         footer = Footer(
-            int(fields["first"]), bytes.fromhex(fields["root"]), edge, parse_consistency(fields["checkpoint"])
+            int(fields["first"]),
+            bytes.fromhex(fields["root"]),
+            edge,
+            parse_consistency(fields["checkpoint"]),
+            has_erased=fields["format"] == ERASED_FORMAT,
         )
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError) as exc:
         raise VerificationError("format", "file footer is malformed") from exc

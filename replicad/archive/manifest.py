@@ -14,6 +14,7 @@ from replicad.archive.layout import FileName, name_of
 from replicad.log.position import ADD, COMMIT, RESET, Position
 
 _ENTRY = re.compile(r"(?P<path>\S+) sha256:(?P<sha256>[0-9a-f]{64})(?: end:(?P<end>[0-9]{1,19}) stamp:(?P<stamp>\S+))?")
+_REWRITE = re.compile(r"(?P<path>\S+) sha256:(?P<sha256>[0-9a-f]{64}) replaces:(?P<replaces>[0-9a-f]{64})")
 
 
 class ManifestEntry(NamedTuple):
@@ -41,12 +42,52 @@ def manifest_entry_of(state: Position) -> ManifestEntry | None:
     return ManifestEntry(name, match["sha256"], int(match["end"] or state.position), match["stamp"] or "")
 
 
+class Rewrite(NamedTuple):
+    """The archiver's declaration that erasing records turns one version of a file into another.
+
+    The new version is only as trustworthy as the one that it replaces, so a rewrite cannot legitimize a modified file.
+    """
+
+    name: FileName
+    sha256: str
+    replaces: str  # the SHA-256 before the erasure
+
+    def encode(self) -> str:
+        """Serialize the declaration for a position record."""
+        return f"{self.name.path} sha256:{self.sha256} replaces:{self.replaces}"
+
+
+class Rewrites:
+    """The rewrites declared in a set of position records."""
+
+    def __init__(self) -> None:
+        self._replaced: dict[tuple[FileName, str], set[str]] = {}
+
+    def add(self, state: Position) -> bool:
+        """Register the rewrite in a position record. Return False if there is none."""
+        match = _REWRITE.fullmatch(state.note)
+        if match is None or (name := name_of(match["path"])) is None:
+            return False
+        self._replaced.setdefault((name, match["sha256"]), set()).add(match["replaces"])
+        return True
+
+    def lineage(self, name: FileName, sha256: str) -> set[str]:
+        """Return this hash and the hashes of all versions from which it was derived."""
+        hashes: set[str] = set()
+        pending = [sha256]
+        while pending:
+            current = pending.pop()
+            hashes.add(current)
+            pending += self._replaced.get((name, current), set()) - hashes
+        return hashes
+
+
 class Ledger:
     """Tracks one consumer's manifest entries within one history. Position records must be added in log order.
 
     An entry is *binding* if its file is required to exist. Every entry starts out binding, and ceases to be if an admin
     rewinds the consumer to before the file's end offset (for example, to populate a new TARGET). A *correction* is an
-    entry for a new file whose records had already been archived.
+    entry for a new file whose records had already been archived, or a :class:`Rewrite`.
     """
 
     def __init__(self) -> None:
@@ -57,6 +98,7 @@ class Ledger:
         # Origins seen in position records. The nodes set these, so an archiver cannot forge them.
         self.origins: set[str] = set()
         self.reset_in: set[str] = set()  # the origins in which an admin has set the position
+        self.rewrites = Rewrites()
         self._by_name: dict[FileName, list[ManifestEntry]] = {}
 
     def add(self, offset: int, state: Position) -> None:
@@ -67,6 +109,8 @@ class Ledger:
             self.binding = {entry for entry in self.binding if entry.end <= state.position}
             if self.newest and self.newest.end > state.position:
                 self.newest = None
+        elif self.rewrites.add(state):
+            self._correction_at = offset
         elif (entry := manifest_entry_of(state)) and self._is_possible(entry, state):
             self.newest = entry
             if state.action == COMMIT:
@@ -89,7 +133,8 @@ class Ledger:
     def _add_entry(self, offset: int, entry: ManifestEntry) -> None:
         """Register the entry committed at ``offset`` and mark it as binding, meaning that its file must exist."""
         entries = self._by_name.setdefault(entry.name, [])
-        if entry.name.first < self.end and all(earlier.sha256 != entry.sha256 for earlier in entries):
+        lineage = self.rewrites.lineage(entry.name, entry.sha256)
+        if entry.name.first < self.end and all(earlier.sha256 not in lineage for earlier in entries):
             self._correction_at = offset
         entries.append(entry)
         self.binding.add(entry)

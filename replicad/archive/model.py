@@ -19,7 +19,7 @@ Every file includes a checkpoint that covers its rows. Three things are verified
 2. **A directory** is verified if a policy accepts the checkpoint of one of its files, or if a verified position record
    contains its origin. This is necessary because anyone can copy authentic rows into a directory with a made-up origin.
 3. **A file's bytes** are verified if a verified position record contains a manifest entry with the file's path and
-   SHA-256.
+   SHA-256, or declares that an erasure derived them from verified bytes.
 """
 
 from __future__ import annotations
@@ -32,11 +32,12 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from replicad.archive.layout import FileName, directory_of
-from replicad.archive.manifest import Ledger, manifest_entry_of
+from replicad.archive.manifest import Ledger, Rewrites, manifest_entry_of
 from replicad.archive.target import StoredFile
 from replicad.errors import OutdatedPolicyError, UnreadableFileError, VerificationError
 from replicad.log.base import RetentionRecord
 from replicad.log.checkpoint import Checkpoint, Consistency
+from replicad.log.erasure import Erasure, ErasureAudit, Orders
 from replicad.log.policy import Cosigned, PolicyFor, verify_with_any
 from replicad.log.position import Position
 
@@ -67,6 +68,7 @@ class ArchiveFile:
     leaves: Mapping[int, bytes]
     positions: Sequence[tuple[int, Position]]  # the archiver's position records, with their offsets
     retains: Sequence[tuple[int, RetentionRecord]]
+    audit: ErasureAudit  # its erased records and erasure records
     flaw: VerificationError | None  # an encoding error; relevant only if the file's bytes are not verified
 
     @property
@@ -108,9 +110,11 @@ class _Rank(NamedTuple):
 
     in_verified_directory: bool
     has_verified_bytes: bool
+    erased_with_verified_bytes: int
     is_current_with_verified_bytes: bool
     proved_size: int
     has_our_encoding: bool
+    erased: int  # the number of erased records, or -1 if any of them lacks an order
 
 
 class Proofs:
@@ -124,6 +128,7 @@ class Proofs:
         self.points: dict[Point, Cosigned] = {}  # maps each verified point to the checkpoint that covers it
         self.directories: set[str] = set()  # verified directories
         self._hashes: set[tuple[FileName, str]] = set()  # name and SHA-256 of files whose bytes are verified
+        self._rewrites = Rewrites()
         self._has_policies = has_policies
         newest_first = sorted(files, key=lambda file: file.name, reverse=True)
         for file in newest_first:
@@ -138,6 +143,13 @@ class Proofs:
                 self.directories.add(directory_of(state.origin))
                 if entry := manifest_entry_of(state):
                     self._hashes.add((entry.name, entry.sha256))
+                self._rewrites.add(state)
+        #: The verified orders of all histories. Their numbers are meaningless, because histories can reuse them.
+        self.orders = Orders({erasure.order for file in newest_first for erasure in self.erasures(file)})
+        #: For each file that has one, the offset of an erased record that those orders do not cover.
+        self.blanked = {
+            file: offset for file in newest_first if (offset := file.audit.uncovered(self.orders)) is not None
+        }
 
     def last_point(self, file: ArchiveFile) -> Point | None:
         """Return the file's last verified point, if any."""
@@ -155,9 +167,15 @@ class Proofs:
         size = self.size(file) if self._has_policies else file.end.size
         return [(offset, state) for offset, state in file.positions if offset < size]
 
+    def erasures(self, file: ArchiveFile) -> list[Erasure]:
+        """Return the file's verified erasure records, or all of them if no policy was supplied."""
+        return [
+            erasure for erasure in file.audit.erasures if not self._has_policies or erasure.offset < self.size(file)
+        ]
+
     def has_verified_bytes(self, file: ArchiveFile) -> bool:
         """Return whether a manifest entry matches the file's path and SHA-256."""
-        return (file.name, file.sha256) in self._hashes
+        return any((file.name, sha256) in self._hashes for sha256 in self._rewrites.lineage(file.name, file.sha256))
 
     def is_verified(self, file: ArchiveFile) -> bool:
         """Return whether the file's directory and all of its rows are verified."""
@@ -166,15 +184,18 @@ class Proofs:
     def rank(self, file: ArchiveFile) -> _Rank:
         """Return a sort key for choosing among files that contain the same records.
 
-        The file originally written by the archiver ranks highest.
+        The archiver's own files rank highest, and among those, the one with the most erasures applied.
         """
         has_verified_bytes = self.has_verified_bytes(file)
+        erased = -1 if file in self.blanked else file.audit.erased_records
         return _Rank(
             in_verified_directory=file.name.directory in self.directories,
             has_verified_bytes=has_verified_bytes,
+            erased_with_verified_bytes=erased if has_verified_bytes else 0,
             is_current_with_verified_bytes=has_verified_bytes and file.is_current,
             proved_size=self.size(file),
             has_our_encoding=file.flaw is None,
+            erased=erased,
         )
 
 

@@ -16,6 +16,7 @@ import errno
 import struct
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, lru_cache
 from io import BytesIO
 from itertools import groupby, pairwise
@@ -28,9 +29,11 @@ import pyarrow.parquet as pq
 from replicad.archive.layout import FileName, Footer, day_of, directory_of, parse_footer
 from replicad.archive.structure import check_structure
 from replicad.errors import VerificationError
-from replicad.log.batch import Batch
-from replicad.log.body import decode_records
+from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records, encode_records
+from replicad.log.erasure import Orders, erased_leaves
 from replicad.log.record import (
+    ERASED_SALT,
     ID_AT,
     ID_LENGTH_AT,
     NO_HEADERS,
@@ -106,6 +109,7 @@ class FileWriter:
     ) -> None:
         self.groups = 0  # row groups written so far
         self._cluster = cluster
+        self._has_erased = False
         self._group_records = group_records
         self._chunk_bytes = chunk_bytes
         self._writer = pq.ParquetWriter(file, SCHEMA, **OPTIONS)
@@ -118,6 +122,8 @@ class FileWriter:
 
     def add(self, batch: Batch) -> None:
         """Append the next batch."""
+        if not self._has_erased and ERASED_SALT in batch.body:
+            self._has_erased = any(erased_leaves(decode_records(batch.body)))
         self._batches.append(batch)
         self._records += batch.count
         self._bytes += len(batch.body)
@@ -130,7 +136,7 @@ class FileWriter:
     def finish(self, footer: Footer) -> None:
         """Write the remaining rows and the footer, then close the writer."""
         self._write_group()
-        self._writer.add_key_value_metadata({FOOTER_KEY: footer.encode()})
+        self._writer.add_key_value_metadata({FOOTER_KEY: footer._replace(has_erased=self._has_erased).encode()})
         self.close()
 
     def close(self) -> None:
@@ -227,6 +233,11 @@ class ArchivedBatch(NamedTuple):
     records: Records
     ids: Sequence[str]
 
+    def as_append(self, *, with_body: bool) -> Append:
+        """Convert the batch for :mod:`replicad.log.erasure`. The result has no tiles, so it cannot be stored."""
+        batch = replace(self.head, body=encode_records(self.records)) if with_body else self.head
+        return Append(batch, self.ids, (), self.records)
+
 
 class _Rows(NamedTuple):
     """Consecutive rows, stored as one list per column."""
@@ -298,6 +309,12 @@ class FileReader:
             chunks = self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False)
             return any(pc.any(pc.equal(chunk["id"], record_id)).as_py() for chunk in chunks)
 
+    def has_id_prefix(self, prefix: str) -> bool:
+        """Like :meth:`has_id`, but match the start of the ID."""
+        with _as_verification_error():
+            chunks = self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False)
+            return any(pc.any(pc.starts_with(chunk["id"], prefix)).as_py() for chunk in chunks)
+
     def ids_with_key(self, key: str) -> list[str]:
         """Return the record IDs that the gateway derived from ``key``, a log shipper's own event ID.
 
@@ -309,6 +326,23 @@ class FileReader:
                 for name in names_for(key):
                     record_ids += chunk["id"].filter(pc.starts_with(chunk["id"], f"{name}~")).to_pylist()
         return [record_id for record_id in record_ids if has_key(record_id, key=key)]
+
+    def first_covered(self, orders: Orders) -> int | None:
+        """Return the offset of the first row whose content the orders cover, ignoring rows that are already erased.
+
+        Like :meth:`has_id`, this reads only a few columns and performs no verification.
+        """
+        first = self.footer.first
+        with _as_verification_error():
+            for chunk in self._file.iter_batches(CHUNK_RECORDS, columns=["id", "time", "salt"], use_threads=False):
+                for offset in orders.offsets_in(range(first, first + len(chunk))):
+                    row = offset - first
+                    time_ms = chunk["time"][row].value // 1000
+                    has_content = chunk["salt"][row].as_py() != ERASED_SALT
+                    if has_content and orders.covers(chunk["id"][row].as_py(), offset=offset, time_ms=time_ms):
+                        return offset
+                first += len(chunk)
+        return None
 
     def batches(self) -> Iterator[ArchivedBatch]:
         """Yield all batches. They are checked against the footer's checkpoint only when iteration completes."""
@@ -406,6 +440,8 @@ class FileReader:
             start = stop
         salts = b"".join(rows.salts)
         records = make_records(parts, salts, first_offset=first, epoch=epoch, time_ms=time_ms, version=version)
+        if not self.footer.has_erased and (leaf := next(erased_leaves(records), None)):
+            raise VerificationError("erasure", f"the record at offset {leaf.offset} was erased, but not by an archiver")
         tree.append(leaf_hashes(records.leaves))
         head = Batch(epoch, first, count, time_ms, tree.root(), signer, signature, body=b"")
         return ArchivedBatch(head, records, rows.ids)

@@ -7,7 +7,7 @@ determine which archive files must exist.
 from __future__ import annotations
 
 from replicad.archive.layout import directory_of
-from replicad.archive.manifest import Ledger, ManifestEntry
+from replicad.archive.manifest import Ledger, ManifestEntry, Rewrite
 from replicad.client import Client, Consumer, archiving
 from replicad.log.position import CONSUMER_HEADER, POSITION_PREFIX, parse_position
 
@@ -44,22 +44,35 @@ class ArchivePosition:
         return self.consumer
 
     def commit(
-        self, position: int, entry: ManifestEntry | None, *, released: int | None = None, fault: str = ""
+        self,
+        position: int,
+        entry: ManifestEntry | Rewrite | None,
+        *,
+        released: int | None = None,
+        fault: str = "",
+        erasures_finished: int | None = None,
     ) -> None:
         """Write a position record.
 
         Args:
             position: The offset up to which the log is archived.
-            entry: The manifest entry for the file that ends there, if known.
+            entry: The manifest entry for the file that ends there, if known, or a rewrite to declare.
             released: Approves the deletion of records below this offset. None grants no new approval.
             fault: A description of a break in the archive, shown in the cluster status. "" clears it.
+            erasures_finished: The number of finished erasure orders. None keeps the previous number.
 
         Raises:
             IdConflict: The consumer was modified concurrently.
         """
         text = entry.encode() if entry else ""
         self.consumer = archiving.commit_archive(
-            self._client, self.consumer, position, note=text, released=released, fault=fault
+            self._client,
+            self.consumer,
+            position,
+            note=text,
+            released=released,
+            fault=fault,
+            erasures_finished=erasures_finished,
         )
         self._read_entries()
 

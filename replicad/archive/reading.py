@@ -8,15 +8,17 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 
 from replicad.archive import parquet
-from replicad.archive.layout import FileName, name_of
+from replicad.archive.layout import FileName, day_of, name_of
 from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, try_verify_checkpoint
-from replicad.archive.target import DRAFT, StoredFile, Target, sha256_of
-from replicad.archive.verify import ArchiveVerification, Listing, VerifyOptions, check_archives
+from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target, sha256_of
+from replicad.archive.verify import ArchiveVerification, Listing, Remnant, VerifyOptions, check_archives
 from replicad.errors import PeerError, UnreadableFileError, VerificationError
 from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
 from replicad.log.batch import signed_bytes
+from replicad.log.erasure import ErasureAudit, Order, Orders
 from replicad.log.position import POSITION_PREFIX, Position, parse_position
 
 Progress = Callable[[float], None]  # called with the completed fraction, from 0 to 1
@@ -27,7 +29,8 @@ def verify(target: Target, options: VerifyOptions, progress: Progress = lambda _
     reader = ArchiveReader(target, options, progress)
     # Also read files below ``from_offset``: queries see them, and a forged file can hold any rows under any name.
     archives = {cluster: reader.read_from(cluster, 0) for cluster in reader.clusters}
-    return check_archives(reader.listing, archives, options)
+    remnants = [remnant for cluster, archive in archives.items() for remnant in reader.remnants(cluster, archive)]
+    return check_archives(reader.listing, archives, remnants, options)
 
 
 class ArchiveReader:
@@ -38,7 +41,8 @@ class ArchiveReader:
         self.options = options
         self.stored: dict[FileName, StoredFile] = {}
         unknown = []
-        for stored in target.list(""):
+        self._listed = {stored.path: stored for stored in target.list("")}
+        for stored in self._listed.values():
             name = name_of(stored.path)
             if name is None:
                 if stored.current is not None and not _is_hidden(stored.path):
@@ -78,6 +82,57 @@ class ArchiveReader:
             self._entries[name] = self._read_versions(name, has_all_points=True)
         return self._model(names) if overlapping else archive
 
+    def orders(self, cluster: str, warn: Callable[[str], None]) -> Orders:
+        """Return the verified orders of all histories, ignoring ``before_offset``. Only marked files are searched."""
+        if self.options.before_offset is not None:
+            return ArchiveReader(self.target, replace(self.options, before_offset=None)).orders(cluster, warn)
+        orders: set[Order] = set()
+        for name in self.listing.names:
+            if name.cluster != cluster or name.marker_path not in self._listed:
+                continue
+            if name not in self._entries:
+                self._entries[name] = self._read_versions(name, has_all_points=False)
+            entry = self._entries[name]
+            if not entry.files:
+                warn(f"the erasure orders in {name.path} were not applied: {entry.error}")
+                continue
+            claimed = {erasure.order for file in entry.files for erasure in file.audit.erasures}
+            orders.update(self._model([name]).proofs.orders)
+            if not claimed <= orders:  # after a key change, only a later file's checkpoint can verify them
+                orders.update(self.read_from(cluster, name.first).proofs.orders)
+            if not claimed <= orders:
+                warn(f"the erasure orders in {name.path} were not applied, because no policy verifies them")
+        return Orders(orders)
+
+    def remnants(self, cluster: str, archive: Archive) -> Iterator[Remnant]:
+        """Yield the current files, old versions and set-aside files that contain covered content."""
+        orders = archive.proofs.orders
+        listed: dict[str, list[int]] = {}  # offsets by day
+        for order in orders:
+            for offset, time_ms in zip(order.offsets, order.times_ms, strict=True):
+                listed.setdefault(day_of(time_ms), []).append(offset)
+        for path, stored in sorted(self._listed.items()):
+            is_aside = path.startswith(f"{ASIDE}/")
+            name = name_of(path.removeprefix(f"{ASIDE}/").rpartition(".")[0] if is_aside else path)
+            if name is None or name.cluster != cluster:
+                continue
+            first = min((offset for offset in listed.get(name.day, ()) if offset >= name.first), default=None)
+            if first is None:
+                continue
+            ends = {} if is_aside else {file.version: file.end.size for file in archive.entries[name].files}
+            for version in stored.versions:
+                if version in ends and ends[version] <= first:
+                    continue
+                is_current = not is_aside and version == stored.current
+                try:
+                    with self.target.open(path, version) as content:
+                        covered = parquet.FileReader(content, name).first_covered(orders)
+                except (VerificationError, UnreadableFileError):
+                    is_reported = is_current and version not in ends  # as an unusable file
+                    covered = None if is_reported else first
+                if covered is not None:
+                    yield Remnant(name, path, version, covered, is_current)
+
     def _model(self, names: Iterable[FileName]) -> Archive:
         return Archive((self._entries[name] for name in names), has_policies=bool(self.options.policies))
 
@@ -106,11 +161,13 @@ class ArchiveReader:
         leaves: dict[int, bytes] = {}
         positions: list[tuple[int, Position]] = []
         retains: list[tuple[int, RetentionRecord]] = []
+        audit = ErasureAudit()
         with self.target.open(name.path, version) as content:
             reader = parquet.FileReader(content, name)
             footer = reader.footer
             for batch in reader.batches():
                 head = batch.head
+                audit.add(batch.as_append(with_body=False))
                 if self.options.keyring:
                     self.options.keyring.check(head, signed_bytes(head, cluster=name.cluster))
                 if has_all_points or head.end in self._point_sizes or head.end == footer.end:
@@ -139,6 +196,7 @@ class ArchiveReader:
             leaves=leaves,
             positions=positions,
             retains=retains,
+            audit=audit,
             flaw=flaw,
         )
 

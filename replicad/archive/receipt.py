@@ -8,6 +8,7 @@ policy rejects that checkpoint because keys have since changed, the receipt uses
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ from replicad.archive.target import Target
 from replicad.errors import CommandRejected, ExitCode, TargetError, UnreadableFileError, VerificationError
 from replicad.log.body import encode_records
 from replicad.log.checkpoint import Consistency
+from replicad.log.erasure import Orders, apply_orders
 from replicad.log.receipt import RecordProof
 from replicad.log.record import Records
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
@@ -49,7 +51,7 @@ def receipt_of(
     """Find a record by ID or offset and return (proof, record).
 
     If any policies are supplied, the proof must satisfy at least one policy. ``warn`` is called for each file that
-    could not be searched.
+    could not be searched. If the record is erased or an order covers it, the proof is bare.
 
     Raises:
         CommandRejected: No record matches, or more than one does.
@@ -58,9 +60,10 @@ def receipt_of(
     failures: list[VerificationError | TargetError] = []
     # Keyed by leaf and origin to deduplicate copies of the same record.
     verified: dict[tuple[bytes, str], tuple[RecordProof, _Match]] = {}
+    orders = {cluster: reader.orders(cluster, warn) for cluster in reader.clusters}
     for file in _candidates(reader, id_or_offset):
         try:
-            for match in _matches(reader.target, file, id_or_offset):
+            for match in _matches(reader.target, file, id_or_offset, orders[file.name.cluster]):
                 proof = _prove(reader, match)
                 verified.setdefault((proof.leaf, proof.checkpoint.origin), (proof, match))
         except VerificationError as error:
@@ -122,17 +125,18 @@ def _candidates(reader: ArchiveReader, id_or_offset: str | int) -> Iterator[_Ver
             yield from (_Version(name, version) for version in reader.stored[name].versions)
 
 
-def _matches(target: Target, file: _Version, id_or_offset: str | int) -> list[_Match]:
+def _matches(target: Target, file: _Version, id_or_offset: str | int, orders: Orders) -> list[_Match]:
     """Return the matching records in one file. The whole file is read, because only then can it be verified."""
     matches = []
     with target.open(file.name.path, file.version) as content:
         reader = parquet.FileReader(content, file.name)
         may_have_it = id_or_offset < reader.footer.end if isinstance(id_or_offset, int) else reader.has_id(id_or_offset)
         if may_have_it:
-            for head, records, ids in reader.batches():
-                for index, record_id in enumerate(ids):
-                    offset = head.first_offset + index
+            for batch in reader.batches():
+                for index, record_id in enumerate(batch.ids):
+                    offset = batch.head.first_offset + index
                     if id_or_offset in (record_id, offset):
+                        records = apply_orders(batch.as_append(with_body=False), orders).records
                         matches.append(_Match(file, offset, records.cut(index, index + 1), reader.footer.consistency))
     return matches
 
@@ -178,5 +182,8 @@ def _proof(target: Target, match: _Match, chain: Sequence[_Version], consistency
     old_size, growth, checkpoint = consistency
     path = inclusion_beyond(hashes, match.offset, old_size=old_size, size=checkpoint.size, proof=growth)
     proof = RecordProof(match.records.leaves[0], match.records.salts, match.offset, tuple(path), checkpoint)
+    if match.records.at(0, offset=match.offset).is_erased:
+        proof.check()
+        return replace(proof, salt=b"")
     proof.check(payload=match.records.payloads[0])
     return proof

@@ -14,9 +14,25 @@ from replicad.admin.console import Console
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, ArchiveFile, History, Point
 from replicad.archive.target import Target
-from replicad.archive.verify import ArchiveProblem, ArchiveVerification, VerifyOptions, file_problems, is_needless
+from replicad.archive.verify import (
+    ArchiveProblem,
+    ArchiveVerification,
+    Remnant,
+    VerifyOptions,
+    file_problems,
+    is_needless,
+)
+from replicad.log.erasure import Erasure
 from replicad.wire.output.json_text import time_text
-from replicad.wire.output.text import cosigners_fields, cosigners_text, count_text, escape_text, second_text
+from replicad.wire.output.text import (
+    cosigners_fields,
+    cosigners_text,
+    count_text,
+    erasure_fields,
+    erasure_text,
+    escape_text,
+    second_text,
+)
 
 SHOWN_PROBLEMS = 20
 
@@ -27,7 +43,7 @@ def show(report: ArchiveVerification, target: Target, options: VerifyOptions, ou
         output.note(escape_text(remark))
     for archive in report.archives.values():
         for files in archive.by_directory.values():
-            directory = _DirectorySummary(archive, files, options, has_problems=bool(report.problems))
+            directory = _DirectorySummary(archive, files, options, report.remnants, has_problems=bool(report.problems))
             output.show("\n  ".join(directory.lines()), directory.fields())
 
 
@@ -89,6 +105,10 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
         yield f"not checked: the files of {', '.join(others)}"
     if options.from_offset:
         yield f"not checked: whether the archive contains all records below offset {options.from_offset}"
+    for remnant in report.remnants:
+        if not remnant.is_current:
+            place = f"version {remnant.version} of {remnant.path}" if remnant.version else remnant.path
+            yield f"erased content may remain in {place} (offset {remnant.offset}); delete it unless it is locked"
     faulty = {problem.path for problem in report.problems}
     for archive in report.archives.values():
         for entry in archive.entries.values():
@@ -118,6 +138,7 @@ class _DirectorySummary:
     archive: Archive
     files: Sequence[ArchiveFile]
     options: VerifyOptions
+    remnants: Sequence[Remnant]  # anywhere in the archive
     has_problems: bool  # anywhere in the archive
 
     @property
@@ -163,6 +184,9 @@ class _DirectorySummary:
             if any(link.file.name.directory == self.name for link in other.links)
         ]
 
+    def erasures(self) -> list[Erasure]:
+        return [erasure for file in self.files for erasure in self.archive.proofs.erasures(file)]
+
     def fields(self) -> dict[str, object]:
         """Return the result as JSON fields."""
         first = self.files[0].name
@@ -183,6 +207,13 @@ class _DirectorySummary:
             "proved_size": verified.point.size if verified else 0,
             "proved_time": verified.time if verified else None,
             "cosigners": cosigners_fields(self.archive.proofs.points[verified.point].cosigners) if verified else {},
+            "erasures": [erasure_fields(erasure) for erasure in self.erasures()],
+            "erased_records": sum(file.audit.erased_records for file in self.files),
+            "unerased_copies": [
+                {"path": remnant.path, "version": remnant.version or None}
+                for remnant in self.remnants
+                if remnant.name.directory == self.name and not remnant.is_current
+            ],
         }
 
     def lines(self) -> Iterator[str]:
@@ -197,6 +228,7 @@ class _DirectorySummary:
         if needed_by := self.needed_by():
             yield f"keep this folder: it contains records needed by {', '.join(needed_by)}"
         yield self._proof_line()
+        yield from map(erasure_text, self.erasures())
         if self.files_without_hash and not self.has_problems:
             yield f"later files will also record the SHA-256 of {count_text(self.files_without_hash, 'file')}"
         if not self.options.kept:

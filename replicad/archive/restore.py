@@ -19,8 +19,7 @@ its last record.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from replicad.archive import parquet
@@ -40,7 +39,8 @@ from replicad.errors import (
 )
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Batch
-from replicad.log.body import encode_records, leaf_hashes_of
+from replicad.log.body import leaf_hashes_of
+from replicad.log.erasure import Orders, apply_orders, erased_leaves
 from replicad.log.keyring import NoKeyring
 from replicad.log.policy import OUTDATED
 from replicad.log.state import Membership
@@ -235,8 +235,27 @@ def _unusable_error(archive: Archive, name: FileName, consequence: str) -> Excep
 # --- write ------------------------------------------------------------------------------------------------------------
 
 
+def orders_to_apply(reader: ArchiveReader, archive: Archive, history: History, warn: Callable[[str], None]) -> Orders:
+    """Return the orders of all verified histories, plus those of ``history`` even if the user accepted it unproved."""
+    own = {erasure.order for file, stop, _ in history.links for erasure in file.audit.erasures if erasure.offset < stop}
+    orders = Orders({*own, *archive.proofs.orders, *reader.orders(reader.options.cluster, warn)})
+    if any(offset in range(history.begin, history.size) for order in set(orders) - own for offset in order.offsets):
+        warn(
+            "erasure orders from outside the restored records are applied too; `replicad-cli verify` will report the "
+            "records that they erase, and each node needs the current erasures_file to restore this backup"
+        )
+    return orders
+
+
 def write_backup(
-    target: Target, archive: Archive, history: History, out: Path, *, keys: BatchKeys, progress: Progress
+    target: Target,
+    archive: Archive,
+    history: History,
+    out: Path,
+    *,
+    keys: BatchKeys,
+    orders: Orders,
+    progress: Progress,
 ) -> None:
     """Write the history's retained records to a new backup file. Raises VerificationError or StorageError."""
     links = [link for link in history.links if link.stop > history.begin]
@@ -246,12 +265,13 @@ def write_backup(
         # The tree of records below the start offset. Any that are in the first file are appended in the loop.
         dropped = tree_from_edge(first.name.first, parquet.FileReader(content, first.name).footer.edge)
     with new_backup(out, cluster=last.name.cluster, node="archive", note=last.consistency.text) as store:
-        copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring())  # `keys` checks the signatures
+        # `keys` checks the signatures, and _batches() the erased records.
+        copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring().accepting_erased())
         last_signer = ""
         for link in links:
             proved_size = archive.proofs.size(link.file)
             try:
-                for archived in _batches(target, link):
+                for archived in _batches(target, link, orders, begin=history.begin):
                     if archived.first_offset < history.begin:
                         dropped.append(leaf_hashes_of(archived))
                         continue
@@ -281,9 +301,14 @@ def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:
     return Base(retain, dropped.edge())
 
 
-def _batches(target: Target, link: ChainLink) -> Iterator[Batch]:
-    """Yield the file's batches that belong to the history, including their bodies."""
+def _batches(target: Target, link: ChainLink, orders: Orders, *, begin: int) -> Iterator[Batch]:
+    """Yield the file's batches that belong to the history, with the orders applied. Raises VerificationError."""
     with target.open(link.file.name.path, link.file.version) as content:
-        for head, records, _ in parquet.FileReader(content, link.file.name).batches():
-            if head.end <= link.stop:
-                yield replace(head, body=encode_records(records))
+        for batch in parquet.FileReader(content, link.file.name).batches():
+            if batch.head.end > link.stop:
+                continue
+            for leaf in erased_leaves(batch.records):
+                if leaf.offset >= begin and not orders.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
+                    text = f"the record at offset {leaf.offset} was erased, but no verified erasure record covers it"
+                    raise VerificationError("erasure", text)
+            yield apply_orders(batch.as_append(with_body=True), orders).batch

@@ -148,6 +148,20 @@ class S3Bucket:
             path, content, ObjectLockMode=retention["Mode"], ObjectLockRetainUntilDate=retention["RetainUntilDate"]
         )
 
+    def replace(self, stored: StoredFile, content: BinaryIO) -> bool:
+        """Upload a new version that is locked until the same date as the current one. No version is deleted."""
+        head = self._call("head_object", stored.path, tolerated=("404",))
+        if head is None:
+            return False
+        _size, _, etag = stored.stamp.partition("-")
+        options = {"Body": content, "IfMatch": f'"{etag}"'}
+        locked_until = head.get("ObjectLockRetainUntilDate")
+        if locked_until and locked_until > datetime.now(UTC):
+            options |= {"ObjectLockMode": head["ObjectLockMode"], "ObjectLockRetainUntilDate": locked_until}
+        content.seek(0)
+        lost_race = ("PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey")
+        return self._call("put_object", stored.path, tolerated=lost_race, **options) is not None
+
     def protect(self, path: str) -> datetime | None:
         """Lock a file if it is not already locked. Return the lock's expiry, or None if locking is disabled."""
         if self._lock_s is None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from contextlib import closing
+from pathlib import Path
 from random import Random
 
 from replicad.admin.console import Console
@@ -15,9 +16,11 @@ from replicad.client import Client, Consumer
 from replicad.client.retry import may_retry
 from replicad.client.streams import require_all_streams
 from replicad.config.units import period_text
-from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
+from replicad.errors import ConfigError, OffsetExpired, PeerError, ServiceError, TargetError
+from replicad.log.erasure import NO_ORDERS, Orders
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import Notifier
+from replicad.security import erasures_file
 from replicad.wire.output.text import escape_text
 
 POLL_S = 10.0  # consumer polling interval
@@ -37,6 +40,7 @@ class ArchiveService:
         consumer: The name of the archiver's consumer.
         once: Whether to return after archiving the records that exist at startup.
         every_s: How long a record may be pending before a file is written.
+        erasures: The order file, if any. It is reread whenever it changes.
         retry_s: The initial retry delay.
     """
 
@@ -49,6 +53,7 @@ class ArchiveService:
         consumer: str,
         once: bool,
         every_s: float,
+        erasures: Path | None = None,
         retry_s: float = RETRY_S,
     ) -> None:
         self._client = client
@@ -58,6 +63,7 @@ class ArchiveService:
         self._schedule = _Schedule(every_s=0 if once else every_s)
         self._printer = _Printer(target, output)
         self._archiver = Archiver(client, target, consumer, self._printer)
+        self._order_file = _OrderFile(erasures, self._printer) if erasures else None
         self._notifier = Notifier()
         self._is_prepared = False
 
@@ -94,7 +100,8 @@ class ArchiveService:
         try:
             if not self._is_prepared:
                 self._prepare(consumer)
-            if self._schedule.is_round_due(consumer):
+            has_new_orders = self._archiver.update_orders(self._order_file.read() if self._order_file else NO_ORDERS)
+            if has_new_orders or self._schedule.is_round_due(consumer):
                 self._printer.offsets = range(consumer.position, consumer.commit_size)
                 consumer = self._archiver.run_round(self._schedule.is_file_due)
                 self._schedule.round_ended(consumer)
@@ -118,6 +125,33 @@ class ArchiveService:
                 "is due; to raise the threshold, run "
                 f"`replicad-cli consumers reset {consumer.name} --warn-after {period_text(3 * every_s)}`"
             )
+
+
+class _OrderFile:
+    """The archiver's erasure orders. An invalid file raises ConfigError at startup, but never stops archiving later."""
+
+    def __init__(self, path: Path, printer: _Printer) -> None:
+        self._path = path
+        self._printer = printer
+        self._loaded = self._fingerprint()
+        self._orders = erasures_file.load(path)
+
+    def read(self) -> Orders:
+        """Return the orders from the last valid version of the file."""
+        if (fingerprint := self._fingerprint()) != self._loaded:
+            self._loaded = fingerprint
+            try:
+                self._orders = erasures_file.load(self._path)
+            except ConfigError as error:
+                self._printer.warn(f"{error}; the previous orders remain in effect")
+        return self._orders
+
+    def _fingerprint(self) -> tuple[int, ...]:
+        try:
+            status = self._path.stat()
+        except OSError:
+            return ()
+        return status.st_ino, status.st_size, status.st_ctime_ns
 
 
 class _Schedule:

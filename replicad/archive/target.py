@@ -1,4 +1,4 @@
-"""The archive storage interface and its local directory implementation. Files are never replaced or destroyed."""
+"""The archive storage interface and its local directory implementation. Only erasure ever replaces a file."""
 
 from __future__ import annotations
 
@@ -56,6 +56,9 @@ class Target(Protocol):
 
     def create(self, path: str, content: BinaryIO) -> bool:
         """Store a file atomically. Return False if it already exists."""
+
+    def replace(self, stored: StoredFile, content: BinaryIO) -> bool:
+        """Replace a file atomically and durably. Return False if it has changed since it was listed."""
 
     def protect(self, path: str) -> datetime | None:
         """Ensure that a file is stored durably, even if another process created it.
@@ -161,22 +164,43 @@ class Directory:
     def create(self, path: str, content: BinaryIO) -> bool:
         """Write a temporary file and hard-link it into place. Unlike renaming, linking fails if the name exists."""
         final = self._root / path
-        draft = self._root / Path(path).parts[0] / f".{secrets.token_hex(8)}{DRAFT}"
         with _as_target_error(final):
             _make_directory(final.parent)
-            try:
-                with open(draft, "xb", opener=_create_read_only) as file:
-                    fcntl.flock(file, fcntl.LOCK_EX)  # stops another archiver's prepare() from deleting the draft
-                    content.seek(0)
-                    shutil.copyfileobj(content, file)
-                    file.flush()
-                    os.fsync(file.fileno())
+            with self._draft(path, content) as draft:
+                try:
                     os.link(draft, final)
-            except FileExistsError:
-                return False
-            finally:
-                draft.unlink(missing_ok=True)
+                except FileExistsError:
+                    return False
         return True
+
+    def replace(self, stored: StoredFile, content: BinaryIO) -> bool:
+        final = self._root / stored.path
+        with _as_target_error(final), self._draft(stored.path, content) as draft:
+            directory = os.open(final.parent, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                fcntl.flock(directory, fcntl.LOCK_EX)  # keeps other archivers out between the check and the rename
+                if _fingerprint_of(final) != stored.stamp:
+                    return False
+                draft.replace(final)
+                os.fsync(directory)
+            finally:
+                os.close(directory)
+        return True
+
+    @contextmanager
+    def _draft(self, path: str, content: BinaryIO) -> Iterator[Path]:
+        """Yield a hidden, synced copy of ``content`` on the same file system as ``path``."""
+        draft = self._root / Path(path).parts[0] / f".{secrets.token_hex(8)}{DRAFT}"
+        try:
+            with open(draft, "xb", opener=_create_read_only) as file:
+                fcntl.flock(file, fcntl.LOCK_EX)  # stops another archiver's prepare() from deleting the draft
+                content.seek(0)
+                shutil.copyfileobj(content, file)
+                file.flush()
+                os.fsync(file.fileno())
+                yield draft
+        finally:
+            draft.unlink(missing_ok=True)
 
     def protect(self, path: str) -> None:
         with self.open(path) as file:

@@ -14,14 +14,16 @@ from typing import NamedTuple
 
 from replicad.archive.layout import FileName, directory_of
 from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point
-from replicad.errors import ColdFileError, VerificationError
+from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
+from replicad.log.erasure import Orders
 from replicad.log.keyring import Keyring
 from replicad.log.policy import OUTDATED, PolicyFor
 
 # These two `check` values mean that a file could not be checked, not that it was modified.
 COLD = "cold"  # must be retrieved from cold storage first
 UNREADABLE = "unreadable"
+UNERASED = "unerased"  # the file is authentic, but an erasure order has not been applied to it
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,24 +59,42 @@ class ArchiveProblem(NamedTuple):
     text: str
 
 
+class Remnant(NamedTuple):
+    """A copy of an archive file that contains content covered by an order, or is unreadable and may contain it."""
+
+    name: FileName
+    path: str
+    version: str
+    offset: int  # the first such record
+    is_current: bool  # queries read this copy
+
+
 class ArchiveVerification(NamedTuple):
     """The result of a verification."""
 
     listing: Listing
     archives: Mapping[str, Archive]  # by cluster
     problems: list[ArchiveProblem]
+    remnants: Sequence[Remnant]
 
 
-def check_archives(listing: Listing, archives: Mapping[str, Archive], options: VerifyOptions) -> ArchiveVerification:
+def check_archives(
+    listing: Listing, archives: Mapping[str, Archive], remnants: Sequence[Remnant], options: VerifyOptions
+) -> ArchiveVerification:
     """Run all checks and return the report."""
     unknown = "file is not part of the archive but is visible to queries"
     problems = [ArchiveProblem("unknown", path, unknown) for path in listing.unknown]
     problems += _missing_logs(archives.values(), options)
     for archive in archives.values():
         problems += file_problems(archive, options)
+        problems += _blanked(archive)
+    for remnant in remnants:
+        if remnant.is_current:
+            text = f"queries still return the content of offset {remnant.offset}, which an erasure order covers"
+            problems.append(ArchiveProblem(UNERASED, remnant.path, text))
     for name, checkpoint in options.kept.items():
         problems += _against_checkpoint(archives.get(cluster_of(checkpoint.origin)), name, checkpoint)
-    return ArchiveVerification(listing, archives, problems)
+    return ArchiveVerification(listing, archives, problems, remnants)
 
 
 def file_problems(archive: Archive, options: VerifyOptions) -> list[ArchiveProblem]:
@@ -144,10 +164,36 @@ def _hidden_versions(archive: Archive) -> Iterator[ArchiveProblem]:
         remedy = f"copy version {file.version} over it"
         if entry.stored.current is None:
             yield ArchiveProblem("version", file.name.path, f"file was deleted, so queries miss its records; {remedy}")
-        elif not any(version.is_current and version.sha256 == file.sha256 for version in entry.files):
+        elif not any(version.is_current and _is_equivalent(archive, version, file) for version in entry.files):
             yield ArchiveProblem(
                 "version", file.name.path, f"file was overwritten, so queries return different records; {remedy}"
             )
+
+
+def _is_equivalent(archive: Archive, version: ArchiveFile, best: ArchiveFile) -> bool:
+    """Return whether two versions differ at most by a missing erasure, which is reported separately."""
+    if version.sha256 == best.sha256:
+        return True
+    is_authentic = archive.proofs.has_verified_bytes(version) and version not in archive.proofs.blanked
+    return is_authentic and version.end == best.end and version.audit.erased_records < best.audit.erased_records
+
+
+def _blanked(archive: Archive) -> Iterator[ArchiveProblem]:
+    """Check that a verified erasure record covers every erased record."""
+    # If the erasure record may merely be unreadable or signed with retired keys, this is no evidence of tampering.
+    unreadable = [entry for entry in archive.unusable if isinstance(entry.error, UnreadableFileError)]
+    outdated = [erasure.order for file in archive.files if file.has_retired_signers for erasure in file.audit.erasures]
+    plausible = Orders({*archive.proofs.orders, *outdated})
+    for file in archive.files:
+        if (offset := archive.proofs.blanked.get(file)) is None:
+            continue
+        text = f"the record at offset {offset} was erased, but no verified erasure record covers it"
+        if file.audit.uncovered(plausible) is None:
+            yield ArchiveProblem(OUTDATED, file.name.path, text)
+        elif any(entry.name.first > offset for entry in unreadable):
+            yield ArchiveProblem(UNREADABLE, file.name.path, f"{text}; it may be in a file that cannot be read")
+        else:
+            yield ArchiveProblem("erasure", file.name.path, text)
 
 
 def _changed_bytes(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:

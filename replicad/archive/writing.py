@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from io import BytesIO
 from typing import BinaryIO
 
 from replicad.archive import parquet
@@ -13,7 +14,10 @@ from replicad.archive.manifest import ManifestEntry
 from replicad.archive.target import Target, find, scratch_file, sha256_of
 from replicad.client import Client, archiving
 from replicad.errors import PeerError, TargetError, UnreadableFileError, VerificationError
-from replicad.log.batch import Batch, signed_bytes
+from replicad.log.batch import Append, Batch, signed_bytes
+from replicad.log.body import decode_records
+from replicad.log.check import check_records
+from replicad.log.erasure import ERASURE_PREFIX, Orders, apply_orders
 
 FILE_GROUPS = 8  # maximum row groups per file
 FILE_RECORDS = FILE_GROUPS * parquet.GROUP_RECORDS
@@ -35,7 +39,7 @@ def batches_of(client: Client, start: int, stop: int, prefetched: Sequence[Batch
 
 
 def write_file(
-    client: Client, target: Target, directory: str, offsets: range, progress: Callable[[int], None]
+    client: Client, target: Target, directory: str, offsets: range, *, orders: Orders, progress: Callable[[int], None]
 ) -> ManifestEntry | None:
     """Write the records in the range ``offsets`` to one archive file, then read the file back to verify it.
 
@@ -51,13 +55,15 @@ def write_file(
             for batch in batches_of(client, offsets.start, offsets.stop, prefetched):
                 if writer.groups >= FILE_GROUPS or day_of(batch.time_ms) != name.day:
                     break
-                writer.add(batch)
+                writer.add(_erased(batch, orders))
                 heads.update(_head_and_signature(batch))
                 last = batch
                 progress(batch.end)
             writer.finish(Footer(name.first, last.root, edge, archiving.consistency(client, last.end)))
         _check_draft(draft, name, heads.digest())  # check before storing, because a locked file cannot be removed
         sha256 = sha256_of(draft)
+        if parquet.FileReader(draft, name).has_id_prefix(ERASURE_PREFIX):
+            target.create(name.marker_path, BytesIO())
         if not target.create(name.path, draft):
             return None
     stored = find(target, name.path)  # list before reading, so that the fingerprint cannot reflect a later change
@@ -70,6 +76,28 @@ def write_file(
     raise TargetError(
         f"the data read back from {target}/{name.path} does not match what was written; check the storage backend"
     )
+
+
+def _erased(batch: Batch, orders: Orders) -> Batch:
+    """Apply the orders to a batch, because the node that sent it may not have done so yet. Raises PeerError."""
+    if not orders.affecting(range(batch.first_offset, batch.end)).length:
+        return batch
+    records = decode_records(batch.body)
+    return apply_orders(Append(batch, check_records(batch, records), (), records), orders).batch
+
+
+def write_erased(reader: parquet.FileReader, name: FileName, orders: Orders, draft: BinaryIO) -> None:
+    """Copy a file to ``draft`` without the covered content, keeping its signatures and checkpoint.
+
+    Raises VerificationError if the original is corrupt, or PeerError if the copy does not match it.
+    """
+    heads = hashlib.sha256()
+    with closing(parquet.FileWriter(draft, name.cluster)) as writer:
+        for batch in reader.batches():
+            writer.add(apply_orders(batch.as_append(with_body=True), orders).batch)
+            heads.update(_head_and_signature(batch.head))
+        writer.finish(reader.footer)
+    _check_draft(draft, name, heads.digest())
 
 
 def _head_and_signature(batch: Batch) -> bytes:

@@ -22,7 +22,7 @@ T = TypeVar("T")
 _FIELDS = """\
 JSON fields: name, position, lag, lag_ms, warn_after_ms, owner, note,
   version, action, origin, commit_size, released, release_age_ms, fault,
-  plain, given_up, begin, expired, limited."""
+  plain, given_up, begin, expired, limited, erasures_finished."""
 _PLACE = "start|end|OFFSET|TIME"
 
 

@@ -55,19 +55,26 @@ def consistency(client: Client, old_size: int) -> Consistency:
 
 
 def commit_archive(
-    client: Client, consumer: Consumer, position: int, *, note: str, released: int | None = None, fault: str = ""
+    client: Client,
+    consumer: Consumer,
+    position: int,
+    *,
+    note: str,
+    released: int | None = None,
+    fault: str = "",
+    erasures_finished: int | None = None,
 ) -> Consumer:
     """Update the archiver's consumer position and return the consumer's new state.
 
-    Unlike :meth:`Client.commit_consumer`, this can move the position backwards. See :class:`Consumer` for ``released``
-    and ``fault``.
+    Unlike :meth:`Client.commit_consumer`, this can move the position backwards. See :class:`Consumer` for ``released``,
+    ``fault`` and ``erasures_finished``.
     """
     request = pb.CommitConsumerRequest(
         name=consumer.name,
         version=consumer.version,
         position=position,
         note=note,
-        archive=pb.ArchiveReport(released=released, fault=fault),
+        archive=pb.ArchiveReport(released=released, fault=fault, erasures_finished=erasures_finished),
     )
     [changed] = run_with_nodes(client, lambda nodes: consumers.send_request(nodes, request))
     return changed

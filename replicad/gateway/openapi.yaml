@@ -852,6 +852,7 @@ components:
         release_age_ms: {type: integer, description: The age of the deletion approval.}
         fault: {type: string, description: An archive fault that the archiver cannot repair.}
         plain: {type: boolean, description: "True if the consumer is not an archiver, so retention follows its position without deletion approval."}
+        erasures_finished: {type: integer, description: The number of erasure orders that the archiver has applied.}
         given_up: {type: integer, description: Retention may delete records below this offset without waiting for this consumer.}
         limited: {type: boolean, description: True if a stream-limited token has committed. Retention does not follow the position until an admin resets it.}
         begin: {type: integer, description: The oldest offset that all nodes retain.}

@@ -27,7 +27,15 @@ REMOVE = "remove"
 
 #: Payload fields and their types.
 _REQUIRED = {"action": str, "origin": str, "position": int, "owner": str, "warn_after_ms": int, "note": str}
-_OPTIONAL = {"released": int, "released_ms": int, "fault": str, "plain": bool, "given_up": int, "limited": bool}
+_OPTIONAL = {
+    "released": int,
+    "released_ms": int,
+    "fault": str,
+    "plain": bool,
+    "given_up": int,
+    "limited": bool,
+    "erasures_finished": int,
+}
 
 
 class Position(NamedTuple):
@@ -47,6 +55,7 @@ class Position(NamedTuple):
     plain: bool = False  # not an archiver, so retention follows `position` without deletion approval
     given_up: int = 0  # retention may delete records below this offset without waiting for the consumer
     limited: bool = False  # a stream-limited token advanced `position` past records that it cannot read
+    erasures_finished: int = 0  # the number of erasure orders that the archiver has applied
 
     def moved(self, action: str, position: int, *, origin: str, note: str = "") -> Position:
         """Return a copy of the consumer's state with a new position.

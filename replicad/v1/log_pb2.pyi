@@ -499,7 +499,7 @@ class PolicyResponse(_message.Message):
     def __init__(self, policy: _Optional[str] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("name", "position", "owner", "note", "version", "lag", "lag_ms", "warn_after_ms", "action", "origin", "commit_size", "released", "release_age_ms", "fault", "plain", "given_up", "begin", "expired", "limited")
+    __slots__ = ("name", "position", "owner", "note", "version", "lag", "lag_ms", "warn_after_ms", "action", "origin", "commit_size", "released", "release_age_ms", "fault", "plain", "given_up", "begin", "expired", "limited", "erasures_finished")
     NAME_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -519,6 +519,7 @@ class Consumer(_message.Message):
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
     LIMITED_FIELD_NUMBER: _ClassVar[int]
+    ERASURES_FINISHED_FIELD_NUMBER: _ClassVar[int]
     name: str
     position: int
     owner: str
@@ -538,7 +539,8 @@ class Consumer(_message.Message):
     begin: int
     expired: int
     limited: bool
-    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: _Optional[bool] = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ..., limited: _Optional[bool] = ...) -> None: ...
+    erasures_finished: int
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: _Optional[bool] = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ..., limited: _Optional[bool] = ..., erasures_finished: _Optional[int] = ...) -> None: ...
 
 class Place(_message.Message):
     __slots__ = ("start", "end", "offset", "time")
@@ -635,12 +637,14 @@ class CommitConsumerRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., version: _Optional[str] = ..., note: _Optional[str] = ..., archive: _Optional[_Union[ArchiveReport, _Mapping]] = ...) -> None: ...
 
 class ArchiveReport(_message.Message):
-    __slots__ = ("released", "fault")
+    __slots__ = ("released", "fault", "erasures_finished")
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     FAULT_FIELD_NUMBER: _ClassVar[int]
+    ERASURES_FINISHED_FIELD_NUMBER: _ClassVar[int]
     released: int
     fault: str
-    def __init__(self, released: _Optional[int] = ..., fault: _Optional[str] = ...) -> None: ...
+    erasures_finished: int
+    def __init__(self, released: _Optional[int] = ..., fault: _Optional[str] = ..., erasures_finished: _Optional[int] = ...) -> None: ...
 
 class CommitConsumerResponse(_message.Message):
     __slots__ = ("consumer",)

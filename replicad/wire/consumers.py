@@ -48,6 +48,7 @@ class Consumer(NamedTuple):
         expired: The offset below which records have expired and are not held back by another consumer's position.
         limited: Whether a position was committed with a stream-limited token. If so, the position does not allow
             retention to delete records until an admin resets the consumer.
+        erasures_finished: The number of erasure orders that the archiver has applied to all current archive files.
     """
 
     name: str
@@ -69,6 +70,7 @@ class Consumer(NamedTuple):
     begin: int = 0
     expired: int = 0
     limited: bool = False
+    erasures_finished: int = 0
 
     @property
     def is_late(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import shutil
@@ -25,22 +26,25 @@ from replicad.archive.keys import BatchKeys
 from replicad.archive.layout import FileName, Footer, day_of, directory_of, name_of
 from replicad.archive.manifest import ManifestEntry
 from replicad.archive.reading import ArchiveReader
-from replicad.archive.restore import history_to_restore, write_backup
+from replicad.archive.restore import history_to_restore, orders_to_apply, write_backup
 from replicad.archive.target import Directory, StoredFile, Target, sha256_of
 from replicad.archive.verify import VerifyOptions
+from replicad.archive.writing import write_erased
 from replicad.client import Client, NewMessage
 from replicad.dev import DevCluster
 from replicad.errors import ColdFileError
 from replicad.log.body import decode_records, encode_records
 from replicad.log.checkpoint import Checkpoint, Consistency, cosigner_key, origin_of
+from replicad.log.erasure import NO_ORDERS, Orders, make_order, parse_orders
 from replicad.log.policy import parse_policy, policy_text
 from replicad.log.position import COMMIT, Position
 from replicad.log.tree import Hashes, consistency_proof, edge_of, leaf_hashes, root_at, subtree_root
 from tests.support.builders import CLUSTER, NODES, LogBuilder, signer
 from tests.support.commandline import CommandLine
+from tests.support.nodes import edit_config, reload
 from tests.support.programs import ROOT
 from tests.support.results import all_posted
-from tests.support.waiting import PATIENCE_S
+from tests.support.waiting import PATIENCE_S, eventually_true
 
 ORIGIN = origin_of(CLUSTER, 1, "a" * 16)
 VOTERS = NODES[:3]
@@ -131,7 +135,8 @@ def restore(root: Path, out: Path, options: VerifyOptions, *, log: str | None = 
     reader = ArchiveReader(Directory(root), replace(options, cluster=CLUSTER))
     archive, history = history_to_restore(reader, log=log, unproved=unproved)
     keys = BatchKeys(CLUSTER, [signer(node).verifier for node in NODES])
-    write_backup(reader.target, archive, history, out, keys=keys, progress=print)
+    orders = orders_to_apply(reader, archive, history, print)
+    write_backup(reader.target, archive, history, out, keys=keys, orders=orders, progress=print)
 
 
 def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
@@ -178,11 +183,12 @@ def archive_program(cluster: DevCluster | None, cwd: Path, env: Mapping[str, str
 class ArchiverRound:
     """Runs one round of a new archiver in this process and collects its reports."""
 
-    def __init__(self, client: Client, target: Target) -> None:
+    def __init__(self, client: Client, target: Target, orders: Orders = NO_ORDERS) -> None:
         self.are_new = list[bool]()  # one entry per recorded file
         self.warnings = ""
         archiver = Archiver(client, target, "archive", self)
         archiver.prepare()
+        archiver.update_orders(orders)
         archiver.run_round(lambda consumer: bool(consumer.lag))
 
     def progress(self, offset: int) -> None:
@@ -207,6 +213,45 @@ def offsets_in(directory: Path) -> list[int]:
         table = pq.ParquetFile(file).read(["log_offset"])
         offsets += table["log_offset"].to_pylist()
     return sorted(offsets)
+
+
+def unpacked(directory: Path) -> bytes:
+    """Return the salts, headers and payloads in every Parquet file under ``directory``, whatever its name."""
+    values = []
+    for file in directory.rglob("*"):
+        if file.is_file() and file.read_bytes().startswith(b"PAR1"):
+            for row in pq.ParquetFile(file).read(["salt", "headers", "text", "data"]).to_pylist():
+                values += [row["salt"], repr(row).encode()]
+    return b"".join(values)
+
+
+def erase_on_nodes(cluster: DevCluster, client: Client, file: Path, offset: int) -> Orders:
+    """Append an order to ``file``, wait until the nodes have erased the record, and return all orders."""
+    record = next(iter(client.list(offset, before_offset=offset + 1, level="linearizable")))
+    file.touch(0o600)
+    with file.open("ab") as lines:
+        lines.write(make_order([(offset, record.time_ms)], by="anna", reason="request 17").line + b"\n")
+    orders = parse_orders(file.read_bytes())
+    for node in cluster.nodes:
+        edit_config(node, erasures_file=str(file))
+        asyncio.run(reload(cluster, node.name))
+    eventually_true(
+        lambda: all(client.status(node.address).erasures_finished == len(orders) for node in cluster.nodes),
+        what="the nodes have erased the record",
+    )
+    return orders
+
+
+def blank(root: Path, file: Path, offset: int) -> None:
+    """Erase a record as an attacker would: exactly like the archiver, but with no order, and even a system record."""
+    name = name_of(str(file.relative_to(root)))
+    assert name
+    reader = parquet.FileReader(BytesIO(file.read_bytes()), name)
+    orders = Orders([make_order([(offset, batch.head.time_ms) for batch in reader.batches()], by="x", reason="x")])
+    file.unlink()
+    with file.open("w+b") as content, pytest.MonkeyPatch.context() as patch:
+        patch.setattr("replicad.log.erasure.is_erasable", lambda _: True)
+        write_erased(reader, name, orders, content)
 
 
 def restore_all_nodes(cluster: DevCluster, backup: Path, *options: str) -> None:

@@ -351,6 +351,7 @@ _CHECKS = (
     _no_failover,
     _mixed_versions,
     retention.archive_broken,
+    retention.archive_erasure_pending,
     retention.consumer_expired,
     retention.archive_not_awaited,
     retention.consumer_late,

@@ -26,6 +26,20 @@ def archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:
     return None
 
 
+def archive_erasure_pending(master: Status, _: Sequence[Row]) -> Verdict | None:
+    """Warn if an archive may still contain records that were erased from the log."""
+    progress = [
+        f"consumer {consumer.name} has finished {consumer.erasures_finished} of {master.erasures}"
+        for consumer in master.consumers
+        if consumer.released is not None and consumer.erasures_finished < master.erasures
+    ]
+    if not progress:
+        return None
+    summary = f"Erasures are pending in the archive: {'; '.join(progress)}"
+    remedy = "give the current order file to `replicad-archive run --erasures FILE`, and check the archiver's log"
+    return Verdict(Condition.WARNING, Reason.ERASURE_PENDING.value, summary, remedy)
+
+
 def archive_not_awaited(master: Status, rows: Sequence[Row]) -> Verdict | None:
     """Warn if the cluster has an archiver but retention.wait_for is unset on any node.
 

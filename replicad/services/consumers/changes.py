@@ -30,6 +30,7 @@ from replicad.errors import (
     NotFound,
     OffsetExpired,
 )
+from replicad.log.limits import MAX_INT64
 from replicad.log.position import ADD, CHANGE, COMMIT, NOTE_CHARS, REMOVE, RESET, Position
 from replicad.node.runtime import origin_at
 from replicad.security.roles import outside_of_streams
@@ -248,6 +249,10 @@ def _with_report(state: Position, report: pb.ArchiveReport, *, expired_size: int
     state = state._replace(plain=False, fault=_checked_text("fault", report.fault))
     if state.released is None:  # any number, even 0, permanently marks the consumer as an archiver's
         state = state._replace(released=0)
+    if report.HasField("erasures_finished"):
+        if report.erasures_finished > MAX_INT64:
+            raise BadRequest(f"erasures_finished ({report.erasures_finished}) must not exceed {MAX_INT64}")
+        state = state._replace(erasures_finished=report.erasures_finished)
     if not report.HasField("released"):
         return state
     if report.released > state.position:

@@ -207,6 +207,7 @@ class ConsumerService(Service):
             # If a clock error dated the approval in the future, it must not be treated as recent.
             release_age_ms=abs(now_ms() - state.released_ms) if state.released_ms else 0,
             fault=state.fault,
+            erasures_finished=state.erasures_finished,
             plain=state.plain,
             given_up=state.given_up,
             limited=state.limited,
