@@ -4,7 +4,7 @@ Each auditor run:
 
 1. fetches the latest checkpoint, with a consistency proof against the saved checkpoint;
 2. records the time, the log size and any change in the start offset, which :mod:`replicad.admin.observations` uses to
-   detect early deletion;
+   detect early deletion, and the number of erasures;
 3. saves the new checkpoint.
 
 If step 1 or 2 detects a violation, the auditor keeps the saved checkpoint and writes the new one to a separate evidence
@@ -20,6 +20,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -42,6 +43,13 @@ from replicad.log.policy import Policy
 _MODE = 0o644  # checkpoints contain no secrets
 
 
+class Removals(NamedTuple):
+    """What the nodes report having removed from the log. Neither value is signed."""
+
+    begin: int  # the start offset
+    erasures: int  # the number of committed erasure orders
+
+
 class AuditedCluster(Protocol):
     """The cluster operations that the auditor needs. Both methods are blocking and may raise ServiceError."""
 
@@ -51,8 +59,8 @@ class AuditedCluster(Protocol):
         Raises VerificationError unless it satisfies the policy and is consistent with ``since``.
         """
 
-    def begin(self) -> int:
-        """Return the highest start offset among the reachable nodes."""
+    def removals(self) -> Removals:
+        """Return the highest start offset and erasure count among the reachable nodes."""
 
 
 class AuditAlarm(VerificationError):
@@ -190,15 +198,16 @@ class Auditor:
     def _add_observation(
         self, checkpoint: Checkpoint, requested_at_s: int, earlier: Observations | None
     ) -> Observations:
-        """Record the current log size and start offset, then save and return the updated observations.
+        """Record the current log size, start offset and erasure count, then save and return the updated observations.
 
         Raises AuditAlarm if records were deleted early.
         """
-        begin = self._cluster.begin()
+        begin, erasures = self._cluster.removals()
         if earlier is None:  # deletions before the first run cannot be checked
             earlier = Observations(begin)
         possible_drop = Drop(int(time.time()), begin)  # ignored unless the start offset has advanced
         observations = earlier.after(Observation(requested_at_s, checkpoint.size), possible_drop)
+        observations = replace(observations, erasures=max(erasures, earlier.erasures))
         if self._keep_s is not None:  # otherwise, deletions remain in the result for the caller to report
             if early := observations.early_drop(self._keep_s):
                 text = (

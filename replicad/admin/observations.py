@@ -51,6 +51,7 @@ class Observations:
     begin: int = 0
     sizes: tuple[Observation, ...] = ()
     drops: tuple[Drop, ...] = ()  # deletions that have not been accepted yet
+    erasures: int = 0  # the highest number of erasures that any node has ever reported
 
     def after(self, observation: Observation, drop: Drop) -> Observations:
         """Return a copy that includes the latest audit's ``observation``.
@@ -87,11 +88,12 @@ class Observations:
         Observations of log sizes below the new start offset are no longer needed and are discarded.
         """
         begin = self.last_begin
-        return Observations(begin, tuple(observation for observation in self.sizes if observation.size >= begin))
+        sizes = tuple(observation for observation in self.sizes if observation.size >= begin)
+        return replace(self, begin=begin, sizes=sizes, drops=())
 
     def encode(self) -> bytes:
         """Serialize the state in the format that :func:`observations_of` reads."""
-        fields = {"begin": self.begin, "sizes": self.sizes, "drops": self.drops}
+        fields = {"begin": self.begin, "sizes": self.sizes, "drops": self.drops, "erasures": self.erasures}
         return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
 
 
@@ -101,6 +103,7 @@ def observations_of(content: bytes) -> Observations:
         fields = json.loads(content)
         sizes = tuple(Observation(*map(int, pair)) for pair in fields["sizes"])
         drops = tuple(Drop(*map(int, pair)) for pair in fields["drops"])
-        return Observations(int(fields["begin"]), sizes, drops)
+        erasures = int(fields.get("erasures", 0))  # absent in files written by release 0.5
+        return Observations(int(fields["begin"]), sizes, drops, erasures)
     except (TypeError, KeyError, OverflowError, RecursionError) as exc:
         raise ValueError("missing or invalid fields") from exc

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.auditor import AuditAlarm, Auditor, AuditResult
+from replicad.admin.auditor import AuditAlarm, Auditor, AuditResult, Removals
 from replicad.admin.proof_files import read_policy
 from replicad.admin.status import fetch_statuses
 from replicad.cli.connect import DEFAULT_TIMEOUT, node_addresses, run_with_client
@@ -28,10 +28,11 @@ _STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after 
     epilog=epilog(
         """\
 JSON fields: origin, size, root, checkpoint. --state adds begin (the start
-  offset), old_size and old_begin (both null if nothing was compared).
+  offset), erasures, old_size and old_begin (both null if nothing was compared).
 Exit code 10: the log is inconsistent with the saved checkpoint, consistency
   cannot be verified, or records were deleted early; 14: the policy is
-  outdated; 15: records were deleted and --keep was not specified.""",
+  outdated; 15: records were deleted and --keep was not specified; 16: there
+  are more erasures than --erased accepts.""",
         """\
 Examples:
   # Print the latest checkpoint
@@ -58,6 +59,12 @@ Examples:
     metavar="PERIOD",
     help="With --state, how long the cluster must retain each record.  [default: REPLICAD_KEEP, else forever]",
 )
+@click.option(
+    "--erased",
+    type=click.IntRange(min=0),
+    metavar="N",
+    help="With --state, accept the first N erasures.  [default: REPLICAD_ERASED, else 0]",
+)
 @cosigners_option("Number of nodes that must cosign.  [default: as many as --policy requires, else a majority]")
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the cosignatures.")
 @common_options
@@ -68,6 +75,7 @@ def command(
     policy_file: Path | None,
     state: Path | None,
     keep_s: float | None,
+    erased: int | None,
     cosigners: int | None,
     timeout_s: float,
 ) -> None:
@@ -86,6 +94,10 @@ def command(
         raise click.UsageError("--keep requires --state and must be at least 1d (m means minutes, not months)")
     if keep_s is None and state is not None:
         keep_s = _keep_from_environment()
+    if erased is not None and state is None:
+        raise click.UsageError("--erased requires --state")
+    if erased is None and state is not None:
+        erased = _erased_from_environment()
     trusted = read_policy(policy_file) if policy_file else None
     cluster = _Cluster(session, trusted.text if trusted else None, cosigners=cosigners, timeout_s=timeout_s)
     output = Output(session)
@@ -93,7 +105,7 @@ def command(
         checkpoint = cluster.checkpoint(since=None)
         output.document(checkpoint.note, _fields(checkpoint))
     else:
-        _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s), output)
+        _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s), output, accepted_erasures=erased or 0)
 
 
 def _keep_from_environment() -> float | None:
@@ -108,6 +120,14 @@ def _keep_from_environment() -> float | None:
     if keep_s < DAY_S:
         raise click.UsageError("REPLICAD_KEEP must be at least 1d (m means minutes, not months)")
     return keep_s
+
+
+def _erased_from_environment() -> int:
+    """Return REPLICAD_ERASED, or 0 if it is unset. Raises click.UsageError if it is invalid."""
+    text = os.environ.get("REPLICAD_ERASED") or "0"
+    if not text.isdecimal():
+        raise click.UsageError(f"REPLICAD_ERASED must be a number of erasures, not {text!r}")
+    return int(text)
 
 
 class _Cluster:
@@ -131,21 +151,22 @@ class _Cluster:
 
         return run_with_client(self._session, fetch, timeout_s=self._timeout_s)
 
-    def begin(self) -> int:
-        """Return the highest start offset among the nodes that respond."""
+    def removals(self) -> Removals:
+        """Return the highest start offset and erasure count among the nodes that respond."""
 
-        async def fetch(client: AsyncClient) -> int:
+        async def fetch(client: AsyncClient) -> Removals:
             first = await client.status()  # at least one node must respond, so allow the full timeout
             responses = await fetch_statuses(client.status, node_addresses(self._session), within_s=_STRAGGLER_S)
-            return max(response.begin for response in (first, *responses.values()) if isinstance(response, Status))
+            statuses = [response for response in (first, *responses.values()) if isinstance(response, Status)]
+            return Removals(max(status.begin for status in statuses), max(status.erasures for status in statuses))
 
         return run_with_client(self._session, fetch, timeout_s=self._timeout_s)
 
 
-def _audit(auditor: Auditor, output: Output) -> None:
+def _audit(auditor: Auditor, output: Output, *, accepted_erasures: int) -> None:
     """Run the audit and print the result.
 
-    Raises Failure if the auditor raises an alarm, or if records were deleted and --keep was not specified.
+    Raises Failure if the auditor raises an alarm, or if records were deleted or erased without the user's consent.
     """
     try:
         result = auditor.check()
@@ -159,6 +180,7 @@ def _audit(auditor: Auditor, output: Output) -> None:
         )
         raise verification_failure(alarm, remedy=remedy) from alarm
     observations = result.observations
+    _check_erasures(observations.erasures, accepted=accepted_erasures)
     if observations.drops:
         raise Failure(
             f"offsets {observations.begin} to {observations.last_begin - 1} were deleted; the log was not rewritten",
@@ -170,10 +192,29 @@ def _audit(auditor: Auditor, output: Output) -> None:
     fields = {
         **_fields(result.checkpoint),
         "begin": observations.begin,
+        "erasures": observations.erasures,
         "old_size": result.old_size,
         "old_begin": result.old_begin,
     }
     output.show_completed(_result_text(result), fields)
+
+
+def _check_erasures(erasures: int, *, accepted: int) -> None:
+    """Raise Failure unless the user has accepted exactly the erasures that the auditor has seen."""
+    if erasures > accepted:
+        raise Failure(
+            f"record content was erased: the cluster has reported {count_text(erasures, 'erasure')}, and you have "
+            f"accepted {accepted}; the log was not rewritten",
+            exit_code=ExitCode.ERASED,
+            remedy=f"review the erasure orders with the cluster operator, then specify --erased {erasures}",
+            facts={"erasures": erasures},
+        )
+    if erasures < accepted:
+        raise Failure(
+            f"--erased {accepted} would hide future erasures, because the cluster has reported only {erasures}",
+            exit_code=ExitCode.USAGE,
+            remedy=f"specify --erased {erasures}; it counts erasure orders, not records",
+        )
 
 
 def _result_text(result: AuditResult) -> str:
@@ -184,6 +225,8 @@ def _result_text(result: AuditResult) -> str:
         text = f"consistent: the log has {records} and extends the saved checkpoint of size {result.old_size}"
     begin = result.observations.begin
     text += f"; start offset {begin}"
+    if result.observations.erasures:
+        text += f"; {count_text(result.observations.erasures, 'accepted erasure')}"
     if result.old_begin is not None and result.old_begin < begin:
         text += f"\ndeleted: offsets {result.old_begin} to {begin - 1}; no early deletion detected"
     return text

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from replicad.admin.auditor import AuditAlarm, Auditor
+from replicad.admin.auditor import AuditAlarm, Auditor, Removals
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.checkpoint import Checkpoint, Signature
 from replicad.log.parsing import malformed
@@ -22,6 +22,7 @@ class ScriptedCluster:
 
     def __init__(self, *answers: Checkpoint | Exception) -> None:
         self._answers = iter(answers)
+        self.erasures = 0
 
     def checkpoint(self, *, since: Checkpoint | None) -> Checkpoint:
         answer = next(self._answers)
@@ -29,8 +30,20 @@ class ScriptedCluster:
             raise answer
         return answer
 
-    def begin(self) -> int:
-        return 0
+    def removals(self) -> Removals:
+        return Removals(0, self.erasures)
+
+
+@pytest.mark.parametrize("keep_s", [None, 86400])
+def test_cluster_cannot_retract_an_erasure(tmp_path: Path, keep_s: int | None) -> None:
+    cluster = ScriptedCluster(*[CHECKPOINT] * 4)
+    auditor = Auditor(cluster, tmp_path / "state", UNUSED_POLICY, keep_s=keep_s)
+    auditor.state_file.write_bytes(CHECKPOINT.note.encode())
+    auditor.observations_file.write_text('{"begin":0,"sizes":[],"drops":[]}')  # as written by release 0.5
+
+    for reported, remembered in [(0, 0), (2, 2), (0, 2), (3, 3)]:
+        cluster.erasures = reported
+        assert auditor.check().observations.erasures == remembered
 
 
 @pytest.mark.parametrize(
