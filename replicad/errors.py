@@ -300,6 +300,7 @@ class ErrorVariant(StrEnum):
     SOURCE_EVENT_ID = "SOURCE_EVENT_ID"  # NotFound: the sender's event ID is only part of the stored record ID
     NOT_OWNER = "NOT_OWNER"  # Forbidden: the caller has the role, but the consumer belongs to another principal
     LIMITED = "LIMITED"  # Forbidden: the caller has the role, but is limited to other streams
+    OTHER_AUTHOR = "OTHER_AUTHOR"  # Erased: another principal wrote the erased record
     LOCKED_OUT = "LOCKED_OUT"  # RateLimited: the node blocked this address after too many failed authentications
     OLD_RELEASE = "OLD_RELEASE"  # the node or its master does not support the method or part of the request
     EVENT_TIME_DIFFERS = "EVENT_TIME_DIFFERS"  # Unavailable: the nodes have different search.event_time settings
@@ -409,6 +410,24 @@ class IdConflict(ServiceError):
     grpc_status = "ALREADY_EXISTS"
     applied = Applied.NO
     exit_code = ExitCode.CONFLICT
+
+
+class Erased(ServiceError):
+    """The ID belongs to the erased record at ``offset``, so the message was neither compared nor stored.
+
+    This is not an IdConflict, because code that resolves conflicts by choosing a new ID would undo the erasure.
+    """
+
+    code = 409
+    name = "ERASED"
+    grpc_status = "ALREADY_EXISTS"
+    applied = Applied.NO
+    exit_code = ExitCode.ERASED
+
+    @property
+    def is_own(self) -> bool:
+        """Whether the caller wrote the erased record."""
+        return self.variant != ErrorVariant.OTHER_AUTHOR
 
 
 class OffsetExpired(ServiceError):

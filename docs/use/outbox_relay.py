@@ -17,7 +17,7 @@ from datetime import UTC
 import psycopg
 from psycopg.rows import namedtuple_row
 
-from replicad.client import BadRequest, Client, IdConflict, NewMessage, Posted, RateLimited, TooLarge
+from replicad.client import BadRequest, Client, Erased, IdConflict, NewMessage, Posted, RateLimited, TooLarge
 
 POLL_INTERVAL_S = 0.5
 # The database's defaults were chosen for the application, so override those that the relay depends on.
@@ -53,7 +53,7 @@ def relay_batch(database: psycopg.Connection, client: Client) -> int:
                 row_id = next(row_ids)
                 if isinstance(result, Posted):
                     database.execute("DELETE FROM audit_outbox WHERE id = %s", [row_id])
-                elif isinstance(result, BadRequest | IdConflict | TooLarge) or result.variant == "LIMITED":
+                elif isinstance(result, BadRequest | Erased | IdConflict | TooLarge) or result.variant == "LIMITED":
                     error = f"{result.name}: {result}"
                     print(f"event {row_id} was rejected and remains in audit_outbox: {error}", file=sys.stderr)
                     database.execute("UPDATE audit_outbox SET error = %s WHERE id = %s", [error, row_id])

@@ -39,6 +39,41 @@ groups:
           summary: "{{ $labels.instance }} has committed records that are missing on the master of {{ $labels.job }}."
           description: Run `replicad-cli status` for instructions on choosing between the two logs. Do not delete any data directory.
 
+      - alert: ReplicadErasureDiffers
+        expr: replicad_problem{reason="erasure_differs"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The erasures_file on {{ $labels.instance }} does not match the erasure orders in the log.
+          description: Run `replicad-cli status`. Either the file is outdated and the node retains erased content, or an order was forged.
+
+      # The "erasures" label makes each erasure a new alert. The long range bridges restarts and monitoring outages, and
+      # the last line covers clusters without earlier samples.
+      - alert: ReplicadRecordsErased
+        expr: |
+          count_values by (job) ("erasures",
+            max by (job) (max_over_time(replicad_erasures[1h])) > (
+              max by (job) (max_over_time(replicad_erasures[1d] offset 1h))
+              or 0 * group by (job) (max_over_time(replicad_erasures[1h]))
+            )
+          )
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: Erasure {{ $labels.erasures }} removed record content from {{ $labels.job }}.
+          description: Run `replicad-cli list --include-system --header replicad:type=erasure` and confirm that the orders were authorized.
+
+      - alert: ReplicadErasurePending
+        expr: group by (job) (max_over_time(replicad_problem{reason="erasure_pending"}[5m]) == 1)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: An erasure in {{ $labels.job }} has not finished, so the content may still be readable.
+          description: Run `replicad-cli status` to see which node or archive it is waiting for.
+
       - alert: ReplicadNodeDown
         expr: up{job=~".*replicad.*", component!~"gateway|count"} == 0 and on (job) up{component!~"gateway|count"} == 1
         for: 5m
@@ -99,7 +134,9 @@ groups:
       # The range catches intermittent problems. The excluded problems have dedicated alerts.
       - alert: ReplicadNodeProblem
         expr: |
-          max_over_time(replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind"}[1m]) == 1
+          max_over_time(
+            replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_(differs|pending)"}[1m]
+          ) == 1
           unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)
           unless (
             max_over_time(replicad_problem{reason="not_callable"}[1m])

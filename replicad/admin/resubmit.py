@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from replicad.client import AsyncClient, Record
 from replicad.client.streams import require_all_streams
-from replicad.errors import IdConflict
+from replicad.errors import Erased, IdConflict
+from replicad.log.erasure import Orders
 from replicad.wire import rpcs
 
 CONCURRENT_POSTS = 512  # the client combines these into a few frames
@@ -22,6 +23,7 @@ class RepostResult(StrEnum):
     POSTED = "posted"
     PRESENT = "present"  # the log already contained this message
     CONFLICT = "conflict"  # the log contains this ID with different content
+    ERASED = "erased"  # skipped, because posting it could undo an erasure
 
 
 class Repost(NamedTuple):
@@ -36,6 +38,7 @@ async def repost_records(
     client: AsyncClient,
     records: Iterable[Record],
     *,
+    orders: Orders,
     write_concern: str,
     report: Callable[[Repost], None],
     confirm_dropped: Callable[[int], None] | None,
@@ -45,6 +48,7 @@ async def repost_records(
     Args:
         client: A client that is allowed to post to all streams.
         records: The records, ordered by original offset.
+        orders: The node's erasure orders. Records that they cover are skipped.
         write_concern: The write concern for each post.
         report: Called with each result, in record order.
         confirm_dropped: If the records' original offsets are below the log's start offset, this is called with the
@@ -65,7 +69,7 @@ async def repost_records(
         if group[0].offset < begin:
             confirm_dropped(begin)
     while group:
-        posts = [_repost(client, record, write_concern) for record in group]
+        posts = [_repost(client, record, orders, write_concern) for record in group]
         errors = []
         for response in await asyncio.gather(*posts, return_exceptions=True):
             if isinstance(response, BaseException):
@@ -77,9 +81,13 @@ async def repost_records(
         group = list(islice(remaining, CONCURRENT_POSTS))
 
 
-async def _repost(client: AsyncClient, record: Record, write_concern: str) -> Repost:
+async def _repost(client: AsyncClient, record: Record, orders: Orders, write_concern: str) -> Repost:
+    if record.erased or orders.covers(record.id, offset=record.offset, time_ms=record.time_ms):
+        return Repost(record, RepostResult.ERASED, None)
     try:
         posted = await client.repost(record, write_concern=write_concern)
+    except Erased as erased:
+        return Repost(record, RepostResult.ERASED, erased.offset)
     except IdConflict as conflict:
         return Repost(record, RepostResult.CONFLICT, conflict.offset)
     result = RepostResult.PRESENT if posted.duplicate else RepostResult.POSTED

@@ -20,6 +20,7 @@ import click
 from replicad.errors import (
     Applied,
     CommandRejected,
+    Erased,
     ErrorVariant,
     Forbidden,
     IdConflict,
@@ -243,6 +244,8 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
         )
     elif isinstance(error, OutcomeUnknown) or error.applied is Applied.UNKNOWN:
         failure.remedy = f"run `replicad-cli outcome {quoted}`, or post the same message again with {id_option}"
+    elif isinstance(error, Erased):
+        failure.remedy = "if this is a corrected message, use another --id; do not post the erased content again"
     elif isinstance(error, IdConflict):
         how_to_see = (
             ""

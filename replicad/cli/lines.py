@@ -29,7 +29,7 @@ from replicad.client import AsyncClient, Encryption
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.posting import LineCounts, LinePoster
 from replicad.client.lines.reading import UnreadableInput
-from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
+from replicad.errors import Applied, BadRequest, Erased, IdConflict, ServiceError, TooLarge
 from replicad.log.streams import stream_of
 from replicad.wire.output.text import count_text
 
@@ -148,7 +148,7 @@ class _DelayReporter:
             self._is_reported = False
 
 
-def _report_taken_ids(output: Output, conflicts: Sequence[IdConflict]) -> None:
+def _report_taken_ids(output: Output, conflicts: Sequence[IdConflict | Erased]) -> None:
     """Tell the user that some lines are being posted under new IDs because their original IDs are already in use."""
     first = conflicts[0]
     output.note(
@@ -200,6 +200,8 @@ def _with_progress(failure: Failure, poster: LinePoster, *, is_file: bool) -> Fa
     is_all_posted = failure.applied is Applied.YES and not poster.has_lines_in_flight
     resume = _how_to_resume(poster.ids, line, is_file=is_file)
     remedy = _remedy(failure, resume, is_half_done=may_have_posted and not is_all_posted)
+    if failure.name == Erased.name:
+        remedy = f"to skip the erased line, {_how_to_resume(poster.ids, line + 1, is_file=False)}"
     return replace(failure, message=message, remedy=remedy, facts=facts)
 
 

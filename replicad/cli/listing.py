@@ -38,7 +38,7 @@ The author is the name of the token or certificate that posted the message.
   IDs starting with replicad: mark internal records for master changes, audit
   events, consumer positions and retention.
 JSON fields: offset, epoch, time, id, stream, author, headers, committed,
-  encrypted, decrypted, payload (base64), text (only for a UTF-8 payload).
+  encrypted, decrypted, erased, payload (base64), text (only for UTF-8).
 Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext.
 With --fields, piped output contains only the values. A missing value is

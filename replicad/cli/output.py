@@ -163,9 +163,9 @@ class Output:
         """Format a record for a terminal, with the payload before the headers and ID."""
         author = escape_text(record.author)
         self._author_width = max(self._author_width, len(author))
-        short_line = summary(record) if summary else ""
+        short_line = summary(record) if summary and not record.erased else ""
         payload = short_line or payload_text(record)
-        if record.encrypted and not record.decrypted:
+        if record.erased or (record.encrypted and not record.decrypted):
             payload = self.style(payload, fg="yellow")
         elif record.is_system and not payload:  # release 0.1 started each epoch with an empty record
             payload = self.style(f"(epoch {record.epoch} begins)", dim=True)
@@ -175,7 +175,7 @@ class Output:
             self.style(f"{author:<{self._author_width}}", fg="green"),
             payload,
         ]
-        if record.headers and not short_line:
+        if record.headers and not short_line and not record.erased:
             parts.append(self.style(headers_text(record.headers), fg="blue"))
         if not record.committed:
             parts.append(self.style("(not committed yet)", fg="yellow"))
@@ -225,7 +225,9 @@ def record_text(record: Record) -> str:
 
 
 def payload_text(record: Record) -> str:
-    """Format the payload on one line, with a marker if it is still encrypted."""
+    """Format the payload on one line, with a marker if it is erased or still encrypted."""
+    if record.erased:
+        return "(erased)"
     text = escape_payload(record.payload)
     return f"{ENCRYPTED}{text}" if record.encrypted and not record.decrypted else text
 

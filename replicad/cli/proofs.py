@@ -14,6 +14,7 @@ import click
 from replicad.admin.proof_files import write_file
 from replicad.cli.options import FilePath, offset
 from replicad.cli.output import Output
+from replicad.errors import CommandRejected, ExitCode
 from replicad.log.voters import MAX_VOTERS
 from replicad.wire.records import Record
 
@@ -69,8 +70,17 @@ def chosen_record(message_id: str | None, at: int | None) -> str | int:
 
 
 def show_receipt(output: Output, text: str, record: Record, payload_out: Path | None, *, bare: bool) -> None:
-    """Print a receipt and save the payload if requested. Raises OSError."""
+    """Print a receipt and save the payload if requested. Raises OSError, or CommandRejected if it was erased."""
+    if record.erased:
+        if payload_out is not None:
+            raise CommandRejected(
+                f"cannot write {payload_out}: the record at offset {record.offset} was erased",
+                exit_code=ExitCode.ERASED,
+                remedy="omit --payload-out to get a bare receipt",
+            )
+        output.note("the record was erased, so this receipt is bare and proves neither the payload nor the headers")
     if payload_out is not None:
         write_file(payload_out, record.payload)
-    headers = None if bare else dict(record.headers)
-    output.document(text, {"id": record.id, "offset": record.offset, "headers": headers, "receipt": text})
+    headers = None if bare or record.erased else dict(record.headers)
+    fields = {"id": record.id, "offset": record.offset, "headers": headers, "erased": record.erased, "receipt": text}
+    output.document(text, fields)

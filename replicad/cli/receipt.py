@@ -19,7 +19,7 @@ from replicad.errors import NotFound
 @click.command(
     "receipt",
     epilog=epilog(
-        "JSON fields: id, offset, headers (null with --bare), receipt.",
+        "JSON fields: id, offset, headers (null if bare), erased, receipt.",
         """\
 Examples:
   # Save the receipt for a message

@@ -21,6 +21,7 @@ _Cells = list[tuple[str, ...]]  # one record's values, with one tuple per field
 
 _JOURNAL_FIELDS = ("__REALTIME_TIMESTAMP", "MESSAGE", "_HOSTNAME", "SYSLOG_IDENTIFIER", "_COMM", "_PID")
 _UNPARSED_HINT = "some records are unparsed, so values may be missing here; add @unparsed to --fields to identify them"
+_ERASED_HINT = "some records were erased, so their fields are empty; add @erased to --fields to identify them"
 _UNDATED_HINT = "@event_time shows the arrival time for undated records; add @undated to --fields to identify them"
 
 
@@ -62,7 +63,7 @@ class RecordPrinter:
         self._summary = None if full else journal_line
         self._columns = Columns(number_column=0)
         self._missing = list(fields)  # fields not seen in any record so far
-        self._flag_hints = {"@unparsed": _UNPARSED_HINT}  # hints not printed yet
+        self._flag_hints = {"@unparsed": _UNPARSED_HINT, "@erased": _ERASED_HINT}  # hints not printed yet
         if "@event_time" in fields:
             self._flag_hints["@undated"] = _UNDATED_HINT
         self._has_undated = False

@@ -13,6 +13,7 @@ from replicad.cli.output import Output, confirm
 from replicad.client import Record
 from replicad.config.model import Config
 from replicad.errors import ErrorVariant, ExitCode, ServiceError
+from replicad.security.erasures_file import with_orders
 from replicad.wire.output.text import count_text
 
 TIMEOUT_S = 30.0  # per message; long enough to ride out a failover
@@ -24,19 +25,24 @@ def post_again(
     """Repost each record under its original ID. Raises Failure if any post fails or conflicts."""
     output = Output(session)
     results = Counter[RepostResult]()
+    orders = with_orders(config).orders
     fill_from_config(session, config)
 
     def report(repost: Repost) -> None:
         record, result, offset = repost
         results[result] += 1
-        if session.json or result is RepostResult.CONFLICT:  # text output lists only conflicts
+        if session.json or result in (RepostResult.CONFLICT, RepostResult.ERASED):  # text output omits successes
             text = f"{record.id}: conflict: offset {offset} has the same ID with different content"
+            if result is RepostResult.ERASED:
+                text = f"{record.id}: skipped: the record with this ID was erased"
             output.show(text, {"id": record.id, "was_at": record.offset, "offset": offset, "result": result.value})
 
     async def work() -> None:
         prompt = None if is_confirmed else _confirm_deleted
         async with make_client(session, timeout_s=TIMEOUT_S) as client:
-            await repost_records(client, records, write_concern=write_concern, report=report, confirm_dropped=prompt)
+            await repost_records(
+                client, records, orders=orders, write_concern=write_concern, report=report, confirm_dropped=prompt
+            )
 
     try:
         run(work())
@@ -67,7 +73,8 @@ def _confirm_deleted(begin: int) -> None:
 
 
 def _summary(results: Counter[RepostResult]) -> str:
+    erased = f", {results[RepostResult.ERASED]} skipped as erased" if results[RepostResult.ERASED] else ""
     return (
         f"{results[RepostResult.POSTED]} posted, {results[RepostResult.PRESENT]} already in the log, "
-        f"{results[RepostResult.CONFLICT]} conflicts"
+        f"{results[RepostResult.CONFLICT]} conflicts{erased}"
     )

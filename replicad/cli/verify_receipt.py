@@ -17,7 +17,7 @@ from replicad.cli.options import FilePath, Session, epilog, header_option, outpu
 from replicad.cli.output import Output, OutputClosed, headers_text, payload_text
 from replicad.cli.proofs import policy_option
 from replicad.cli.tables import Columns, shortened, value_on_terminal
-from replicad.errors import VerificationError
+from replicad.errors import CommandRejected, ExitCode, VerificationError
 from replicad.log.checkpoint import MAX_TEXT_BYTES
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
@@ -37,8 +37,9 @@ _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every
 JSON fields: origin, offset, id, author, time, size, cosigners, nodes,
   payload_checked, headers_checked.
 For an evidence file, the records are printed as in `list`, followed by a
-  summary with the JSON fields origin, count, query and query_checked.
-Exit code 10: the file was rejected. The error names the failed check.""",
+  summary with the JSON fields origin, count, erased, query and query_checked.
+Exit code 10: the file was rejected. The error names the failed check.
+Exit code 16: some entries are marked as erased, so their content is absent.""",
         """\
 Examples:
   # Verify and show the records exported by `list --output evidence`
@@ -107,11 +108,11 @@ def _show_evidence(output: Output, evidence: Evidence) -> None:
         with suppress(OutputClosed):
             if not output.terminal:
                 output.records([record])
-            elif evidence.count == 1:
+            elif evidence.entries == 1:
                 output.lines(columns.lines([_TITLES, _row(record)]))
             else:
                 output.lines(columns.lines([_row(record)]))
-    if evidence.count == 0:  # anyone can write such a file, so it must not exit with 0
+    if evidence.entries == 0:  # anyone can write such a file, so it must not exit with 0
         raise VerificationError("count", "the file contains no records, so it proves nothing")
     lines = (
         f"verified: {count_text(evidence.count, 'record')} of {escape_text(evidence.origin)}",
@@ -119,12 +120,25 @@ def _show_evidence(output: Output, evidence: Evidence) -> None:
         f"query (NOT VERIFIED): {shortened(escape_text(evidence.query))}",
         "deliberate omissions cannot be detected, so other records may also match the query",
     )
-    fields = {"origin": evidence.origin, "count": evidence.count, "query": evidence.query, "query_checked": False}
+    fields = {
+        "origin": evidence.origin,
+        "count": evidence.count,
+        "erased": evidence.erased,
+        "query": evidence.query,
+        "query_checked": False,
+    }
     output.show("\n".join(lines), fields)
+    if evidence.erased:
+        raise CommandRejected(
+            f"content absent and NOT VERIFIED for {count_text(evidence.erased, 'record')} marked as erased",
+            exit_code=ExitCode.ERASED,
+            remedy="anyone can mark an entry as erased, so ask for the erasure records that cover these offsets",
+        )
 
 
 def _row(record: Record) -> list[str]:
-    labels = [value_on_terminal(record.author), value_on_terminal(record.id), headers_text(record.headers) or "-"]
+    headers = "" if record.erased else headers_text(record.headers)
+    labels = [value_on_terminal(record.author), value_on_terminal(record.id), headers or "-"]
     return [str(record.offset), time_text(record.time_ms), *labels, payload_text(record)]
 
 

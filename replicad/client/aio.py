@@ -235,6 +235,7 @@ class AsyncClient:
             WriteConcernTimeout: The message is in the log, but on too few nodes.
             OutcomeUnknown: No response arrived in time. The message may be in the log.
             IdConflict: The log contains a different message with this ID.
+            Erased: The record with this ID has been erased.
             SizeMismatch: The log size differs from ``expected_size``.
             TooLarge: The payload exceeds the cluster's ``limits.payload``.
             StorageFull: The master is out of disk space.
@@ -300,7 +301,7 @@ class AsyncClient:
             payload, even from a different author.
 
         Raises:
-            BadRequest: The record has been decrypted or is a system record.
+            BadRequest: The record has been decrypted or erased, or is a system record.
             ServiceError: See :meth:`post`.
 
         Example:
@@ -309,6 +310,8 @@ class AsyncClient:
             >>> (await client.repost(record)).duplicate
             True
         """
+        if record.erased:
+            raise BadRequest(f"cannot repost record {record.id!r}, because its content has been erased")
         if record.decrypted:
             raise BadRequest(
                 f"cannot repost decrypted record {record.id!r}; read the record using a client without encryption "

@@ -100,6 +100,12 @@ class _ReceiptFetcher:
         if _signature_count(receipt) < self._expected_signatures:
             receipt = await self._request(record, all_voters=True)
             self._expected_signatures = _signature_count(receipt)
+        # An erasure can overtake the export, and can reach the two responding nodes in either order.
+        if receipt.record.erased:
+            record = _without_content(record, like=receipt.record)
+        elif record.erased:
+            bare = parse_receipt(receipt.text).encode(bare=True)
+            receipt = Receipt(bare, _without_content(receipt.record, like=record))
         # Do not export whichever record is at this offset: it may differ after a restore, or if the first node lied.
         if receipt.record != record:
             raise VerificationError("record", f"the query result differs from the receipt for offset {record.offset}")
@@ -108,6 +114,10 @@ class _ReceiptFetcher:
     async def _request(self, record: Record, *, all_voters: bool) -> Receipt:
         request = pb.ReceiptRequest(offset=record.offset, all_voters=all_voters)
         return await proofs.receipt(self._nodes, request, self._policy, bare=False, token=self._token)
+
+
+def _without_content(record: Record, *, like: Record) -> Record:
+    return record._replace(payload=b"", headers=like.headers, encrypted=False)
 
 
 def _signature_count(receipt: Receipt) -> int:

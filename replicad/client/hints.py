@@ -24,6 +24,9 @@ PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot
 Response = pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsResponse
 ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
 
+#: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
+_DERIVED_FIELDS = ("@event_time", "@undated", "@assumed_year", "@format", "@arrays", "@encrypted", "@unparsed")
+
 _STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
 _OLD_RELEASE = HintCode.OLD_RELEASE.hint(
     "the node runs release 0.5, in which field values are case-sensitive and text logs have no fields or event times"
@@ -71,6 +74,7 @@ class Explanation:
             the result covers all records.
         hints: Advice on what the result may be missing, with machine-readable codes and values.
         query_version: The node's matching rules: 0 for release 0.5, and 1 since release 0.6.
+        has_erasures: Whether the log has had any erasure, even outside the result's range and streams.
     """
 
     query: str
@@ -87,6 +91,7 @@ class Explanation:
     streams: tuple[str, ...] = ()
     hints: tuple[Hint, ...] = ()
     query_version: int = 0
+    has_erasures: bool = False
 
 
 def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) -> Explanation:
@@ -111,6 +116,8 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
             variant=ErrorVariant.EVENT_TIME_DIFFERS,
         )
     explanation = _with_caveats(_without_refuted(explanation, message), message)
+    if message.has_erasures:
+        explanation = replace(explanation, has_erasures=True)
     if message.has_undated and not explanation.has_undated:  # the flag covers only this response's offsets
         return with_hints(replace(explanation, has_undated=True), [_UNDATED])
     return explanation
@@ -336,7 +343,29 @@ async def further_hints(
             hints.append(_WHOLE_WORDS)
     if hint := await _unsearchable_hint(match, explanation, offsets, read_page):
         hints.append(hint)
+    if hint := await _erased_hint(match, explanation, offsets, read_page):
+        hints.append(hint)
     return hints
+
+
+async def _erased_hint(match: Filter, explanation: Explanation, offsets: range, read_page: ReadPage) -> Hint | None:
+    """Return a hint if the result depends on content, and the range contains, or may contain, erased records."""
+    uses_derived = match.clock == "event" or any(field in explanation.query for field in _DERIVED_FIELDS)
+    uses_content = explanation.fields or explanation.has_words or match.headers or match.extract or uses_derived
+    if not (explanation.has_erasures and uses_content):
+        return None
+    query = "@erased:true"
+    probe = replace(match, query=query, texts=(), headers={}, extract="")
+    if match.clock == "event":  # the event time was erased too
+        probe = replace(probe, since_ms=0, until_ms=MAX_INT64)
+    has_match = await _has_match(probe, offsets, read_page)
+    if has_match is None:
+        text = f"the range was not fully checked for erased records; to find any, search for {query}"
+        return HintCode.MAYBE_ERASED.hint(text, query=query)
+    if has_match:
+        text = f"the range contains erased records, which might have matched; to find them, search for {query}"
+        return HintCode.ERASED.hint(text, query=query)
+    return None
 
 
 async def _unsearchable_hint(

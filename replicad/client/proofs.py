@@ -34,6 +34,7 @@ from replicad.errors import (
 from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
 from replicad.log.policy import OUTDATED, Cosigned, Policy, parse_policy
 from replicad.log.receipt import RecordProof, parse_receipt
+from replicad.log.record import decode_headers, erased_headers
 from replicad.log.tree import consistency_from_nodes, proof_nodes
 from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
@@ -133,7 +134,12 @@ async def _checked_receipt(
         return _UnverifiedRecord(proof, record_of(response.record), proof.checkpoint)
 
     proof, record, _ = await _fetch_cosigned(request, policy, fetch)
-    leaf = proof.check(payload=record.payload, headers=record.headers)
+    if record.erased:
+        leaf = proof.check()
+        if record.payload or record.headers != decode_headers(erased_headers(proof.leaf)):
+            raise VerificationError("record", f"the erased record at offset {leaf.offset} has unverifiable content")
+    else:
+        leaf = proof.check(payload=record.payload, headers=record.headers)
     is_requested = leaf.id == request.id if request.HasField("id") else leaf.offset == request.offset
     claimed = (record.offset, record.epoch, record.time_ms, record.id, record.author)
     verified = (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author)
@@ -143,7 +149,7 @@ async def _checked_receipt(
         _verify_signatures(policy, proof.checkpoint)
     if stream and record.stream != stream:
         raise NotFound(f"the record at offset {record.offset} is not in stream {stream}")
-    return Receipt(proof.encode(bare=bare), record)
+    return Receipt(proof.encode(bare=bare or record.erased), record)
 
 
 async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistency:

@@ -99,7 +99,8 @@ class Receipt(NamedTuple):
 
     Attributes:
         text: The proof, for :func:`verify_receipt`. Store it as UTF-8, together with the policy.
-        record: The record as stored in the log. Encrypted records are not decrypted.
+        record: The record as stored in the log. Encrypted records are not decrypted. If ``record.erased`` is
+            true, the receipt is bare and proves neither the content nor that its erasure was authorized.
     """
 
     text: str

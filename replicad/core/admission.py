@@ -30,6 +30,8 @@ from replicad.core.recent_ids import RecentIds
 from replicad.core.settings import NEVER
 from replicad.core.write_concern import Waiting
 from replicad.errors import (
+    Erased,
+    ErrorVariant,
     IdConflict,
     OutcomeUnknown,
     RateLimited,
@@ -240,10 +242,12 @@ class Posts:
         return [Respond(post.ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
 
     def _compare_with_record(self, post: Post, index: int, offset: int) -> None:
-        """Classify a message whose ID is stored at ``offset`` as a duplicate or a conflict."""
+        """Classify a message whose ID is stored at ``offset`` as a duplicate, a conflict or erased."""
         stored = post.contents[offset]
         is_foreign = _author_of(stored) != post.author.encode()
-        if is_foreign and not self._guesses.allows(post.author, offset, now=post.arrived_at):
+        if stored.is_erased:
+            _add_erased(post, index, offset, is_foreign=is_foreign)
+        elif is_foreign and not self._guesses.allows(post.author, offset, now=post.arrived_at):
             _add_conflict(post, index, offset, is_compared=False)
         elif _same_content(post.messages, index, stored, author=post.author):
             _add_to_runs(post.runs, index, offset, duplicate=True)
@@ -497,6 +501,16 @@ def _add_conflict(post: Post, index: int, offset: int, *, is_compared: bool = Tr
     error = IdConflict(text.format(id=message_id, offset=offset), offset=offset)
     post.errors.append((index, error))
     post.comparisons.append(Comparison(message_id, offset, is_conflict=True))
+
+
+def _add_erased(post: Post, index: int, offset: int, *, is_foreign: bool) -> None:
+    """Fail a message whose ID belongs to an erased record. Without the salt, a retry looks like a corrected version."""
+    message_id = post.messages.ids[index]
+    error = Erased(f"ID {message_id!r} belongs to the erased record at offset {offset}", offset=offset)
+    post.errors.append((index, error))
+    if is_foreign:  # a sender that replays its own events is not guessing, so it must not be throttled
+        error.variant = ErrorVariant.OTHER_AUTHOR
+        post.comparisons.append(Comparison(message_id, offset, is_conflict=True))
 
 
 def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:

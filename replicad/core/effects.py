@@ -529,6 +529,7 @@ class SaltedLeaf(NamedTuple):
 
     leaf: bytes
     salt: bytes
+    is_erased: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ from replicad.config.role import Role
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
     BadRequest,
+    Erased,
     ErrorVariant,
     Forbidden,
     IdConflict,
@@ -250,6 +251,10 @@ class Api:
         while True:
             try:
                 return await self._cluster.post(token, post)
+            except Erased as erased:
+                if erased.is_own:  # the ID is derived from the content, so this is a retry
+                    return pb.PostResponse(offset=erased.offset, duplicate=True, nodes=erased.nodes)
+                post.id = id_after_conflict(post.id)
             except IdConflict:
                 post.id = id_after_conflict(post.id)
 

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from replicad.client.post.messages import record_headers_bytes
 from replicad.errors import (
     BadRequest,
+    Erased,
     Forbidden,
     IdConflict,
     RateLimited,
@@ -167,7 +168,9 @@ class Delivery:
         conflicting = []
         duplicates = 0
         for message, result in zip(batch, results, strict=True):
-            if isinstance(result, IdConflict):
+            if isinstance(result, Erased) and result.is_own:  # the ID is derived from the content, so this is a retry
+                duplicates += 1
+            elif isinstance(result, IdConflict | Erased):
                 conflicting.append(replace(message, id=id_after_conflict(message.id)))
             elif isinstance(result, ServiceError):
                 raise result

@@ -73,8 +73,9 @@ paths:
           content: {application/json: {schema: {$ref: "#/components/schemas/Posted"}}}
         "4XX":
           description: >-
-            This request appended nothing. 409: the ID already exists with different content. 412: the log size differs
-            from the expected size. 413: the message is too large. 415: unsupported Content-Encoding. 408, 429: retry.
+            This request appended nothing. 409: the ID already exists with different content (ID_CONFLICT), or its
+            record was erased (ERASED). 412: the log size differs from the expected size.
+            413: the message is too large. 415: unsupported Content-Encoding. 408, 429: retry.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
         "5XX":
           description: Check `applied` and retry with the same ID.
@@ -863,10 +864,10 @@ components:
         id: {type: string}
         offset: {$ref: "#/components/schemas/Offset"}
         duplicate: {type: boolean}
-        nodes: {type: integer, description: The number of voting nodes that had the record on disk.}
+        nodes: {type: integer, description: The number of voting nodes that had the record on disk. 0 if a webhook repeats an erased event.}
     Record:
       type: object
-      required: [offset, epoch, time, id, stream, author, headers, committed, encrypted, decrypted, payload]
+      required: [offset, epoch, time, id, stream, author, headers, committed, encrypted, decrypted, erased, payload]
       properties:
         offset: {$ref: "#/components/schemas/Offset"}
         epoch: {type: integer, format: int64, description: Each new master has a higher epoch.}
@@ -879,6 +880,7 @@ components:
         committed: {type: boolean, description: Can be false only with level=local.}
         encrypted: {type: boolean, description: True if the writer encrypted the payload.}
         decrypted: {type: boolean, description: "Always false, because the gateway holds no decryption keys."}
+        erased: {type: boolean, description: "True if the content was erased, leaving an empty payload and the header `replicad:erased`."}
         payload: {type: string, format: byte}
         text: {type: string, description: The payload as text. Omitted if it is encrypted or not UTF-8.}
         fields:
@@ -1007,6 +1009,7 @@ components:
         accepts_posts: {type: boolean, description: True if a post with the default write concern can commit.}
         failover: {type: string, description: A human-readable statement of whether another node can take over.}
         retention: {type: string, description: A human-readable summary of the start offset and what retention is waiting for.}
+        erasures: {type: integer, description: The highest number of committed erasure orders that any node reports.}
         begin: {type: integer, format: int64, description: The node's start offset.}
         spare:
           type: integer

@@ -71,6 +71,7 @@ def status_fields(responses: Mapping[str, StatusResult], id_key: IdKeyFile) -> d
         "accepts_posts": verdict.accepts_posts,
         "failover": failover_text(rows),
         "retention": retention_text(rows),
+        "erasures": max(response.erasures for response in responses.values() if isinstance(response, Status)),
         "spare": fault_tolerance_of(rows),
         **{name: getattr(first, name) for name in _FIRST_NODE_FIELDS},
         "detail": f"{first.state}: {first.detail}",

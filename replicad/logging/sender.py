@@ -11,7 +11,7 @@ from pathlib import Path
 from replicad.client import Client
 from replicad.client.retry import may_retry
 from replicad.client.substitutes import substitute_id
-from replicad.errors import ErrorVariant, Forbidden, IdConflict, ServiceError, SpoolError, TooLarge
+from replicad.errors import Erased, ErrorVariant, Forbidden, IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.log.streams import id_in_stream, stream_of
 from replicad.logging.extras import with_fewer_extras
 from replicad.logging.spool import SUFFIX, LogMessage, Spool, SpoolFile, decode_entry
@@ -162,15 +162,17 @@ class Sender:
         substitutes = []
         in_stream = []
         for message, result in zip(messages, results, strict=True):
+            # The ID was generated for this entry, so if our own record was erased, an earlier attempt delivered it.
+            was_delivered = isinstance(result, Erased) and result.is_own
             try:
-                if isinstance(result, ServiceError):
+                if isinstance(result, ServiceError) and not was_delivered:
                     raise result
             except TooLarge:
                 if smaller := with_fewer_extras(message):
                     self._post([smaller], are_substitutes=are_substitutes)
                 else:
                     self._lost(message.payload)
-            except IdConflict:
+            except (IdConflict, Erased):
                 if are_substitutes:
                     self._lost(message.payload)
                 else:

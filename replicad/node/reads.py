@@ -72,4 +72,4 @@ def read_base(store: Store) -> InstallBase:
 
 def read_contents(store: Store, offsets: Sequence[int]) -> dict[int, SaltedLeaf]:
     """Return the leaf and salt of each record at ``offsets``, which must be in ascending order."""
-    return {record.offset: SaltedLeaf(record.leaf, record.salt) for record in store.records(offsets)}
+    return {record.offset: SaltedLeaf(record.leaf, record.salt, record.is_erased) for record in store.records(offsets)}

@@ -27,7 +27,7 @@ AUTHOR = "@author"
 ID = "@id"
 STREAM = "@stream"  # absent if the record is not in a stream
 HEADER_PREFIX = "@header."  # selects only the header, not a payload field of the same name
-FORMAT = "@format"  # the payload's outermost format; absent if it is encrypted
+FORMAT = "@format"  # the payload's outermost format; absent if it is encrypted or erased
 ARRAYS = "@arrays"  # the paths of JSON arrays with several objects
 ASSUMED_YEAR = "@assumed_year"  # present only if the event's timestamp has no year
 TIME = "@time"  # arrival time
@@ -36,9 +36,10 @@ TIME_FIELDS = (TIME, EVENT_TIME)  # numeric, and not included in Event.fields
 
 SYSTEM = "@system"  # written by replicad itself
 ENCRYPTED = "@encrypted"
+ERASED = "@erased"
 UNPARSED = "@unparsed"  # the payload may contain fields that cannot be searched
 UNDATED = "@undated"  # no event time was found
-FLAGS = (SYSTEM, ENCRYPTED, UNPARSED, UNDATED)  # always present, as "true" or "false"
+FLAGS = (SYSTEM, ENCRYPTED, ERASED, UNPARSED, UNDATED)  # always present, as "true" or "false"
 
 BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, FORMAT, ARRAYS, ASSUMED_YEAR, *TIME_FIELDS, *FLAGS})
 # These two are output columns only and cannot be queried.
@@ -195,8 +196,7 @@ class Event:
         if name == OFFSET_COLUMN:
             return (str(self.record.offset),)
         if name == PAYLOAD_COLUMN:
-            is_secret = self.record.encrypted and not self.record.decrypted
-            return ("(encrypted)" if is_secret else self.record.payload.decode(errors="backslashreplace"),)
+            return (self._payload_cell(),)
         if name in TIME_FIELDS:
             return (time_text(self.time_ms(name)),)
         if is_builtin_field(name):
@@ -210,6 +210,12 @@ class Event:
         if not inside or (name in self.fields and all(prefix + path in self._extracted for path in inside)):
             return self.values(name)
         return (*self.values(name), json.dumps(inside, ensure_ascii=False, separators=(",", ":")))
+
+    def _payload_cell(self) -> str:
+        if self.record.erased:
+            return "(erased)"
+        is_secret = self.record.encrypted and not self.record.decrypted
+        return "(encrypted)" if is_secret else self.record.payload.decode(errors="backslashreplace")
 
     def _readable_payload(self) -> bytes:
         record = self.record
@@ -246,7 +252,7 @@ class Event:
                 is_complete = False
             else:
                 fields[ARRAYS] = paths
-        if record.decrypted or not record.encrypted:
+        if not record.erased and (record.decrypted or not record.encrypted):
             fields[FORMAT] = (next((parsed.format for parsed, _ in layers if parsed.format != TEXT), TEXT),)
         fields[AUTHOR] = (record.author,)
         fields[ID] = (record.id,)
@@ -254,6 +260,7 @@ class Event:
             fields[STREAM] = (stream,)
         fields[SYSTEM] = _FLAG_VALUES[record.is_system]
         fields[ENCRYPTED] = _FLAG_VALUES[record.encrypted]
+        fields[ERASED] = _FLAG_VALUES[record.erased]
         fields[UNPARSED] = _FLAG_VALUES[not is_complete or PART_HEADER in record.headers]
         fields[UNDATED] = _FLAG_VALUES[event_ms is None]
         self._fields = fields

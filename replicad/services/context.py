@@ -27,6 +27,7 @@ from replicad.core.effects import State
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import (
+    Erased,
     IdConflict,
     Unavailable,
 )
@@ -131,8 +132,8 @@ class NodeContext:
     async def append_committed(self, messages: Messages, author: str) -> None:
         """Append system records on the master and wait for them to commit. Raises ServiceError.
 
-        If several messages fail, any other error takes precedence over IdConflict. This matters because the audit
-        service ignores IdConflict and treats all of its events as delivered. If a conflict masked a timeout, the event
+        If several messages fail, any other error takes precedence over IdConflict and Erased, because the audit
+        service ignores those two and treats all of its events as delivered. If a conflict masked a timeout, the event
         that timed out would never be resent and could be lost.
         """
         results = asyncio.Queue[FrameResult]()  # unlike a future, accepts the result even if this task is canceled
@@ -148,7 +149,7 @@ class NodeContext:
             raise result.error
         errors = [error for _, error in result.errors]
         for error in errors:
-            if not isinstance(error, IdConflict):
+            if not isinstance(error, IdConflict | Erased):
                 raise error
         if errors:
             raise errors[0]

@@ -202,7 +202,7 @@ class Filter(_message.Message):
     def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: _Optional[bool] = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: _Optional[bool] = ...) -> None: ...
 
 class Explanation(_message.Message):
-    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams", "hints", "query_version")
+    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams", "hints", "query_version", "has_erasures")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -217,6 +217,7 @@ class Explanation(_message.Message):
     STREAMS_FIELD_NUMBER: _ClassVar[int]
     HINTS_FIELD_NUMBER: _ClassVar[int]
     QUERY_VERSION_FIELD_NUMBER: _ClassVar[int]
+    HAS_ERASURES_FIELD_NUMBER: _ClassVar[int]
     query: str
     clock: Clock
     fields: _containers.RepeatedScalarFieldContainer[str]
@@ -231,7 +232,8 @@ class Explanation(_message.Message):
     streams: _containers.RepeatedScalarFieldContainer[str]
     hints: _containers.RepeatedCompositeFieldContainer[Hint]
     query_version: int
-    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ...) -> None: ...
+    has_erasures: bool
+    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: _Optional[bool] = ...) -> None: ...
 
 class Hint(_message.Message):
     __slots__ = ("code", "text", "values")

@@ -21,7 +21,7 @@ from replicad.log.checkpoint import from_base64, to_base64
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
-from replicad.log.record import ENCRYPTION_HEADER
+from replicad.log.record import ENCRYPTION_HEADER, decode_headers, erased_headers
 from replicad.wire.output.json_text import time_text, to_json
 from replicad.wire.records import Record
 
@@ -47,8 +47,10 @@ def entry_line(record: Record, receipt: str) -> str:
         "time": time_text(record.time_ms),
         "id": record.id,
         "author": record.author,
-        "headers": dict(sorted(record.headers.items())),
     }
+    if record.erased:
+        return to_json({**entry, "erased": True, "receipt": receipt}) + "\n"
+    entry["headers"] = dict(sorted(record.headers.items()))
     if len(record.payload) <= MAX_TEXT_BYTES and record.text is not None:
         entry["text"] = record.text
     else:
@@ -68,7 +70,9 @@ class Evidence:
     Attributes:
         query: The exporter's description of how the records were selected. It is not verified.
         origin: The name of the log that contains the records, or "" before the first record.
-        count: The number of records verified so far.
+        count: The number of records verified so far, excluding erased ones.
+        erased: The number of entries so far whose content is absent. Their ID, author and time are verified, but
+            anyone can mark an entry as erased.
     """
 
     def __init__(self, lines: Iterable[bytes | str], policy: Policy) -> None:
@@ -76,12 +80,18 @@ class Evidence:
         self.query = ""
         self.origin = ""
         self.count = 0
+        self.erased = 0
         self._policy = policy
         self._first_offset = 0
         self._last_offset = 0
         self._is_complete = False
         self._is_verified = False
         self._records = self._verify(lines)
+
+    @property
+    def entries(self) -> int:
+        """The number of entries read so far, whether verified or erased."""
+        return self.count + self.erased
 
     def __iter__(self) -> Iterator[Record]:
         return self
@@ -121,8 +131,8 @@ class Evidence:
                 raise VerificationError("format", "the header was modified or reformatted")
             return None
         if "count" in fields:
-            if line != closing_line(self.count):
-                raise VerificationError("count", f"the closing count does not match the {self.count} entries")
+            if line != closing_line(self.entries):
+                raise VerificationError("count", f"the closing count does not match the {self.entries} entries")
             self._is_complete = True
             return None
         if "error" in fields:
@@ -131,18 +141,12 @@ class Evidence:
 
     def _verify_entry(self, line: str, fields: dict[str, Any]) -> Record:
         receipt = _string(fields.get("receipt"))
-        headers = fields.get("headers")
-        if not isinstance(headers, dict):
-            raise VerificationError("format", "the entry's headers are missing")
-        headers = {key: _string(value) for key, value in headers.items()}
-        if "text" in fields:
-            payload = _string(fields["text"]).encode()
-        else:
-            payload = from_base64(_string(fields.get("payload")), "payload")
-
+        payload, headers = (None, None) if "erased" in fields else _content_in(fields)
         proof = parse_receipt(receipt)
         self._policy.verify(proof.checkpoint)
         leaf = proof.check(payload=payload, headers=headers)
+        if headers is None:
+            headers = decode_headers(erased_headers(proof.leaf))
         record = Record(
             offset=leaf.offset,
             epoch=leaf.epoch,
@@ -150,18 +154,22 @@ class Evidence:
             id=leaf.id,
             author=leaf.author,
             headers=MappingProxyType(headers),
-            payload=payload,
+            payload=payload or b"",
             committed=True,
             encrypted=ENCRYPTION_HEADER in headers,
         )
         if line != entry_line(record, receipt):
             raise VerificationError("record", f"the entry for offset {leaf.offset} was modified or reformatted")
         self._add(proof.checkpoint.origin, leaf.offset)
+        if record.erased:
+            self.erased += 1
+        else:
+            self.count += 1
         return record
 
     def _add(self, origin: str, offset: int) -> None:
-        """Count a record after checking that it continues the sequence."""
-        if self.count == 0:
+        """Check that a record continues the sequence."""
+        if self.entries == 0:
             self.origin = origin
             self._first_offset = offset
         elif origin != self.origin:
@@ -172,7 +180,6 @@ class Evidence:
             if not (ascends or descends):
                 raise VerificationError("order", f"the record at offset {offset} is duplicated or out of order")
         self._last_offset = offset
-        self.count += 1
 
 
 def verify_evidence(lines: Iterable[bytes | str], policy: str | bytes | Policy) -> Evidence:
@@ -186,7 +193,8 @@ def verify_evidence(lines: Iterable[bytes | str], policy: str | bytes | Policy) 
         policy: The policy text, from a source that you trust.
 
     Returns:
-        An iterable of verified records. Encrypted payloads are returned as stored.
+        An iterable of verified records. Encrypted payloads are returned as stored. Entries without content are
+        included with ``erased`` set, and do not count as verified.
 
     Raises:
         VerificationError: Raised during iteration if the file is modified or incomplete. The message names the line.
@@ -199,6 +207,17 @@ def verify_evidence(lines: Iterable[bytes | str], policy: str | bytes | Policy) 
         ['contract signed']
     """
     return Evidence(lines, policy if isinstance(policy, Policy) else parse_policy(policy))
+
+
+def _content_in(fields: dict[str, Any]) -> tuple[bytes, dict[str, str]]:
+    """Return an entry's unverified payload and headers."""
+    headers = fields.get("headers")
+    if not isinstance(headers, dict):
+        raise VerificationError("format", "the entry's headers are missing")
+    headers = {key: _string(value) for key, value in headers.items()}
+    if "text" in fields:
+        return _string(fields["text"]).encode(), headers
+    return from_base64(_string(fields.get("payload")), "payload"), headers
 
 
 def _ascii_line(line: bytes | str) -> str:

@@ -45,8 +45,10 @@ class HintCode(StrEnum):
     # Added by the client library.
     ARRIVAL_TIME = "arrival_time"
     EMPTY_TIME_RANGE = "empty_time_range"
+    ERASED = "erased"
     EXACT_VALUES = "exact_values"
     ID_WITHOUT_STREAM = "id_without_stream"
+    MAYBE_ERASED = "maybe_erased"
     MAYBE_UNSEARCHABLE = "maybe_unsearchable"
     OLD_RELEASE = "old_release"
     OTHER_CLOCK = "other_clock"

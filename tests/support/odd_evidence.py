@@ -6,7 +6,7 @@ import re
 from io import BytesIO
 
 from replicad.errors import VerificationError
-from replicad.log.record import ENCRYPTION_HEADER, StoredRecord, encode_headers
+from replicad.log.record import ENCRYPTION_HEADER, ERASED_HEADER, StoredRecord, encode_headers
 from replicad.wire.evidence import MAX_TEXT_BYTES, closing_line, entry_line, header_line, verify_evidence
 from replicad.wire.records import committed_record
 from tests.support.odd_receipts import POLICY, SALT, Claim
@@ -23,7 +23,9 @@ def evidence_file(*claims: Claim, bare: bool = False) -> bytes:
 def verdict_of(file: bytes) -> str:
     """Return "verified COUNT", or the failed check and its line."""
     try:
-        return f"verified {len(list(verify_evidence(BytesIO(file), POLICY)))}"
+        evidence = verify_evidence(BytesIO(file), POLICY)
+        assert sum(not record.erased for record in evidence) == evidence.count
+        return f"verified {evidence.count}"
     except VerificationError as error:
         line = re.match(r"line (\d+)", str(error))
         return f"{error.check} {line[1] if line else 'end'}"
@@ -35,6 +37,9 @@ def _at(*offsets: int) -> bytes:
 
 _GOOD = _at(1, 2, 5)
 _LINES = _GOOD.splitlines(keepends=True)
+_CONTENT = b'"headers":{"kind":"order"},"text":"pay 100 EUR"'
+_ERASED = evidence_file(Claim(offset=1), bare=True).replace(_CONTENT, b'"erased":true')
+_SIGNED_MARKER = evidence_file(Claim(payload=b"", headers={ERASED_HEADER: "0"}))
 _ODD_TEXT = '\ufeff\0\b\t\n\f\r\x1b\x7f"\\/\xe9\u2028\U0001f600'
 _ODD_HEADERS = dict.fromkeys(("10", "9", "!", "__proto__", "count", "\uffff", "\U0001f600"), _ODD_TEXT)
 
@@ -79,6 +84,16 @@ CASES = {
     "modified author": (_GOOD.replace(b'"shop"', b'"till"'), "record 2"),
     "modified offset": (_GOOD.replace(b'"offset":5', b'"offset":6'), "record 4"),
     "bare receipt": (evidence_file(Claim(), bare=True), "salt 2"),
+    "erased": (_ERASED, "verified 0"),
+    "content withheld": (_GOOD.replace(_CONTENT, b'"erased":true', 1), "verified 2"),
+    "erased with content": (_ERASED.replace(b'"erased"', _CONTENT + b',"erased"'), "record 2"),
+    "erased is false": (_ERASED.replace(b":true", b":false"), "record 2"),
+    "erased with modified author": (_ERASED.replace(b'"shop"', b'"till"'), "record 2"),
+    "erased and repeated": (_at(1, 1).replace(_CONTENT, b'"erased":true', 1), "order 3"),
+    "marker as content": (
+        _SIGNED_MARKER.replace(b'"erased":true', b'"headers":{"replicad:erased":"0"},"text":""'),
+        "record 2",
+    ),
     "too few cosigners": (evidence_file(Claim(), Claim(cosigners=(0,))), "quorum 3"),
     "other log": (evidence_file(Claim(origin="other")), "origin 2"),
 }

@@ -106,6 +106,7 @@ class KnownRecord:
         self.fields["@id"] = {self.id}
         if self.patterns:
             self.fields["@stream"] = {self.patterns[0]}
+        self.fields["@erased"] = {"false"}
         self.fields["@encrypted"] = {json.dumps(kind == "encrypted")}
         has_json_after_text = kind == "text" and b":" in self.payload
         self.fields["@unparsed"] = {json.dumps(kind in ("part", "cut") or has_json_after_text)}

@@ -15,7 +15,7 @@ from hashlib import sha256
 
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
-from replicad.errors import Applied, IdConflict
+from replicad.errors import Applied, Erased, IdConflict
 from replicad.log.streams import id_in_stream
 
 _COUNTER_DIGITS = 12  # the last group of a UUID
@@ -34,7 +34,7 @@ class LineIds:
         self._first_counter = int(self.first[-_COUNTER_DIGITS:], 16)
         self._may_resume = first_id is not None  # an earlier run may have used the same IDs
 
-    def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
+    def is_taken(self, conflict: IdConflict | Erased, *, after_new_lines: bool) -> bool:
         """Return whether an ID conflict was caused by another writer.
 
         The other possible cause is an earlier run of the command with the same first ID but different input.
@@ -67,7 +67,7 @@ class TextIds:
         # The length prefix makes the boundary between headers and text unambiguous.
         self._headers_hash = sha256(len(encoded).to_bytes(8) + encoded)
 
-    def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
+    def is_taken(self, conflict: IdConflict | Erased, *, after_new_lines: bool) -> bool:
         """Return whether the conflict proves that another writer has used the ID for a different message.
 
         Returns False if the messages cannot be compared because the stored one is encrypted with an unknown key.

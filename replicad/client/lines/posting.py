@@ -6,6 +6,8 @@
 3. If another writer has taken a line's ID, the line is reposted under a new ID, after the lines already in flight.
 4. A line is *confirmed* once it and all earlier lines are in the log. The first error stops the run, and the user can
    resume at the first unconfirmed line. Any later lines that are already in the log are then deduplicated.
+5. A line whose record was erased counts as a duplicate only if it has the same author and its ID is derived from its
+   text. Otherwise it could be a corrected version, which must not be dropped silently.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.reading import pieces_of, read_lines
 from replicad.client.substitutes import substitute_id
 from replicad.client.types import NewMessage, Posted, PostResult
-from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
+from replicad.errors import Applied, BadRequest, Erased, IdConflict, ServiceError, TooLarge
 
 
 class _Piece(bytes):
@@ -81,7 +83,7 @@ class LinePoster:
         headers: Mapping[str, str],
         line_max: int | None,
         write_concern: str | None,
-        on_taken_ids: Callable[[Sequence[IdConflict]], None],
+        on_taken_ids: Callable[[Sequence[IdConflict | Erased]], None],
     ) -> None:
         self.ids = ids
         self.counts = LineCounts()
@@ -127,29 +129,35 @@ class LinePoster:
                 yield posted
                 if len(posted) < len(results):
                     error = cast(ServiceError, results[len(posted)])
-                    self.was_line_rejected = isinstance(error, BadRequest | TooLarge | IdConflict)
+                    self.was_line_rejected = isinstance(error, BadRequest | TooLarge | IdConflict | Erased)
                     raise error
 
     async def _repost_taken(self, client: AsyncClient, results: list[PostResult]) -> list[PostResult]:
         """Repost messages under new IDs if another writer has used their original IDs. Return the updated results."""
-        conflicts: list[IdConflict] = []
+        conflicts: list[IdConflict | Erased] = []
         substitutes: dict[int, NewMessage] = {}  # by index in results
+        merged = list(results)
         for index, (result, message) in enumerate(zip(results, self._in_flight, strict=False)):
             if isinstance(result, Posted):
                 if not result.duplicate:
                     self._has_new_lines = True
-            elif isinstance(result, IdConflict) and self.ids.is_taken(result, after_new_lines=self._has_new_lines):
+            elif isinstance(result, Erased) and result.is_own:
+                if not isinstance(self.ids, TextIds) or result.offset is None:
+                    break
+                merged[index] = Posted(result.id, result.offset, duplicate=True, nodes=result.nodes)
+            elif isinstance(result, IdConflict | Erased) and self.ids.is_taken(
+                result, after_new_lines=self._has_new_lines
+            ):
                 conflicts.append(result)
                 substitutes[index] = message._replace(id=substitute_id(result.id))
             else:
                 break  # this error stops the run
         if not substitutes:
-            return results
+            return merged
         self._on_taken_ids(conflicts)
         new_results: list[PostResult] = []
         async for reposted in client.post_many(substitutes.values(), write_concern=self._write_concern):
             new_results.extend(reposted)
-        merged = list(results)
         for index, result in zip(substitutes, new_results, strict=True):
             merged[index] = result
         return merged

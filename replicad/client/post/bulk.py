@@ -26,7 +26,7 @@ from replicad.client.post.messages import (
     parts_of,
 )
 from replicad.client.types import Posted, PostResult
-from replicad.errors import BadRequest, ErrorVariant, IdConflict, TooLarge
+from replicad.errors import BadRequest, Erased, ErrorVariant, IdConflict, TooLarge
 
 MAX_FRAMES_IN_FLIGHT = 8  # keeps the master busy during a round trip
 
@@ -183,7 +183,7 @@ def check_results(results: Iterable[PostResult]) -> None:
     """
     for result in results:
         if (
-            not isinstance(result, (Posted, BadRequest, TooLarge, IdConflict))
+            not isinstance(result, (Posted, BadRequest, TooLarge, IdConflict, Erased))
             and result.variant != ErrorVariant.LIMITED
         ):
             raise result

@@ -26,7 +26,7 @@ from replicad.client.post.poster import Poster
 from replicad.client.reading import record_at
 from replicad.client.retry import MIN_WAIT_S, copy_error
 from replicad.client.types import Posted, PostResult, RecordBatches
-from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
+from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge, Unavailable
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import encode_headers
 
@@ -138,6 +138,8 @@ class EncryptedPosts:
             raise _unknown_conflict(conflict, f"the record can't be read: {str(exc) or 'timed out'}") from exc
         if record is None or record.id != message.id:
             raise _unknown_conflict(conflict, "the responding node does not have the record")
+        if record.erased:  # reporting the conflict could make the caller store the content under a new ID
+            raise Unavailable(f"the record with ID {message.id!r} is being erased; try again", id=message.id)
         if not record.encrypted:
             raise conflict
         opened = self._encryption.open(record)

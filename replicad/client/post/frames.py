@@ -16,6 +16,7 @@ from replicad.client.retry import copy_error
 from replicad.client.types import Posted, PostResult
 from replicad.errors import (
     Applied,
+    Erased,
     IdConflict,
     OutcomeUnknown,
     ServiceError,
@@ -185,11 +186,11 @@ def final_error(frame: PendingFrame, error: ServiceError, index: int) -> Service
     """Return the error to report for the message at ``index``.
 
     If an earlier attempt received no response, a rejection is reported as an unknown outcome: that attempt may have
-    succeeded before the limits or the voters changed. IdConflict is the exception, because it proves that the message
-    is not in the log.
+    succeeded before the limits or the voters changed. IdConflict and Erased are exceptions, because they prove that the
+    message is not in the log.
     """
     final = copy_error(error, id=frame.ids[index])
-    if frame.maybe_applied and final.applied is Applied.NO and not isinstance(error, IdConflict):
+    if frame.maybe_applied and final.applied is Applied.NO and not isinstance(error, IdConflict | Erased):
         final.applied = Applied.UNKNOWN
     return final
 

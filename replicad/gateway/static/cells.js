@@ -45,6 +45,7 @@ export function fieldParts({ fields, extracted }, name, marks) {
 
 /** Render the content not shown in `columns`: the message, then matching fields, then other fields. */
 export function summaryParts(entry, columns, marks) {
+  if (entry.kind === "erased") return [element("span", "payload remark", "erased")];
   const showsPayload = isBestShownAsText(entry);
   const fields = new Map([...entry.fields].filter(([name]) => !showsPayload || !entry.extracted.has(name)));
   const names = [...fields.keys()].filter((name) => !isOwnField(name));

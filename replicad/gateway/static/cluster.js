@@ -28,6 +28,7 @@ export function showStatus(status) {
   setText($("as-of"), "");
   showFigures(status);
   setText($("retention"), status.retention && `Retention: ${visible(status.retention)}.`);
+  setText($("erasures"), status.erasures ? `Erasures: ${numberText(status.erasures)}.` : "");
   const list = $("nodes");
   while (list.children.length > status.nodes.length) list.lastElementChild.remove();
   while (list.children.length < status.nodes.length) list.append($("node").content.firstElementChild.cloneNode(true));

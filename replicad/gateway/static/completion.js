@@ -11,7 +11,7 @@ const MAX_FIELDS = 5000;
 const MAX_VALUES = 50; // per field
 const MAX_VALUE_CHARS = 100;
 const BUILTIN_FIELDS = ["@author", "@id", "@stream", "@format", "@time", "@event_time"];
-const FLAGS = ["@system", "@encrypted", "@unparsed", "@undated"];
+const FLAGS = ["@system", "@encrypted", "@erased", "@unparsed", "@undated"];
 const TERM = new RegExp(String.raw`${REGEX_TERM}|(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+`, "gs"); // a quote may be open
 const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::=?(?<value>.*))?$/s;
 const OPERATOR = /^(?:AND|OR|NOT|TO)$/;

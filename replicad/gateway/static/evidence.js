@@ -3,7 +3,7 @@
 import { fromBase64, fromUtf8, joined, toUtf8 } from "./bytes.js";
 import { VerificationError } from "./checkpoint.js";
 import { parsePolicy, verifyCheckpoint } from "./policy.js";
-import { ENCRYPTION_HEADER, sortedHeaders, verifyReceiptWith } from "./receipt.js";
+import { ENCRYPTION_HEADER, ERASED_HEADER, sortedHeaders, verifyReceiptWith } from "./receipt.js";
 
 const FORMAT = "replicad-evidence/1";
 const MAX_TEXT_BYTES = 64 << 10;
@@ -21,7 +21,8 @@ export function isEvidence(bytes) {
 }
 
 /**
- * Verify a Blob and return its unverified `query`, its `origin` and its `count`.
+ * Verify a Blob and return its unverified `query`, its `origin`, the `count` of verified records and the number of
+ * `erased` entries, whose payload is null.
  * `onRecord` is called with each verifyReceipt() result. Throws VerificationError or InvalidPolicy.
  */
 export async function verifyEvidence(file, policy, onRecord) {
@@ -47,6 +48,7 @@ class Evidence {
   query = "";
   origin = "";
   count = 0;
+  erased = 0;
   isComplete = false;
   #policy;
   #firstOffset;
@@ -55,6 +57,10 @@ class Evidence {
 
   constructor(policy) {
     this.#policy = policy;
+  }
+
+  get entries() {
+    return this.count + this.erased;
   }
 
   /** Return the verified record, or null for the first and last lines. */
@@ -69,8 +75,8 @@ class Evidence {
       return null;
     }
     if ("count" in fields) {
-      if (line !== toJson({ count: this.count })) {
-        throw new VerificationError("count", `the closing count does not match the ${this.count} entries`);
+      if (line !== toJson({ count: this.entries })) {
+        throw new VerificationError("count", `the closing count does not match the ${this.entries} entries`);
       }
       this.isComplete = true;
       return null;
@@ -81,13 +87,8 @@ class Evidence {
 
   async #verifyEntry(line, fields) {
     const receipt = toUtf8(string(fields.receipt));
-    const { headers } = fields;
-    if (!isObject(headers)) throw malformed("the entry's headers are missing");
-    Object.values(headers).forEach(string);
-    const payload = "text" in fields ? toUtf8(string(fields.text)) : fromBase64(string(fields.payload));
-    if (payload === null) throw malformed("the payload is not base64");
-
-    const record = await verifyReceiptWith((checkpoint) => this.#cosigned(checkpoint), { receipt, payload, headers });
+    const content = "erased" in fields ? {} : contentIn(fields);
+    const record = await verifyReceiptWith((checkpoint) => this.#cosigned(checkpoint), { receipt, ...content });
     if (line !== entryLine(record, fields)) {
       throw new VerificationError("record", `the entry for offset ${record.offset} was modified or reformatted`);
     }
@@ -102,8 +103,8 @@ class Evidence {
     return this.#accepted.cosigned;
   }
 
-  #add({ origin, offset }) {
-    if (this.count === 0) {
+  #add({ origin, offset, payload }) {
+    if (this.entries === 0) {
       this.origin = origin;
       this.#firstOffset = offset;
     } else if (origin !== this.origin) {
@@ -116,17 +117,31 @@ class Evidence {
       }
     }
     this.#lastOffset = offset;
-    this.count += 1;
+    if (payload === null) this.erased += 1;
+    else this.count += 1;
   }
+}
+
+/** Return an entry's unverified payload and headers. */
+function contentIn(fields) {
+  const { headers } = fields;
+  if (!isObject(headers)) throw malformed("the entry's headers are missing");
+  Object.values(headers).forEach(string);
+  const payload = "text" in fields ? toUtf8(string(fields.text)) : fromBase64(string(fields.payload));
+  if (payload === null) throw malformed("the payload is not base64");
+  return { payload, headers };
 }
 
 /** Return the only valid encoding of a verified record. */
 function entryLine({ offset, time, id, author, headers, payload }, fields) {
   // Stringifying an object would move numeric header keys to the front, and does not support BigInt.
   const members = (pairs) => pairs.map(([key, value]) => `${toJson(key)}:${toJson(value)}`).join(",");
+  const facts = members(Object.entries({ time, id, author }));
+  if (payload === null || Object.hasOwn(headers, ERASED_HEADER)) {
+    return `{"offset":${offset},${facts},"erased":true,"receipt":${toJson(fields.receipt)}}`;
+  }
   const text = payload.length <= MAX_TEXT_BYTES && !Object.hasOwn(headers, ENCRYPTION_HEADER) ? fromUtf8(payload) : null;
   const content = text === null ? ["payload", fields.payload ?? ""] : ["text", text];
-  const facts = members(Object.entries({ time, id, author }));
   const rest = members([content, ["receipt", fields.receipt]]);
   return `{"offset":${offset},${facts},"headers":{${members(sortedHeaders(headers))}},${rest}}`;
 }

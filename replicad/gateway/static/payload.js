@@ -9,8 +9,9 @@ const MAX_INDENT = 16;
 const MAX_MARKS = 500;
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[\]{},:]|[^\s"[\]{},:]+/g;
 
-/** Classify a record's payload as "encrypted", "binary" or "text". */
+/** Classify a record's payload as "erased", "encrypted", "binary" or "text". */
 export function kindOf(record) {
+  if (record.erased) return "erased";
   if (record.encrypted) return "encrypted";
   return record.text === undefined ? "binary" : "text";
 }

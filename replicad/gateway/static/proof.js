@@ -7,7 +7,7 @@ import { MAX_TEXT_BYTES, VerificationError } from "./checkpoint.js";
 import { payloadFields } from "./payload-fields.js";
 import { MissingSignatures } from "./policy.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile } from "./proof-view.js";
-import { ENCRYPTION_HEADER, verifyReceipt } from "./receipt.js";
+import { ENCRYPTION_HEADER, ERASED_HEADER, verifyReceipt } from "./receipt.js";
 import { isOwnField } from "./sources.js";
 import { element, save } from "./text.js";
 
@@ -94,6 +94,11 @@ class ProofView {
       requireSameRecord(this.#record, verified);
       signal.throwIfAborted();
       const policy = ownPolicy ? "your policy" : "the gateway's policy";
+      if (this.#record.erased) {
+        const proved = `Under ${policy}, the log contains a record with this ID, author and arrival time.`;
+        this.#verdict.showVerified(verified, `${proved} It is marked as erased, which a receipt cannot confirm.`);
+        return;
+      }
       const except = entryOf(this.#record).extracted.size ? ". The extracted fields are not verified" : "";
       const parts = `the ID, author, arrival time, payload, headers and fields shown${except}`;
       this.#verdict.showVerified(verified, `Under ${policy}, the log contains this record with exactly ${parts}.`);
@@ -124,12 +129,12 @@ class ProofView {
 
   /** Return the arguments for verifyReceipt(), and offer the same bytes for download. */
   async #collect(signal) {
-    const { offset, headers } = this.#record;
+    const { offset, headers, erased } = this.#record;
     const payload = fromBase64(this.#record.payload);
     // verifyReceipt() would interpret null as "do not check".
     if (payload === null || !headers) throw new VerificationError("record", "the gateway returned a malformed record");
-    this.#downloads.payload.offer(payload);
-    this.#downloads.headers.offer(`${JSON.stringify(headers, null, 2)}\n`);
+    this.#downloads.payload.offer(erased ? null : payload);
+    this.#downloads.headers.offer(erased ? null : `${JSON.stringify(headers, null, 2)}\n`);
     this.#downloads.receipt.offer(null);
     this.#downloads.policy.offer(null);
     const [receipt, policy] = await Promise.all([
@@ -140,7 +145,7 @@ class ProofView {
     signal.throwIfAborted();
     this.#downloads.receipt.offer(receipt);
     this.#downloads.policy.offer(policy);
-    return { receipt, policy, payload, headers };
+    return erased ? { receipt, policy } : { receipt, policy, payload, headers };
   }
 }
 
@@ -161,7 +166,9 @@ class Download {
 }
 
 /** Throw VerificationError unless the receipt matches this record. A valid receipt for another is not enough. */
-function requireSameRecord(record, { offset, epoch, id, author, time, headers, payload }) {
+function requireSameRecord(record, verified) {
+  const { offset, epoch, id, author, time } = verified;
+  const { headers, payload } = record.erased ? erasedContent(record) : verified;
   const encrypted = Object.hasOwn(headers, ENCRYPTION_HEADER);
   // Check the fields that the gateway derives too, since the dialog displays `text` instead of the payload.
   const text = encrypted ? null : fromUtf8(payload);
@@ -174,6 +181,13 @@ function requireSameRecord(record, { offset, epoch, id, author, time, headers, p
   }
   requireSameOwnFields(record);
   requireSameClaims(record, encrypted ? new Map() : payloadFields(payload));
+}
+
+/** Return an erased record's empty content. Throws VerificationError if the marker is being used to show other content. */
+function erasedContent({ headers, payload, extracted_names: extractedNames }) {
+  if (payload !== "" || extractedNames.length) throw differsIn("payload");
+  if (Object.keys(headers).length !== 1 || !/^[0-9a-f]{136}$/.test(headers[ERASED_HEADER])) throw differsIn("headers");
+  return { headers, payload: new Uint8Array() };
 }
 
 /** Check that the ID, author, stream and headers repeated in `fields` match the verified record. */

@@ -13,6 +13,7 @@ import {
 import { MAX_TIME_S, parsePolicy, verifyCheckpoint } from "./policy.js";
 
 export const ENCRYPTION_HEADER = "replicad:encrypted";
+export const ERASED_HEADER = "replicad:erased";
 export const FIRST_LINE = "c2sp.org/tlog-proof@v1";
 
 const LEAF_VERSIONS = [1, 2];

@@ -148,6 +148,7 @@ function showRecord(record, signal) {
   const bytes = Uint8Array.from(atob(record.payload), (character) => character.charCodeAt(0));
   setText($("payload-kind"), `${json ? "JSON, pretty-printed" : kindOf(record)}, ${countText(bytes.length, "byte")}`);
   setText($("record-state"), record.encrypted ? "The payload is encrypted, and the gateway cannot decrypt it." : "");
+  if (record.erased) setText($("record-state"), "The payload and headers of this record were erased.");
   showPayload(json ?? record.text, bytes, FIRST_PART);
   // The field list already shows the content of JSON payloads, so only other payloads go at the top.
   if (json) $("proof").after($("record-payload"));

@@ -96,7 +96,7 @@ async function check(prepare) {
 /** Verify an evidence file. Its records are shown only if the whole file passes. */
 async function checkEvidence(file, policy, signal) {
   const records = [];
-  const { query, origin, count } = await verifyEvidence(file, policy, (record) => {
+  const { query, origin, count, erased } = await verifyEvidence(file, policy, (record) => {
     signal.throwIfAborted();
     records.push(record);
     if (records.length % 1000 === 0) verdict.show("checking", `${countText(records.length, "record")} so far.`);
@@ -106,12 +106,15 @@ async function checkEvidence(file, policy, signal) {
     element("p", "", element("strong", "not-checked", "The query is NOT verified: "), quoted(query.slice(0, SHOWN_CHARS))),
     element("p", "", "Deliberate omissions cannot be detected, so other records may also match it."),
   ];
-  if (count === 0) {
+  if (records.length === 0) {
     verdict.show("unchecked", "The file contains no records, so it proves nothing.", ...limits);
     return;
   }
-  const sentence = `Under this policy, the log contains the ${countText(count, "record")} listed below.`;
-  verdict.show("proved", sentence, element("p", "", "Log: ", quoted(origin)), ...limits);
+  const sentence = erased
+    ? `${countText(count, "record")} verified. Content is absent and NOT verified for ${countText(erased, "record")} ` +
+      "marked as erased. Anyone can mark an entry as erased, so ask for the erasure records."
+    : `Under this policy, the log contains the ${countText(count, "record")} listed below.`;
+  verdict.show(erased ? "partly" : "proved", sentence, element("p", "", "Log: ", quoted(origin)), ...limits);
   showRecords(records, 0);
 }
 
@@ -127,10 +130,16 @@ function showRecords(records, start) {
   $("records").hidden = false;
 }
 
-function recordRow({ offset, time, author, id, headers, payload }) {
+function contentCells({ offset, headers, payload }) {
+  if (payload === null) return [["absent"], [element("strong", "not-checked", "Marked as erased; NOT verified")]];
   const isEncrypted = Object.hasOwn(headers, ENCRYPTION_HEADER);
   const content = isEncrypted ? ["encrypted; only the ciphertext is verified"] : payloadFact(payload, `Payload ${offset}`);
-  const cells = [[String(offset)], [utcText(time)], [quoted(author)], [quoted(id)], headersFact(headers), content];
+  return [headersFact(headers), content];
+}
+
+function recordRow(record) {
+  const { offset, time, author, id } = record;
+  const cells = [[String(offset)], [utcText(time)], [quoted(author)], [quoted(id)], ...contentCells(record)];
   return element("tr", "", ...cells.map((parts) => element("td", "", ...parts)));
 }
 

@@ -16,6 +16,7 @@ from replicad.config.model import AUDIT_KINDS
 from replicad.core.worker import Worker
 from replicad.errors import (
     BadRequest,
+    Erased,
     Forbidden,
     IdConflict,
     ServiceError,
@@ -121,7 +122,7 @@ class AuditService(Service):
     async def _append(self, node: str, events: Sequence[AuditEvent]) -> None:
         """Append a record for each event and wait for them to commit. Raises ServiceError."""
         self._node.master_for_posts()
-        with suppress(IdConflict):  # retrying cannot succeed, and the event would block the node's queue forever
+        with suppress(IdConflict, Erased):  # retrying cannot succeed, and would block the node's queue forever
             await self._node.append_committed(audit_messages(node, events), f"node:{node}")
 
     # --- every node -----------------------------------------------------------------------------------------------

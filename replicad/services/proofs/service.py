@@ -149,7 +149,7 @@ class ProofService(Service):
             raise outside_of_streams(call.principal, f"the record at offset {offset} is not in an allowed stream")
         if record.author != caller and not call.has_role(Role.READER):
             raise Forbidden(f"{caller} needs the reader role to fetch a receipt for another author's record")
-        response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare))
+        response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare or record.erased))
         set_record(response.record, record)
         call.trace.returned(1, [range(offset, offset + 1)], only_system=record.is_system)
         return response.SerializeToString()

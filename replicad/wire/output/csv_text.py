@@ -35,6 +35,8 @@ def record_csv(record: Record) -> str:
     # A character takes up to 4 bytes. Keep one extra character so that _cell() marks the cell as truncated.
     beginning = record.payload[: 4 * (CELL_CHARS + 1)]
     payload = "(encrypted)" if is_secret else beginning.decode(errors="backslashreplace")
+    if record.erased:
+        payload = "(erased)"
     cells = ",".join(map(_cell, (record.id, record.author, headers, payload)))
     return f"{record.offset},{time_text(record.time_ms)},{cells}\r\n"
 

@@ -33,7 +33,7 @@ def record_json(record: Record) -> str:
         f'{{"offset":{record.offset},"epoch":{record.epoch},"time":"{time_text(record.time_ms)}",'
         f'"id":{to_json(record.id)},"stream":"{record.stream}","author":{to_json(record.author)},'
         f'"headers":{headers},{extracted}"committed":{_FLAG[record.committed]},'
-        f'"encrypted":{_FLAG[record.encrypted]},"decrypted":{_FLAG[record.decrypted]},'
+        f'"encrypted":{_FLAG[record.encrypted]},"decrypted":{_FLAG[record.decrypted]},"erased":{_FLAG[record.erased]},'
         f'"payload":"{b2a_base64(record.payload, newline=False).decode()}"{text_field}}}'
     )
 

@@ -65,6 +65,7 @@ def test_json_has_every_field(cli: CommandLine) -> None:
         "committed": True,
         "encrypted": False,
         "decrypted": False,
+        "erased": False,
         "payload": "Z3LDvMOfZQ==",
         "text": "grüße",
     }

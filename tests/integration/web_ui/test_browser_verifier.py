@@ -135,7 +135,7 @@ def test_the_verifiers_agree_on_random_changes(browser: Browser) -> None:
 
 def test_both_verifiers_agree_on_forged_evidence_files(browser: Browser) -> None:
     files = [file for file, _ in CASES.values()]
-    seeds = [CASES[name][0] for name in ("ascending", "odd text", "binary")]
+    seeds = [CASES[name][0] for name in ("ascending", "odd text", "binary", "erased")]
     rng = Random(1)
     files += [mutate(rng.choice(seeds), rng, seeds) for _ in range(1000)]
     verdicts = browser.value("verdictsOf(...arguments)", list(map(to_base64, files)), to_base64(POLICY))

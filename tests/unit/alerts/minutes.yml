@@ -100,3 +100,31 @@ tests:
     promql_expr_test:
       - {eval_time: 5m, expr: *fired}
       - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadTwoMasters"}', value: 1}]}
+
+  - name: each erasure fires once, even during a scrape outage, but rebuilding a node does not
+    interval: 1m
+    input_series:
+      - {series: 'replicad_erasures{job="replicad",instance="a"}', values: 0x4 1x9 2x75 _x70 3x5}
+      - {series: 'replicad_erasures{job="replicad",instance="b"}', values: 0x5 1x9 2x64 0x2 2x6}
+    promql_expr_test:
+      - {eval_time: 4m, expr: &erased 'count by (erasures) (ALERTS{alertname="ReplicadRecordsErased",alertstate="firing"})'}
+      - {eval_time: 6m, expr: *erased, exp_samples: [{labels: '{erasures="1"}', value: 1}]}
+      - {eval_time: 16m, expr: *erased, exp_samples: [{labels: '{erasures="2"}', value: 1}]}
+      - {eval_time: 88m, expr: *erased}
+      - {eval_time: 163m, expr: *erased, exp_samples: [{labels: '{erasures="3"}', value: 1}]}
+
+  - name: an erasure stays pending
+    interval: 1m
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="erasure_pending"}', values: 1x70}
+      - {series: 'replicad_problem{job="replicad",instance="b",reason="erasure_pending"}', values: 1x70}
+    promql_expr_test:
+      - {eval_time: 50m, expr: *fired}
+      - {eval_time: 65m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadErasurePending"}', value: 1}]}
+
+  - name: a node rejects an erasure
+    interval: 1m
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="erasure_differs"}', values: 1x10}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadErasureDiffers"}', value: 1}]}

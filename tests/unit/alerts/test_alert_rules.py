@@ -39,7 +39,13 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
     faults = re.findall(r"wait_for_alerts\((.*)", (ROOT / "tests/integration/monitoring/test_alerts.py").read_text())
     days = re.findall(r'alertname="\w+"|alertname: \w+\n +exp_alerts', (HERE / "days.yml").read_text())
     delivered = re.findall(r'\("Replicad\w+', (ROOT / "tests/third_party/recipes/test_security_alerts.py").read_text())
-    simulated = ("ReplicadTwoMasters", "ReplicadLogForked")
+    simulated = (
+        "ReplicadTwoMasters",
+        "ReplicadLogForked",
+        "ReplicadErasureDiffers",
+        "ReplicadErasurePending",
+        "ReplicadRecordsErased",
+    )
     assert {*re.findall(r"Replicad\w+", " ".join(faults + days + delivered)), *simulated} == set(ALERTS)
     for name in simulated:
         assert f'alertname="{name}"' in (HERE / "minutes.yml").read_text()

@@ -70,7 +70,7 @@ def test_json_has_every_record_field_and_text_only_for_utf8_payloads() -> None:
     lines = printed([PREPARING, ODD], json=True).splitlines()
     assert lines[0] == (
         '{"offset":1,"epoch":1,"time":"2023-11-14T22:13:20.123Z","id":"id-1","stream":"","author":"token",'
-        '"headers":{},"committed":true,"encrypted":false,"decrypted":false,'
+        '"headers":{},"committed":true,"encrypted":false,"decrypted":false,"erased":false,'
         '"payload":"aGVsbG8sIGxvZw==","text":"hello, log"}'
     )
     assert json.loads(lines[1]) == {
@@ -84,6 +84,7 @@ def test_json_has_every_record_field_and_text_only_for_utf8_payloads() -> None:
         "committed": False,
         "encrypted": False,
         "decrypted": False,
+        "erased": False,
         "payload": base64.b64encode(ODD.payload).decode(),
     }
 
