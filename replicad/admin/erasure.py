@@ -29,6 +29,7 @@ from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_fiel
 from replicad.query.filters import condition_of
 from replicad.query.parser import query_regexes
 from replicad.query.regexes import check_regexes
+from replicad.query.values import Equals, EqualsIgnoringCase
 from replicad.security import erasures_file
 from replicad.wire.filters import Filter
 
@@ -83,9 +84,12 @@ def _occurs(condition: Condition, text: str) -> bool | None:
         case HasText():
             return condition.matches(_text_event(text))
         case HasValue(_, test) if _is_content_value(condition):
+            if isinstance(test, Equals | EqualsIgnoringCase):
+                whole_words = rf"(?<![^\W_]){re.escape(test.value.casefold())}(?![^\W_])"
+                return bool(re.search(whole_words, text.casefold())) if test.value else None
             if needles := list(filter(None, test.needles())):
                 return all(needle.casefold() in text.casefold() for needle in needles)
-            return any(map(test.accepts, re.split(r"[\s\"'()=:,]+", text)))  # for example, an IP address
+            return any(map(test.accepts, re.split(r"[\s\"'()=:,]+", text)))  # for example, a network
     return None
 
 

@@ -10,8 +10,9 @@ from pathlib import Path
 from replicad.dev import process
 from replicad.dev.cluster import READY_TIMEOUT_S
 from replicad.dev.gateway import stop_child
-from replicad.dev.layout import DevNode, Layout
+from replicad.dev.layout import ERASURES, DevNode, Layout
 from replicad.errors import ExitCode, OperatorError
+from replicad.files import exists
 
 EVERY = "10s"
 
@@ -34,6 +35,8 @@ def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]
         str(target),
         *layout.client_options(),
     ]
+    if exists(layout.directory / ERASURES):  # absent from clusters created by release 0.5
+        command += ["--erasures", str(layout.directory / ERASURES)]
     starting = process.launch(archiver, command, token=layout.token, ends_with_parent=True)
     try:
         with starting.notifications:

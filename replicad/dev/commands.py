@@ -198,7 +198,11 @@ def run(
         else:
             ports = _choose_ports(base_port, nodes or DEFAULT_NODES, launch, tls=True if tls is None else tls)
             files = layout.create(
-                directory, ports=ports.clients, mutual_ports=ports.mutual, metrics_ports=ports.metrics
+                directory,
+                ports=ports.clients,
+                mutual_ports=ports.mutual,
+                metrics_ports=ports.metrics,
+                with_erasures=True,
             )
         cluster = launch.cluster(files)
         with process.locked(files.directory, wait=False):

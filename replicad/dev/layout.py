@@ -33,6 +33,7 @@ from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
 PKI = "pki"
+ERASURES = "erasures.jsonl"
 FIRST_NODE = "node-1"
 TEST_PORTS = range(10_000, 32_768)  # net.ipv4.ip_local_port_range starts at 32768
 TOKEN_BYTES = 24
@@ -135,6 +136,7 @@ def create(
     settings: Mapping[str, object] | None = None,
     mark: bool = True,
     with_id_key: bool = True,
+    with_erasures: bool = False,
 ) -> Layout:
     """Create a cluster on 127.0.0.1 with the first node as master. Existing keys are kept.
 
@@ -147,6 +149,7 @@ def create(
         settings: Additional config keys for every node.
         mark: Run the equivalent of ``replicad-cli init``, unless a data directory already exists.
         with_id_key: Create the gateway's ID key, unless a data directory already exists.
+        with_erasures: Configure one erasures file for all nodes.
 
     Raises:
         OSError: The directory is not writable.
@@ -162,6 +165,9 @@ def create(
         renew_certificates(directory, names)
     is_new = not any(exists(directory / name / "data") for name in names)
     id_settings = id_key_settings(directory / id_key.FILE_NAME, is_new_cluster=is_new) if with_id_key else {}
+    if with_erasures:
+        (directory / ERASURES).touch(0o600)
+        settings = {"erasures_file": f"../{ERASURES}", **(settings or {})}
     members = []
     for index, name in enumerate(names):
         address = f"127.0.0.1:{ports[index]}"

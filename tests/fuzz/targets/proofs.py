@@ -6,10 +6,12 @@ from collections.abc import Callable
 from io import BytesIO
 from pathlib import Path
 
+from replicad.admin.erasure import parse_pairs
 from replicad.archive.layout import Footer, parse_footer
 from replicad.errors import KeyFileError, VerificationError
 from replicad.log.base import RetentionRecord, parse_retention_record
 from replicad.log.checkpoint import parse_checkpoint, parse_consistency
+from replicad.log.erasure import parse_orders
 from replicad.log.policy import parse_policy
 from replicad.log.position import Position, parse_position, position_id
 from replicad.log.receipt import parse_receipt, verify_receipt
@@ -45,6 +47,17 @@ def _evidence_files() -> list[bytes]:
 def evidence(data: bytes) -> None:
     for record in verify_evidence(BytesIO(data), POLICY):
         assert (record.offset, record.payload, record.headers) == (Claim().offset, Claim().payload, Claim().headers)
+
+
+def orders(data: bytes) -> None:
+    parsed = parse_orders(data)
+    assert parse_orders(b"\n".join(order.line for order in parsed)) == parsed
+    for order in parsed:
+        assert parsed.covers("a", offset=order.offsets[0], time_ms=order.times_ms[0])
+
+
+def pairs(data: bytes) -> None:
+    assert all(offset >= 0 and time_ms >= 0 for offset, time_ms in parse_pairs(data))
 
 
 def policy(data: bytes) -> None:
@@ -93,6 +106,20 @@ TARGETS = (
         _seeds("add-checkpoint"),
     ),
     Target("proofs.evidence", evidence, (VerificationError,), (), _evidence_files),
+    Target(
+        "proofs.orders",
+        orders,
+        (ValueError,),
+        ("log.erasure.parse_order", "log.erasure.parse_orders", "security.erasures_file.load"),
+        lambda: [b'{"by":"anna","reason":"17","records":[[7,1000],[9,1001]]}\n'],
+    ),
+    Target(
+        "proofs.pairs",
+        pairs,
+        (ValueError,),
+        ("admin.erasure.parse_pairs",),
+        lambda: [b"offset,time\n7,2026-12-26 09:30:11.974+00\n9,1000\n"],
+    ),
     Target("proofs.footer", footer, (VerificationError,), ("archive.layout.parse_footer",), _footers),
     Target(
         "proofs.position",
