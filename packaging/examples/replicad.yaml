@@ -96,6 +96,10 @@ failover: automatic
 # Create it with: replicad-cli tokens create NAME --role ROLE --file FILE
 #tokens_file: /etc/replicad/tokens.yaml
 
+# File containing the erasure orders written by `replicad-cli erase`. It must be the same on all nodes, and is reread on
+# reload. Default: none, which means that no record can be erased.
+#erasures_file: /etc/replicad/erasures.jsonl
+
 # The fingerprint of the gateways' ID key, as printed by `replicad-cli keys generate-id`. Must be the same on all nodes.
 # A gateway whose key does not match responds to sources with 503. Events that are resent after a key change are stored
 # twice. Default: none.

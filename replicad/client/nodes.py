@@ -61,6 +61,7 @@ MIN_ATTEMPT_S = 1.0  # minimum per-attempt timeout
 GRACE_S = 1.0  # extra time for a post's last attempt, so that the master's own timeout error can arrive
 COSIGN_PART = 0.8  # the fraction of an attempt's timeout that the master may spend collecting cosignatures
 STALE_S = 5.0  # if all nodes are stale, how long to use one before rechecking the others
+LAST_ATTEMPT_S = 0.2  # the least time worth giving a node that has already rejected a read
 MAX_DOUBLINGS = 6  # maximum timeout doublings: enough for the largest record (64 MiB) at 1 Mbit/s
 
 
@@ -428,7 +429,9 @@ class Nodes:
             error = cursor.corruption
             waits_forever = False
             give_up_at = cursor.corruption_at + self._timeout_s
-        if not waits_forever and now + delay_s >= give_up_at:
+        # An attempt just before the deadline would only replace the node's explanation with a timeout.
+        attempt_s = LAST_ATTEMPT_S if error.from_node and delay_s else 0.0
+        if not waits_forever and now + delay_s + attempt_s >= give_up_at:
             self._availability.failed(error)
             raise error
         await asyncio.sleep(delay_s)

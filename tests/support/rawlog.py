@@ -18,6 +18,7 @@ from grpc import aio
 from replicad.log.record import encode_headers
 from replicad.log.results import FrameResult
 from replicad.v1 import log_pb2 as public
+from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.posts import decode_post_results, encode_post_frame
 from replicad.wire.records import Record, decode_list_response
@@ -147,7 +148,7 @@ class RawLog:
         return Page(commit_size, records)
 
     async def status(self) -> pb.StatusResponse:
-        return pb.StatusResponse.FromString(await self.call("Status", b""))
+        return pb.StatusResponse.FromString(await self.call("Status", rpcs.FULL_STATUS_REQUEST.SerializeToString()))
 
     async def outcome(self, id: str) -> public.OutcomeResponse:
         request = public.OutcomeRequest(id=id)

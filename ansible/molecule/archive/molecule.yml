@@ -1,5 +1,5 @@
 ---
-# Check that two archivers, one on a node and one on a dedicated host, resume after a reboot.
+# Check that two archivers, one on a node and one on a dedicated host, erase a record and resume after a reboot.
 # Shared settings: .config/molecule/config.yml
 scenario:
   name: archive

@@ -1,4 +1,7 @@
 ---
+- name: Erase a record
+  ansible.builtin.import_playbook: erase.yml
+
 - name: Check idempotence, replace the token and reboot
   hosts: replicad_archivers
   gather_facts: false

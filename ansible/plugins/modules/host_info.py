@@ -9,6 +9,7 @@ import shutil
 
 from ..module_utils import credentials
 from ..module_utils.data_dir import data_dir_of, log_id_of, old_index_of
+from ..module_utils.erasures import ARCHIVER_ERASURES, NODE_ERASURES, order_digests
 from ..module_utils.host import CA, CONFIG, TOKENS, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.paths import data_dir_problem, directory_problem
@@ -40,6 +41,7 @@ has_unusable_tls_key: {description: Whether the bundled gRPC cannot use the node
 config: {description: The contents of the node's configuration file; empty if it is missing., type: str}
 ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
 gateway_id_key: {description: The fingerprint of the gateway's ID key; empty if there is no key., type: str}
+orders: {description: The digests of the node's and the archiver's erasure orders., type: list}
 unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
@@ -79,6 +81,7 @@ def host_info(host, *, data_dir, archive_dir):
         "config": host.text(CONFIG),
         "ca": host.text(CA),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
+        "orders": [order_digests(host.text(name).splitlines())[-1] for name in (NODE_ERASURES, ARCHIVER_ERASURES)],
         "unit": unit["ActiveState"],
         "has_unit": unit["LoadState"] == "loaded",
         "status_text": unit["StatusText"],

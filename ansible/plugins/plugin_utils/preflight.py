@@ -27,7 +27,7 @@ from . import site_checks as rules
 from .site import is_generated
 
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens, rules.old_token_groups, rules.old_group_vars)
-_FLEET = (rules.shared_fleet, rules.stale_ca, rules.stale_signing_keys, rules.old_groups)
+_FLEET = (rules.shared_fleet, rules.stale_ca, rules.stale_signing_keys, rules.stale_orders, rules.old_groups)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _NODES = (*_CLIENTS, rules.changed_id_key, rules.removed_nodes, rules.old_releases, rules.unusable_directories)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
@@ -53,6 +53,7 @@ POLICIES = {
     "add_worker": Policy((*_NODES, rules.wrong_log)),
     "remove_worker": Policy((*_NODES, rules.wrong_log)),
     "tokens": Policy(_TOKENS, warns=_FLEET, generates=("operator",)),
+    "erase": Policy((*_NODES, rules.unreachable_nodes, rules.wrong_log, rules.incomplete_erasure)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens, rules.old_group_vars), updates_fleet=False),
     "decommission": Policy(
@@ -193,6 +194,11 @@ def _record(site, policy, log_id, inherited, *, check_mode):
         "fingerprints": sorted(fingerprints - {""}),
         "revoked": [key for key in _revoked(site, policy) if key.startswith("token-")],
     }
+    # This digest outlives the nodes, so that a restore notices a lost order file.
+    installs_orders = set(_NODES) <= set(policy.rejects)
+    orders = site.order_digests[-1] if installs_orders else site.record.get("orders")
+    if orders:
+        record["orders"] = orders
     changed = fleet.write_cluster(site.directory, record, check_mode=check_mode)
     for name, node_record in recovered.items():
         changed |= fleet.record_event(site.directory, name, "recovered", node_record, check_mode=check_mode)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from ..filter.journals import journal_name, journal_token_file
 from ..filter.nodes import inventory_nodes, parse_config
+from ..module_utils import erasures
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, principal_fingerprint
 from . import fleet
 
@@ -27,6 +28,7 @@ class Settings:
     new_hosts: bool = False
     new_log: bool = False
     new_id_key: bool = False
+    cancel_erasures: bool = False
     roll_anyway: bool = False
     ignore_index_space: bool = False
     reinstate: list = field(default_factory=list)
@@ -154,6 +156,11 @@ class Site:
         """The CA bundle that a deployment would install."""
         provided = Path(self.settings.pki_ca_certificate).expanduser()
         return self.text(provided) if provided.is_file() else self.fleet_ca
+
+    @cached_property
+    def order_digests(self):
+        """The digests of all prefixes of the fleet directory's erasure orders."""
+        return erasures.order_digests(self.text(self.directory / erasures.FILE_NAME).splitlines())
 
     def known_secrets(self):
         """Return the fingerprints of the generated tokens and CA bundles that the fleet directory has ever held."""

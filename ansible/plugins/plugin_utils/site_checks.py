@@ -7,6 +7,7 @@ from pathlib import Path
 
 from ..filter.checks import listed
 from ..filter.journals import journal_name
+from ..module_utils import erasures
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
 from ..module_utils.data_dir import UNKNOWN_LOG
 from ..module_utils.host import OLDEST_RELEASE, is_supported
@@ -185,6 +186,33 @@ def stale_signing_keys(site):
     """A run must not drop a public key, or make a retired key valid again."""
     if not site.settings.new_fleet and (names := newer_node_records(site)):
         yield _stale(site, f"the current state of the signing keys of {listed(names)}")
+
+
+def stale_orders(site):
+    """Dropping an erasure order would make erased records look tampered with, or let a restore bring them back."""
+    digests = {digest for survey in site.reached.values() for digest in survey["orders"]}
+    digests.add(site.record.get("orders", ""))
+    if digests - set(site.order_digests) and not site.settings.cancel_erasures:
+        yield (
+            f"{site.directory / erasures.FILE_NAME} is out of date: an erasure order is missing or was changed. Get the"
+            f" current file with git pull, or from {erasures.NODE_ERASURES} on a node. To cancel an order that is not"
+            " committed yet, run replicad.cluster.erase with -e replicad_cancel_erasures=true"
+        )
+
+
+def incomplete_erasure(site):
+    """An order that reaches only some nodes stays pending, and makes them reject reads after a restart."""
+    path = site.directory / erasures.FILE_NAME
+    if not path.exists():
+        yield f"There are no erasure orders. Create one with `replicad-cli erase --file {path}`"
+    hosts = [*(host for host, node in site.nodes.items() if node["stage"] != "left"), *site.group("archivers")]
+    missing = {host for host in hosts if host not in site.reached or host not in site.in_run}
+    missing.update(site.unlisted_nodes)
+    if missing and not site.settings.cancel_erasures:
+        yield f"An erasure needs all nodes and archivers, but this run cannot reach {listed(missing)}"
+    for host in site.group("archivers"):
+        if host in site.reached and "replicad-archive" not in site.reached[host]["versions"]:
+            yield f"{host} has no archiver of release 0.6 or later. Run replicad.cluster.upgrade or deploy first"
 
 
 def changed_id_key(site):

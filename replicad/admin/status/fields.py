@@ -30,6 +30,7 @@ _COPIED = (
     "overdue",
     "retention_waits",
     "erasures",
+    "erasures_digest",
     "erasures_finished",
 )
 

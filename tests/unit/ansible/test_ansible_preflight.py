@@ -16,6 +16,7 @@ import yaml
 
 from replicad.config.principals import Principal
 from replicad.config.role import Role
+from replicad.log.erasure import make_order, parse_orders
 from replicad.security import tokens_file
 from replicad.security.id_key import load_id_key
 from replicad.storage.bootstrap import mark_new_cluster
@@ -497,3 +498,24 @@ def test_unusable_data_directory_is_named(tmp_path: Path, directory: str, reason
     host.path("/private").mkdir(mode=0o700)
     host.path("/link").symlink_to("home")
     assert reason in plugin("module_utils.paths").data_dir_problem(host, directory)
+
+
+def test_erasure_orders_cannot_be_dropped_by_a_stale_fleet(cluster: Cluster) -> None:
+    cluster.rejects("erase", "no erasure orders")
+    stale = cluster.copy_fleet()
+    line = make_order([(7, 1000)], by="anna", reason="case 17").line
+    file = cluster.fleet / "erasures.jsonl"
+    file.write_bytes(line + b"\n")
+    assert cluster.site().order_digests[-1] == parse_orders(line).chain().digest
+    cluster.rejects("erase", "cannot reach n2", limit=["n1"])
+    cluster.check("erase")
+
+    file.unlink()
+    cluster.check("tokens")  # a revocation must not be delayed, and must not forget the order
+    cluster.rejects("restore", "an erasure order is missing")
+
+    cluster.hosts["n2"].path("/etc/replicad/erasures.jsonl").write_bytes(line)
+    for playbook in NODE_PLAYBOOKS:
+        cluster.rejects(playbook, "an erasure order is missing", fleet_dir=stale)
+    file.touch()
+    cluster.check("erase", cancel_erasures=True)

@@ -74,6 +74,7 @@ replicad_any_system: false
 replicad_new_fleet: false
 replicad_new_hosts: false
 replicad_new_id_key: false
+replicad_cancel_erasures: false
 replicad_new_log: false
 replicad_reinstate: []
 replicad_unrelated_groups: []

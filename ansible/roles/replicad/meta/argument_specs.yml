@@ -314,6 +314,10 @@ argument_specs:
         description: Whether replicad.cluster.upgrade may upgrade a 0.5 node whose disk has no room for the larger search index.
         type: bool
         default: false
+      replicad_cancel_erasures:
+        description: Allows the erase playbook to remove erasure orders that are not committed yet. Pass it with -e for one run.
+        type: bool
+        default: false
       replicad_new_id_key:
         description: >-
           Install the fleet directory's id.key even though the cluster uses another key or none, and generate the file

@@ -1,0 +1,40 @@
+"""Filters for the erase playbook. ``rows`` is the output of `replicad-cli status --output json`."""
+
+from __future__ import annotations
+
+from ..module_utils.erasures import order_digests
+from ..module_utils.host import version_numbers
+
+
+def erasure_obstacles(rows, orders, is_canceling):
+    """Return the reasons why these orders must not be distributed. Canceling does not require all nodes."""
+    obstacles = [] if rows else ["no node responds"]
+    for row in rows:
+        if not row["reachable"]:
+            if not is_canceling:
+                obstacles.append(f"{row['node']} does not respond; start it, or remove it from the cluster")
+        elif version_numbers(row["version"]) < [0, 6]:
+            obstacles.append(f"{row['node']} runs {row['version']}; run replicad.cluster.upgrade")
+        elif row.get("erasures_digest", "") not in order_digests(orders):
+            obstacles.append(f"{row['node']} has committed an order that is not in the file and cannot be canceled")
+    return obstacles
+
+
+def unfinished_erasures(rows, count):
+    """Return the nodes and archives that have not finished ``count`` orders."""
+    unfinished = [] if any(row["role"] == "master" and row["reachable"] for row in rows) else ["there is no master"]
+    for row in rows:
+        if row["erasures_finished"] != count:
+            unfinished.append(f"{row['node']} ({row['note']})")
+        for consumer in row["consumers"] or []:
+            is_archiver = consumer["released"] is not None or consumer["owner"] == "archiver"
+            if is_archiver and consumer["erasures_finished"] < count:
+                unfinished.append(f"the archive of consumer {consumer['name']} (see journalctl -u replicad-archive)")
+    return unfinished
+
+
+class FilterModule:
+    """Registers the filters with Ansible."""
+
+    def filters(self):
+        return {"erasure_obstacles": erasure_obstacles, "unfinished_erasures": unfinished_erasures}
