@@ -204,6 +204,7 @@ class Answers:
     ) -> None:
         self._runtime = runtime
         self._pool = pool
+        self._index = index
         self._event_time_fields = index.settings.event_time
         self._searching = Searching(runtime, reader, index, pool, limits)
         # Keep the search for undated records short, because the page may cover only a few of the same offsets.

@@ -28,8 +28,9 @@ from replicad.log.public_key import make_verifier
 from tests.integration.web_ui.odd_payloads import odd_payloads
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.commandline import CommandLine
+from tests.support.erasure import erase_records
 from tests.support.gateway import TOKEN, running_gateway
-from tests.support.nodes import PATIENT
+from tests.support.nodes import PATIENT, running_cluster
 from tests.support.odd_receipts import KEYS, POLICY, Claim
 from tests.support.page import activate, sign_in, visit, wait_for_commit, wait_for_total
 from tests.support.rawlog import new_id
@@ -490,6 +491,38 @@ def test_search_result_is_downloaded_and_verified_offline(page: Browser, site: S
     choose(page, {"receipt": written(tmp_path / "forged", file.read_bytes().replace(b"<b>7<", b"<b>8<"))})
     expect(page, "refused", "Line 9: the payload does not match")
     assert not page.find("#records").is_displayed()
+
+
+def test_erased_record_is_never_shown_as_verified(browser: Browser, tmp_path: Path) -> None:
+    with (
+        running_cluster(tmp_path / "cluster", nodes=1, settings=PATIENT) as cluster,  # an erasure cannot be reset
+        running_gateway(tmp_path, cluster.client_env()) as gateway,
+        Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
+    ):
+        record = client.get(client.post(PAYLOAD).id)
+        client.post("public")
+        erase_records(cluster, [record])
+        policy = written(tmp_path / "log.policy", client.policy().encode())
+        exported = written(tmp_path / "all.evidence", "".join(client.evidence()).encode())
+
+        sign_in(browser, f"{gateway.url}/#tab=cluster")
+        browser.wait_for("#erasures", "Erasures: 1.")
+        visit(browser, q="@erased:true")
+        browser.wait_for("td .payload.remark", "erased")
+        open_record(browser, record.offset)
+        expect(browser, "partly", "marked as erased")
+        assert browser.texts(".proof-downloads button:disabled") == ["Payload", "Headers"]
+        for field, forged in (('"text":""', '"text":"hi"'), ('"payload":""', '"payload":"aGk="')):
+            intercept(browser, f"v1/records?from={record.offset}&", LIE, field, forged)
+            open_record(browser, record.offset)
+            expect(browser, "refused", "differs from its receipt")
+        browser.driver.get(written(tmp_path / "verify.html", verifier_page().content).as_uri())
+
+    expect(browser, "waiting")
+    choose(browser, {"policy": policy, "receipt": exported})
+    browser.wait_for(".proof-verdict[data-outcome=partly]", "1 record verified. Content is absent")
+    assert browser.texts("#rows .not-checked") == ["Marked as erased; NOT verified"]
+    assert browser.errors() == []
 
 
 def test_evidence_is_exported_despite_hung_node_and_verifies_offline(page: Browser, site: Site, tmp_path: Path) -> None:
