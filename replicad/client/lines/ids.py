@@ -73,7 +73,7 @@ class TextIds:
         Returns False if the messages cannot be compared because the stored one is encrypted with an unknown key.
         """
         del after_new_lines
-        return conflict.applied is Applied.NO
+        return isinstance(conflict, Erased) or conflict.applied is Applied.NO
 
     def of_lines(self, line: int, payloads: Sequence[bytes]) -> list[str]:
         """Return the IDs for these lines. The line number is ignored."""

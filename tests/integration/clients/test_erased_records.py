@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+from uuid import uuid4
 
 import pytest
 from cryptography.fernet import Fernet
@@ -37,6 +38,7 @@ from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
+from replicad.wire.v1.replication_pb2 import AuditEvent, AuditRequest
 from tests.support.commandline import CommandLine
 from tests.support.erasure import erase_records, order_line
 from tests.support.gateway import Gateway, add_token, running_gateway, set_streams
@@ -182,6 +184,16 @@ def test_spool_skips_only_its_own_erased_entries(site: Site, tmp_path: Path) -> 
     finally:
         handler.close()
     assert site.payloads("other.spool") == [b"", b"", b"taken"]
+
+
+async def test_erased_read_record_does_not_block_the_audit_queue(site: Site) -> None:
+    events = [AuditEvent(id=str(uuid4()), name="read", payload="{}") for _ in range(2)]
+    ids = [f"replicad:read:node-1:{event.id}" for event in events]
+    async with site.async_client() as client:
+        await client._nodes.call(rpcs.AUDIT, AuditRequest(cluster="dev", node="node-1", events=events[:1]))
+        erase_records(site.cluster, [site.client.get(ids[0])])
+        await client._nodes.call(rpcs.AUDIT, AuditRequest(cluster="dev", node="node-1", events=events))
+    assert [site.client.get(record_id).erased for record_id in ids] == [True, False]
 
 
 async def test_resubmit_skips_erased_and_covered_records(site: Site) -> None:
