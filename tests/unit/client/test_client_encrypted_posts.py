@@ -131,6 +131,14 @@ async def test_ciphertext_above_the_hard_limit_is_rejected_before_encryption(cli
 # --- conflicts that may be retries ------------------------------------------------------------------------------------
 
 
+async def test_a_record_erased_during_the_comparison_is_no_conflict(
+    server: ScriptedServer, client: AsyncClient
+) -> None:
+    server.scripts = [[stored("a", b"", {"replicad:erased": "0" * 136})]]
+    post, _ = await conflicting(server, client)
+    assert isinstance(await error_of(post), Unavailable)
+
+
 async def test_a_message_encrypted_with_an_older_key_is_reposted_as_stored(
     server: ScriptedServer, client: AsyncClient
 ) -> None:

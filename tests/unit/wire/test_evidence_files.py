@@ -28,7 +28,10 @@ def test_cli_reaches_the_same_verdict(name: str, tmp_path: Path, capsys: pytest.
     code = main(["verify-receipt", str(tmp_path / "evidence"), "--policy", str(tmp_path / "policy")])
     out, err = capsys.readouterr()
     check, number = expected.split()
-    if number in ("0", "end"):  # no records, or no closing count
+    if check == "verified" and b'"erased":true' in file:
+        assert code == 16
+        assert f"verified: {number} record" in out
+    elif number in ("0", "end"):  # no records, or no closing count
         assert code == 10
     elif check == "verified":
         assert code == 0
