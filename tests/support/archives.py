@@ -40,7 +40,7 @@ from replicad.log.policy import parse_policy, policy_text
 from replicad.log.position import COMMIT, Position
 from replicad.log.tree import Hashes, consistency_proof, edge_of, leaf_hashes, root_at, subtree_root
 from tests.support.builders import CLUSTER, NODES, LogBuilder, signer
-from tests.support.commandline import CommandLine
+from tests.support.commandline import CommandLine, CommandResult
 from tests.support.nodes import edit_config, reload
 from tests.support.programs import ROOT
 from tests.support.results import all_posted
@@ -178,6 +178,13 @@ def rewrite(path: Path, change: Callable[[list[dict[str, Any]]], object] = list,
 def archive_program(cluster: DevCluster | None, cwd: Path, env: Mapping[str, str] | None = None) -> CommandLine:
     cluster_env = cluster.client_env() if cluster else {}
     return CommandLine({**cluster_env, **(env or {})}, cwd=cwd, module="replicad.archive")
+
+
+def succeeds_with_note(program: CommandLine, note: str, *arguments: str) -> CommandResult:
+    """Run a command with JSON output, and assert that it succeeds and prints ``note`` to standard error."""
+    ran = program.run(*arguments, "--output=json")
+    assert (ran.code, note in ran.err) == (0, True), ran
+    return ran
 
 
 class ArchiverRound:

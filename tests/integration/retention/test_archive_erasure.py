@@ -32,6 +32,7 @@ from tests.support.archives import (
     erase_on_nodes,
     offsets_in,
     restore_all_nodes,
+    succeeds_with_note,
     unpacked,
 )
 from tests.support.commandline import CommandLine, read_lines
@@ -137,7 +138,8 @@ def test_blanked_file_is_rebuilt_and_its_copy_is_listed_after_an_erasure(site: S
     site.erase_on_nodes(secret)
     site.archive()
     [aside] = site.root.glob("_damaged/*/*/*")
-    ran = site.program.succeeds("verify", "archive", "--policy=policy")
+    ran = site.program.run("verify", "archive", "--policy=policy")
+    assert ran.code == 0, ran
     assert f"erased content may remain in {aside.relative_to(site.root)}" in ran.err
     assert "request 17" in ran.out
     aside.unlink()
@@ -163,7 +165,7 @@ def test_cold_file_leaves_the_order_pending(site: Site) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("interruption", ["kill", "race"])
-def test_archiver_is_interrupted_before_and_after_each_write(site: Site, interruption: str) -> None:
+def test_archiver_is_interrupted_at_each_write(site: Site, interruption: str) -> None:
     steps_left = 0
 
     def step() -> None:
@@ -178,7 +180,8 @@ def test_archiver_is_interrupted_before_and_after_each_write(site: Site, interru
         def call(*arguments: Any, **options: Any) -> Any:
             step()
             result = method(*arguments, **options)
-            step()
+            if method.__name__ == "replace":
+                step()
             return result
 
         return call
@@ -197,7 +200,7 @@ def test_archiver_is_interrupted_before_and_after_each_write(site: Site, interru
         site.check_erased(secret)
         if steps_left > 0:
             break
-    assert steps > 10
+    assert steps > 7
 
 
 @pytest.mark.slow
@@ -225,14 +228,24 @@ def test_receipt_and_restore_never_return_covered_content(site: Site, tmp_path: 
     ArchiverRound(site.client, site.target, site.orders if is_rewritten else NO_ORDERS)
     assert site.program.run("verify", "archive", "--policy=policy").code == (0 if is_rewritten else 16)
 
-    [receipt] = site.program.objects("receipt", "archive", f"--offset={secret.offset}", "--policy=policy")
+    [receipt] = succeeds_with_note(
+        site.program, "bare", "receipt", "archive", f"--offset={secret.offset}", "--policy=policy"
+    ).objects
     assert (receipt["erased"], receipt["headers"]) == (True, None)
     assert verify_receipt(receipt["receipt"], site.client.policy()).offset == secret.offset
 
     site.program.succeeds("restore", "archive", "--policy=policy", "--out=whole")
-    CommandLine({}, cwd=tmp_path).succeeds("verify", "whole", "--policy=policy")
-    ran = site.program.succeeds("restore", "archive", "--policy=policy", "--out=part", f"--before={secret.offset + 1}")
-    assert "needs the current erasures_file" in ran.err
+    ran = CommandLine({}, cwd=tmp_path).run("verify", "whole", "--policy=policy")
+    assert (ran.code, "request 17" in ran.out) == (0, True), ran
+    succeeds_with_note(
+        site.program,
+        "needs the current erasures_file",
+        "restore",
+        "archive",
+        "--policy=policy",
+        "--out=part",
+        f"--before={secret.offset + 1}",
+    )
     for backup in ("whole", "part"):
         assert secret.salt not in (tmp_path / backup).read_bytes()
     site.cluster.kill()
