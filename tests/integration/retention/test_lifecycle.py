@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tests.integration.retention.lifecycle.bugs import ERASURE_BUGS
 from tests.support.programs import ROOT
 
 pytest.importorskip("duckdb", reason="only in the environment for development")
@@ -34,3 +35,10 @@ def test_the_rules_hold_in_many_lives(first: int) -> None:
 def test_a_planted_bug_is_caught(rule: str) -> None:
     # With seed 0, bug A first loses one of replicad's own records, which rule B reports.
     assert f"rule {rule}: " in lives(f"--bug={rule}", "--seed=1", "--seeds=40")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ERASURE_BUGS)
+def test_a_planted_erasure_bug_is_caught(name: str) -> None:
+    bug = ERASURE_BUGS[name]
+    assert f"rule {bug.rule}: " in lives(f"--bug={name}", f"--steps={bug.steps}", "--seed=1", "--seeds=5")

@@ -1,4 +1,4 @@
-"""Run randomized lifecycle tests of retention, archiving and restore.
+"""Run randomized lifecycle tests of retention, archiving, erasure and restore.
 
 A seed reproduces the sequence of steps, but keys, salts and node timing differ between runs.
 """
@@ -30,7 +30,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="number of seeds to run")
     parser.add_argument("--steps", type=str.split, help="space-separated steps to run instead of random ones")
-    parser.add_argument("--bug", choices=BUGS, help="inject a bug that violates this rule")
+    parser.add_argument("--bug", choices=BUGS, help="inject a bug from bugs.py")
     options = parser.parse_args()
     for name, value in BUGS.get(options.bug, {}).items():
         pytest.MonkeyPatch().setattr(name, value)

@@ -10,6 +10,9 @@ C. The auditor's check fails after every rewrite, restore and early deletion.
 D. The auditor's check never reports a routine operation as a rewrite.
 E. An unmodified archive and the policies are sufficient to restore the log and to issue a receipt for any archived
    record.
+F. Every erasure alarms the auditor. A record that was blanked without an order counts as lost under rules A and B.
+G. Nodes never return erased content, even right after a restore. SQL does not return it while ``status`` and ``verify``
+   pass, nor does ``receipt`` once the erasure record is archived.
 """
 
 from __future__ import annotations
@@ -31,13 +34,14 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from replicad.admin.status import retention
 from replicad.archive.layout import directory_of
 from replicad.archive.target import Directory
-from replicad.client import Checkpoint, NewMessage, VerificationError, verify_receipt
+from replicad.client import Checkpoint, Client, NewMessage, ServiceError, VerificationError, verify_receipt
 from replicad.errors import ExitCode
 from replicad.security import signing_key
 from tests.integration.retention.lifecycle.nodes import Cluster, Machine, archive, cli
-from tests.support.archives import copy_to_origin, rewrite
+from tests.support.archives import blank, copy_to_origin, rewrite
 from tests.support.commandline import CommandResult
 from tests.support.results import all_posted
 
@@ -60,6 +64,10 @@ STEPS = {  # step names and their relative weights
     "restore_from_archive": 0.8,
     "restore_from_backup": 0.6,
     "drop_early": 0.7,
+    "erase": 2.5,
+    "erase_on_nodes": 0.7,
+    "put_back_old_file": 1,
+    "blank_record": 0.7,
 }
 
 
@@ -100,6 +108,7 @@ class Auditor:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._runs = list[tuple[float, int]]()  # time and log size of each run
+        self._accepted_erasures = 0
 
     def begin(self, policy: Path) -> None:
         shutil.rmtree(self._directory, ignore_errors=True)
@@ -107,7 +116,7 @@ class Auditor:
         shutil.copy(policy, self._directory / "policy")
         self._runs = []
 
-    def check(self, policy: Path, *, begin: int, is_rewritten: bool) -> None:
+    def check(self, policy: Path, *, begin: int, erasures: int, is_rewritten: bool) -> None:
         is_early = any(size < begin and time.time() - seen_s < 23 * HOUR_S for seen_s, size in self._runs)
         ran = self._run()
         if is_rewritten or is_early:
@@ -117,12 +126,22 @@ class Auditor:
         elif ran.code == ExitCode.POLICY_OUTDATED:
             shutil.copy(policy, self._directory / "policy")
             ran = self._run()
+        if erasures > self._accepted_erasures:
+            require(ran.code == ExitCode.ERASED, "F", f"no alarm: {ran}")
+            self._accepted_erasures = erasures
+            ran = self._run()
         require(ran.code == 0, "D", f"false alarm: {ran}")
         self._runs.append((time.time(), ran.objects[0]["size"]))
 
     def _run(self) -> CommandResult:
         return cli(
-            "checkpoint", "--policy", self._directory / "policy", "--state", self._directory / "state", "--keep=1d"
+            "checkpoint",
+            "--policy",
+            self._directory / "policy",
+            "--state",
+            self._directory / "state",
+            "--keep=1d",
+            f"--erased={self._accepted_erasures}",
         )
 
 
@@ -148,11 +167,17 @@ class Life:
         self._names = 0
         self._verified: object = None  # state of the archive files at the last verification
         self._archived = set[str]()  # IDs found in those files
+        self._stamps: dict[str, tuple[int, int]] = {}  # offset and time of every record in any history, by ID
+        self._erased = list[str]()  # the ID that each order covers
+        self._old_files = list[tuple[Path, bytes]]()  # copies taken before an erasure
+        self._archiver_orders = directory / "archiver-orders"
+        self._archiver_orders.touch(0o600)
 
     def run(self, steps: list[str]) -> None:
         """Run the steps, checking the rules after each one. Raises Violation."""
         self._cluster.start()
         try:
+            self._cluster.run_erasure()
             self._begin_history([])
             self._auditor.begin(self._history.policies[-1])
             self._check()
@@ -172,14 +197,21 @@ class Life:
             self._cluster.client.post_many([NewMessage(each, each) for each in ids], write_concern="all")
         )
         self._history.records += [(posted.offset, posted.id) for posted in posts]
+        for record in self._cluster.client.list(posts[0].offset, level="linearizable"):
+            self._stamps[record.id] = (record.offset, record.time_ms)
         self._history.checkpoints.append(self._cluster.client.checkpoint())
 
     def archive(self) -> None:
-        ran = archive("run", "--once", self._root)
+        command = ("run", "--once", "--erasures", self._archiver_orders, self._root)
+        ran = archive(*command)
         if remedy := re.search(r"replicad-cli (consumers reset archive --to \w+)", ran.err):
             cli(*remedy[1].split())
-            ran = archive("run", "--once", self._root)
-        require(ran.code == 0, "A", f"the archiver has failed: {ran}")
+            ran = archive(*command)
+        # A corrupt file that the log cannot replace may contain the content, so it leaves the order pending.
+        is_pending = self._is_touched and ran.code and re.search(r"erasure \d+ is pending", ran.err.splitlines()[-1])
+        require(ran.code == 0 or is_pending, "A", f"the archiver has failed: {ran}")
+        if ran.code == 0 and self._archiver_orders.read_bytes() == self._cluster.order_file.read_bytes():
+            require(not self._status_warns(), "G", "the archiver has not finished its erasures")
         self._note_archived()
         if len(self._histories) == 1 and not self._excused:
             self._is_touched = False  # the archiver was able to repair everything
@@ -227,6 +259,27 @@ class Life:
         assert ran.code == 0, ran
         self._backups.append(Backup(file, self._history, ran.objects[0]["size"]))
 
+    def erase(self) -> None:
+        self.erase_on_nodes()
+        shutil.copy(self._cluster.order_file, self._archiver_orders)
+
+    def erase_on_nodes(self) -> None:
+        """Erase any record, even an expired or abandoned one, without giving the order to the archiver."""
+        if len(self._stamps) == len(self._erased):
+            self.post()
+        record_id = self.rng.choice([record_id for record_id in self._stamps if record_id not in self._erased])
+        for file in self._files():
+            if any(row["id"] == record_id for row in _rows_of(file)):
+                self._old_files.append((file, file.read_bytes()))
+        offset, time_ms = self._stamps[record_id]
+        records = self._directory / "records.csv"
+        records.write_text(f"{offset},{time_ms}\n")
+        ran = cli("erase", "--records", records, "--reason=request", "--yes", "--file", self._cluster.order_file)
+        assert ran.code == 0, ran
+        self._erased.append(record_id)
+        self._cluster.reload()
+        self._cluster.run_erasure()
+
     # --- mistakes and attacks -----------------------------------------------------------------------------------------
 
     def move_consumer(self) -> None:
@@ -250,11 +303,7 @@ class Life:
         if not (files := [file for file in self._files() if _rows_of(file)]):
             return
         file = self.rng.choice(files)
-        client = self._cluster.client
-        released = max(client.status().begin, client.consumer("archive").released or 0)
-        kept = {record.id for record in client.list(released, include_system=True)}
-        self._excused |= {row["id"] for row in _rows_of(file)} - kept
-        self._is_touched = True
+        self._excuse(file)
         before = file.stat()
         how = self.rng.choice(["delete", "empty", "forge", "rot"])
         if how == "forge":
@@ -267,6 +316,20 @@ class Life:
             file.write_bytes(bytes(before.st_size))
             os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
             self._excused.add("rotten")
+
+    def blank_record(self) -> None:
+        rows = [(file, row) for file in self._files() for row in _rows_of(file) if row["text"] == row["id"]]
+        if rows:
+            file, row = self.rng.choice(rows)
+            self._excuse(file)
+            blank(self._root, file, row["log_offset"])
+
+    def put_back_old_file(self) -> None:
+        if copies := [(file, content) for file, content in self._old_files if file.exists()]:
+            file, content = self.rng.choice(copies)
+            self._excuse(file)  # the copy may have been tampered with
+            file.unlink()
+            file.write_bytes(content)
 
     def add_file(self) -> None:
         """Copy an archive file to another name, run the archiver and a restore, and then remove the copy."""
@@ -330,9 +393,13 @@ class Life:
     def _check(self) -> None:
         client = self._cluster.client
         self._cluster.run_retention()
-        state = [(file, file.stat().st_ctime_ns) for file in self._files()], self._is_touched
+        files = [(file, file.stat().st_ctime_ns) for file in self._files()]
+        state = files, self._is_touched, len(self._erased), self._status_warns()
         if state != self._verified:
-            self._archived = {row["id"] for file in self._files() for row in _rows_of(file)}
+            rows = [row for file in self._files() for row in _rows_of(file)]
+            self._archived = {row["id"] for row in rows if row["text"] or row["id"] in self._erased}
+        if self._erased:
+            self._check_nodes()
         kept = {record.id for record in client.list(level="linearizable", include_system=True)}
         lost = {each for _, each in self._history.records} - kept - self._archived - self._excused
         require(not lost, "A", f"lost: {sorted(lost)}")
@@ -341,20 +408,45 @@ class Life:
             self._check_archive()
 
         begin = max(client.status(node.address).begin for node in self._cluster.nodes)
-        self._auditor.check(self._history.policies[-1], begin=begin, is_rewritten=self._is_rewritten)
+        self._auditor.check(
+            self._history.policies[-1], begin=begin, erasures=len(self._erased), is_rewritten=self._is_rewritten
+        )
         self._is_rewritten = False
         self._machine.passed_s += self._machine.nodes_ahead_s
         self._machine.nodes_ahead_s = 0
+
+    def _check_nodes(self) -> None:
+        for node in self._cluster.nodes:
+            with Client(node.address) as client:
+                for record in client.list():
+                    if record.id in self._erased:
+                        require(not record.payload, "G", f"{node.name} returns {record.id}")
+                    else:
+                        require(record.payload, "F", f"{node.name} has erased {record.id} without an order")
+
+    def _check_restarted_node(self) -> None:
+        """Check that a node does not return erased content before it has reapplied the orders."""
+        if self._erased:
+            with Client(self._cluster.nodes[0].address, timeout_s=0.1) as client, suppress(ServiceError):
+                record = client.get(self._erased[-1])
+                require(not (record and record.payload), "G", f"a restarted node returns {record}")
 
     def _check_archive(self) -> None:
         if not any(history.archived_size for history in self._histories.values()):
             return
         ran = self._verify()
-        require(ran.code == 0 or self._is_touched, "B", f"an intact archive is refused: {ran.err}")
-        if ran.code:
+        is_authentic = ran.code in (ExitCode.OK, ExitCode.ERASED)
+        require(is_authentic or self._is_touched, "B", f"an intact archive is refused: {ran.err}")
+        if not is_authentic:
             return
         query = "select log_offset, id, text from read_parquet(?) where id not like 'replicad:%'"
-        rows = Counter(duckdb.execute(query, [f"{self._root}/log=*/*/*.parquet"]).fetchall())
+        result = duckdb.execute(query, [f"{self._root}/log=*/*/*.parquet"]).fetchall()
+        remaining = [text for _, _, text in result if text in self._erased]
+        if ran.code:
+            require(remaining, "B", f"a finished erasure is reported as incomplete: {ran.err}")
+        else:
+            require(not remaining or self._status_warns(), "G", f"SQL returns {remaining}")
+        rows = Counter((at, each, each if each in self._erased and not text else text) for at, each, text in result)
         committed = {(at, each, each) for history in self._histories.values() for at, each in history.records}
         newest, checkpoint = self._newest()
         wanted = {(at, each, each) for at, each in newest.records if checkpoint and at < checkpoint.size}
@@ -400,10 +492,16 @@ class Life:
     def _check_receipt(self, offset: int, record_id: str) -> None:
         ran = archive("receipt", self._root, record_id, *self._policy_options())
         require(ran.code == 0, "E", f"no receipt: {ran.err}")
+        is_bare = ran.objects[0]["erased"]
+        if record_id not in self._erased:
+            require(not is_bare, "F", f"the receipt of {record_id} is bare")
+        elif f"replicad:erasure:{self._erased.index(record_id) + 1}" in self._archived:
+            require(is_bare, "G", f"the receipt of {record_id} contains its salt")
+        payload = None if is_bare else record_id
         offsets = set()
         for policy in self._directory.glob("policy-*"):
             with suppress(VerificationError):
-                offsets.add(verify_receipt(ran.objects[0]["receipt"], policy.read_text(), payload=record_id).offset)
+                offsets.add(verify_receipt(ran.objects[0]["receipt"], policy.read_text(), payload=payload).offset)
         require(offsets == {offset}, "E", f"the receipt of {record_id} is invalid")
 
     # --- helpers ------------------------------------------------------------------------------------------------------
@@ -411,6 +509,21 @@ class Life:
     def _new_name(self, kind: str) -> str:
         self._names += 1
         return f"{kind}-{self._names}"
+
+    def _excuse(self, file: Path) -> None:
+        """Note that a file is about to be modified, which may lose the records whose deletion is already approved."""
+        client = self._cluster.client
+        released = max(client.status().begin, client.consumer("archive").released or 0)
+        kept = {record.id for record in client.list(released, include_system=True)}
+        self._excused |= {row["id"] for row in _rows_of(file)} - kept
+        self._is_touched = True
+
+    def _status_warns(self) -> bool:
+        """Return whether ``status`` shows that the archive may contain erased content."""
+        client = self._cluster.client
+        consumers = tuple(client.list_consumers())  # the copy in the status is refreshed only once per second
+        master = client.status(self._cluster.nodes[0].address)._replace(consumers=consumers)
+        return bool(retention.archive_erasure_pending(master, []) or retention.retention_waits(master, []))
 
     def _files(self) -> list[Path]:
         files = [file for directory in self._histories for file in self._root.glob(f"{directory}/*/0*.parquet")]
@@ -454,11 +567,13 @@ class Life:
         self._cluster.stop()
         yield
         self._cluster.start()
+        self._check_restarted_node()
+        self._cluster.run_erasure()
 
     @contextmanager
     def _interrupted_by(self, action: Callable[[], None]) -> Iterator[None]:
         """Run ``action`` once, just before a randomly chosen operation on the archive directory."""
-        name = self.rng.choice(["list", "open", "create", "protect"])
+        name = self.rng.choice(["list", "open", "create", "protect", "replace"])
         method = getattr(Directory, name)
         calls_left = self.rng.randint(1, 5 if name == "list" else 2)
 
@@ -475,9 +590,9 @@ class Life:
 
 
 def _rows_of(file: Path) -> list[dict[str, Any]]:
-    """Return each row's offset, ID and time (in µs), or an empty list if the file is corrupt."""
+    """Return each row's offset, ID, time (in µs) and text, or an empty list if the file is corrupt."""
     try:
-        table = pq.ParquetFile(file).read(["log_offset", "id", "time"], use_threads=False)
+        table = pq.ParquetFile(file).read(["log_offset", "id", "time", "text"], use_threads=False)
     except pa.ArrowException:
         return []
     return list(table.set_column(2, "time", table["time"].cast(pa.int64())).to_pylist())

@@ -1,4 +1,4 @@
-"""Run real nodes and CLI commands in a single process, with clocks and retention under the test's control.
+"""Run real nodes and CLI commands in a single process, with clocks, retention and erasure driven by the test.
 
 Spawning a process per node and command would add a second to every step. This module patches replicad's modules and
 ``time`` process-wide, so use it only through ``python -m tests.integration.retention.lifecycle``.
@@ -32,15 +32,23 @@ from replicad.config.tuning import Tuning
 from replicad.daemon import startup
 from replicad.daemon.run import run_node
 from replicad.dev import DevNode, create
+from replicad.dev.layout import ERASURES
 from replicad.process.hangup import EarlySighup
 from replicad.process.logger import set_up_logging
+from replicad.services.erasure.eraser import Eraser
+from replicad.services.erasure.service import ErasureService
 from replicad.services.retention.retainer import Retainer
 from tests.support.commandline import CommandResult
 from tests.support.nodes import TOKEN
 from tests.support.ports import free_ports
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-SETTINGS = {"retention": {"keep": "1d", "wait_for": ["archive"]}, "failover": "manual", "limits": {"disk_reserve": 0}}
+SETTINGS = {
+    "retention": {"keep": "1d", "wait_for": ["archive"]},
+    "failover": "manual",
+    "limits": {"disk_reserve": 0},
+    "log": {"level": "error"},
+}
 NO_WAITS = {
     "archive.service.ArchiveService": partial(ArchiveService, retry_s=0.001),
     "client.proofs.RETRY_DELAY_S": 0.0,
@@ -61,6 +69,8 @@ class Machine(asyncio.SelectorEventLoop):
         self.nodes_ahead_s = 0.0  # how far the nodes are ahead of the main thread, where the auditor runs
         self.terminators: dict[str, Callable[[], object]] = {}
         self.retainers: dict[str, Retainer] = {}
+        self.reloaders: dict[str, Callable[[], object]] = {}
+        self.erasers: dict[str, Eraser] = {}
         real_time = time.time
 
         def now_s() -> float:
@@ -70,10 +80,14 @@ class Machine(asyncio.SelectorEventLoop):
         async def wait_for_steps(retainer: Retainer) -> None:
             self.retainers[_node_name.get()] = retainer
 
+        async def wait_for_erasure_steps(service: ErasureService) -> None:
+            self.erasers[_node_name.get()] = service._eraser
+
         patch = pytest.MonkeyPatch()
         patch.setattr(time, "time", now_s)
         patch.setattr(time, "time_ns", lambda: int(now_s() * 1e9))
         patch.setattr(Retainer, "run", wait_for_steps)
+        patch.setattr(ErasureService, "run", wait_for_erasure_steps)
         for name, value in NO_WAITS.items():
             patch.setattr(f"replicad.{name}", value)
         set_up_logging("error")
@@ -82,6 +96,8 @@ class Machine(asyncio.SelectorEventLoop):
     def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]
         if sig == signal.SIGTERM:
             self.terminators[_node_name.get()] = lambda: callback(*args)
+        elif sig == signal.SIGHUP:
+            self.reloaders[_node_name.get()] = lambda: callback(*args)
 
     def submit(self, work: Coroutine[Any, Any, Any]) -> Future[Any]:
         return asyncio.run_coroutine_threadsafe(work, self)
@@ -95,7 +111,8 @@ class Cluster:
     def __init__(self, machine: Machine, directory: Path) -> None:
         self._machine = machine
         self._running: dict[str, Future[int]] = {}
-        self.nodes = create(directory, ports=free_ports(2), token=TOKEN, settings=SETTINGS).nodes
+        self.nodes = create(directory, ports=free_ports(2), token=TOKEN, settings=SETTINGS, with_erasures=True).nodes
+        self.order_file = directory / ERASURES
         os.environ.update(REPLICAD_ADDRESS=",".join(node.address for node in self.nodes), AUTH_TOKEN=TOKEN)
 
     def start(self) -> None:
@@ -104,6 +121,7 @@ class Cluster:
             path = str(node.config_file)
             return await run_node(startup.load_all(path, now_s=time.time()), path, hangup, TUNING)
 
+        self._machine.erasers.clear()
         self._running = {node.name: self._machine.submit(run(node, EarlySighup())) for node in reversed(self.nodes)}
         self.client = Client(timeout_s=PATIENCE_S)
         eventually_true(self._is_ready, what="the nodes are in sync")
@@ -137,6 +155,22 @@ class Cluster:
         for node in self.nodes:
             shutil.rmtree(node.directory / destination, ignore_errors=True)
             shutil.copytree(node.directory / source, node.directory / destination)
+
+    def reload(self) -> None:
+        for name in self._running:
+            self._machine.call_soon_threadsafe(self._machine.reloaders[name])
+
+    def run_erasure(self) -> None:
+        """Step the nodes until they have finished all orders in the file."""
+        orders = len(self.order_file.read_bytes().splitlines())
+        erasers = self._machine.erasers.values()
+
+        def step() -> bool:
+            for eraser in list(erasers):
+                self._machine.submit(eraser.step()).result(PATIENCE_S)
+            return [eraser.finished for eraser in erasers] == [orders] * len(self.nodes)
+
+        eventually_true(step, what="the nodes have finished their erasures")
 
     def run_retention(self) -> None:
         """Run a full retention cycle: the nodes mark and vote, the master proposes, and the nodes delete."""
