@@ -185,9 +185,11 @@ class Inventory:
             return Examination(FileState.FOREIGN)
         if (offset := self._erased_without_order(reader, end=entry.end)) is not None:
             reason = f"the record at offset {offset} was erased without an order in the log or the --erasures file"
-            # If the file has records that the log cannot replace, leave it in place and block retention instead.
-            can_rebuild = is_replaceable and name.directory == self._directory
-            return Examination(FileState.CORRUPT if can_rebuild else FileState.UNREADABLE, reason=reason)
+            if is_replaceable and name.directory == self._directory:
+                raise VerificationError("erasure", reason)
+            # The file may have intact records that the log cannot replace, so leave it in place and block retention.
+            remedy = "supply the order, put back an intact copy, or move the file out of the archive"
+            return Examination(FileState.UNREADABLE, reason=f"{reason}; {remedy}")
         return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
 
     def _erased_without_order(self, reader: parquet.FileReader, *, end: int) -> int | None:

@@ -207,6 +207,10 @@ class Life:
         if remedy := re.search(r"replicad-cli (consumers reset archive --to \w+)", ran.err):
             cli(*remedy[1].split())
             ran = archive(*command)
+        if self._is_touched and (blanked := re.search(r"(/\S+\.parquet): [^;]*; supply the order", ran.err)):
+            Path(blanked[1]).unlink(missing_ok=True)  # as the error advises
+            self.archive()
+            return
         # A corrupt file that the log cannot replace may contain the content, so it leaves the order pending.
         is_pending = self._is_touched and ran.code and re.search(r"erasure \d+ is pending", ran.err.splitlines()[-1])
         require(ran.code == 0 or is_pending, "A", f"the archiver has failed: {ran}")
