@@ -236,7 +236,7 @@ class ArchivedBatch(NamedTuple):
     def as_append(self, *, with_body: bool) -> Append:
         """Convert the batch for :mod:`replicad.log.erasure`. The result has no tiles, so it cannot be stored."""
         batch = replace(self.head, body=encode_records(self.records)) if with_body else self.head
-        return Append(batch, self.ids, (), self.records)
+        return Append(batch, list(self.ids), (), self.records)
 
 
 class _Rows(NamedTuple):

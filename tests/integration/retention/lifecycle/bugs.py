@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from replicad.errors import ExitCode
-from replicad.log.erasure import NO_ORDERS, Orders
+from replicad.log.erasure import NO_ORDERS, Orders, is_erasable
 from replicad.services.retention.expiry import Consent
 
 #: For each rule, the attributes to patch and their replacements.
@@ -37,8 +37,8 @@ class ErasureBug(NamedTuple):
     replacement: Any
 
 
-def _covers_any_time(orders: Orders, _record_id: str, *, offset: int, time_ms: int) -> bool:
-    return offset in orders.offsets_in(range(offset, offset + 1))
+def _covers_any_time(orders: Orders, record_id: str, *, offset: int, time_ms: int) -> bool:
+    return is_erasable(record_id) and offset in orders.offsets_in(range(offset, offset + 1))
 
 
 ERASURE_BUGS = {
