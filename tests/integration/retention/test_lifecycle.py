@@ -18,6 +18,7 @@ def lives(*options: str) -> str:
     return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False).stdout
 
 
+@pytest.mark.slow
 def test_invariants_hold_across_lifecycles() -> None:
     output = lives("--seeds=2")
     assert output.endswith("2 seeds passed\n"), output
