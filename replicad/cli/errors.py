@@ -70,7 +70,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.CHECK_FAILED: "doctor: at least one check failed",
     Exit.POLICY_OUTDATED: "keys or voters have changed, so a different policy is needed",
     Exit.DROPPED: "records were deleted; use --keep or a newer --checkpoint",
-    Exit.ERASED: "records were erased; review the erasure, then use --erased",
+    Exit.ERASED: "record content was erased; auditors accept an erasure with --erased",
     INTERRUPTED: "interrupted by Ctrl-C",
     CLOSED_OUTPUT: "standard output was closed by its reader (no message)",
     TERMINATED: "terminated by SIGTERM",

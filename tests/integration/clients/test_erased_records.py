@@ -7,7 +7,6 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
-from uuid import uuid4
 
 import pytest
 from cryptography.fernet import Fernet
@@ -36,6 +35,7 @@ from replicad.log.receipt import parse_receipt
 from replicad.log.record import ERASED_HEADER, encode_headers
 from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry
+from replicad.services.audit.events import ID_BYTES
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.v1.replication_pb2 import AuditEvent, AuditRequest
@@ -187,7 +187,7 @@ def test_spool_skips_only_its_own_erased_entries(site: Site, tmp_path: Path) -> 
 
 
 async def test_erased_read_record_does_not_block_the_audit_queue(site: Site) -> None:
-    events = [AuditEvent(id=str(uuid4()), name="read", payload="{}") for _ in range(2)]
+    events = [AuditEvent(id=digit * 2 * ID_BYTES, name="read", payload="{}") for digit in "12"]
     ids = [f"replicad:read:node-1:{event.id}" for event in events]
     async with site.async_client() as client:
         await client._nodes.call(rpcs.AUDIT, AuditRequest(cluster="dev", node="node-1", events=events[:1]))

@@ -13,6 +13,9 @@ from replicad.cli.options import Session
 from replicad.client import Posted, Principal, Record
 from replicad.config.model import Config
 from replicad.errors import Applied, ExitCode, IdConflict, Unauthorized
+from replicad.log.erasure import NO_ORDERS
+
+CONFIG = cast(Config, SimpleNamespace(erasures_file="", orders=NO_ORDERS))
 
 
 class Log(AbstractAsyncContextManager["Log"]):
@@ -34,7 +37,7 @@ def test_the_conflict_message_matches_the_number_of_conflicts(
 ) -> None:
     monkeypatch.setattr(resubmit, "make_client", lambda *_, **__: Log())
     records = [Record(number, 1, 0, f"id-{number}", "a", {}, b"x", True) for number in range(count)]
-    config = cast(Config, None)  # unused: the command line sets everything
+    config = CONFIG  # unused: the command line sets everything
     with pytest.raises(Failure, match=told):
         resubmit.post_again(
             Session(addresses=["127.0.0.1:1"], ca="ca.crt"), config, records, write_concern="1", is_confirmed=True
@@ -53,7 +56,7 @@ def test_an_unknown_outcome_is_reported_by_the_exit_code(monkeypatch: pytest.Mon
     with pytest.raises(Failure) as failed:
         resubmit.post_again(
             Session(addresses=["127.0.0.1:1"], ca="ca.crt"),
-            cast(Config, None),
+            CONFIG,
             [Record(0, 1, 0, "id", "a", {}, b"x", True)],
             write_concern="1",
             is_confirmed=True,
@@ -67,7 +70,7 @@ def test_records_below_start_offset_require_confirmation(monkeypatch: pytest.Mon
             return SimpleNamespace(begin=5)
 
     monkeypatch.setattr(resubmit, "make_client", lambda *_, **__: Later())
-    session, config = Session(addresses=["127.0.0.1:1"], ca="ca.crt"), cast(Config, None)
+    session, config = Session(addresses=["127.0.0.1:1"], ca="ca.crt"), CONFIG
     for offset, error in ((4, click.UsageError), (5, Failure)):
         records = [Record(offset, 1, 0, "id", "a", {}, b"x", True)]
         with pytest.raises(error):
@@ -83,4 +86,4 @@ def test_a_limited_token_posts_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     session = Session(addresses=["127.0.0.1:1"], ca="ca.crt")
     records = [Record(0, 1, 0, "hr:1", "a", {}, b"x", True)]
     with pytest.raises(Failure, match="resubmit needs access to all records"):
-        resubmit.post_again(session, cast(Config, None), records, write_concern="1", is_confirmed=True)
+        resubmit.post_again(session, CONFIG, records, write_concern="1", is_confirmed=True)
