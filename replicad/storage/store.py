@@ -19,6 +19,7 @@ from replicad.errors import CorruptionError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import EncodedBlock, next_border
+from replicad.log.erasure import Orders
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import StoredRecord
 from replicad.log.state import Membership, Stamps, StoreState
@@ -316,6 +317,26 @@ class RepairableStore(Store, Protocol):
             DiskFullError: The disk is full.
             DiskFailedError: The disk has failed.
         """
+
+
+class ErasableStore(RepairableStore, Protocol):
+    """A store that enforces erasure orders. To erase records, pass their batch to :meth:`replace`.
+
+    Attributes:
+        accepted_orders: Reads treat an erased record as corrupt unless these orders cover it. None skips the check.
+        committed_orders: :meth:`replace` erases the records that these orders cover.
+        applied_orders: The scrub reports content that these orders cover.
+    """
+
+    accepted_orders: Orders | None
+    committed_orders: Orders
+    applied_orders: Orders
+
+    def verified_append(self, offset: int) -> Append:
+        """Return the batch containing ``offset``, checked against its root. Raises CorruptionError, OffsetExpired."""
+
+    def empty_wal(self) -> bool:
+        """Remove overwritten content from the database file and its WAL. Return False if that must be retried."""
 
 
 def head_at(log: Readable, offset: int) -> Batch:

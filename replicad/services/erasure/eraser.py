@@ -28,8 +28,7 @@ from replicad.log.record import Messages
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.storage.erasure import first_unerased, logged_orders
-from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import Gap
+from replicad.storage.store import ErasableStore, Gap
 
 REPORTED_ORDERS = 64  # bounds the status response; further pending orders are committed in later rounds
 STEP_RECORDS = 64  # records checked per read, so that other readers are not delayed
@@ -59,7 +58,7 @@ class Eraser:
         self,
         live: LiveConfig,
         runtime: Runtime,
-        store: SqliteStore,
+        store: ErasableStore,
         derived: DerivedData,
         *,
         pending_on: Callable[[str], Awaitable[Sequence[str]]],

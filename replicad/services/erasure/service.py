@@ -16,7 +16,7 @@ from replicad.services.context import NodeContext
 from replicad.services.erasure.eraser import DerivedData, Eraser
 from replicad.services.service import Service
 from replicad.storage.erasure import logged_orders
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.store import ErasableStore
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 CHECK_S = 0.5
@@ -31,7 +31,7 @@ class ErasureService(Service):
     METRICS = (Metric("erasures", "Erasure orders that have been committed to this node's log."),)
 
     def __init__(
-        self, node: NodeContext, store: SqliteStore, derived: DerivedData, corruption: KnownCorruption
+        self, node: NodeContext, store: ErasableStore, derived: DerivedData, corruption: KnownCorruption
     ) -> None:
         self._node = node
         self._corruption = corruption

@@ -108,7 +108,6 @@ class LogReader:
         self._path = path
         self._idle: list[sqlite3.Connection] = []  # list.append and list.pop are atomic
         self._closed = False
-        #: Reads treat an erased record as corrupt unless these orders cover it. None leaves that check to the caller.
         self.accepted_orders: Orders | None = None
         self._leaf_hashes = LeafHashCache()
         self._edited: set[range] = set()  # offset ranges of tampered batches awaiting repair

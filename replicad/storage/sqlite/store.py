@@ -79,8 +79,6 @@ class SqliteStore(LogReader):
 
     Attributes:
         written_ms: The Unix time of the last write before the log was opened, or 0 for a new log.
-        committed_orders: :meth:`replace` erases the records that these orders cover.
-        applied_orders: The scrub reports content that these orders cover.
     """
 
     def __init__(self, data_dir: Path, *, cluster: str, node: str, reserve_bytes: int = 0) -> None:
@@ -406,11 +404,9 @@ class SqliteStore(LogReader):
         return obstacle
 
     def empty_wal(self) -> bool:
-        """Remove overwritten content from the database file and its WAL. Return False if that must be retried."""
         return self._writer.empty_wal()
 
     def verified_append(self, offset: int) -> Append:
-        """Return the batch containing ``offset``, checked against its root. Raises CorruptionError, OffsetExpired."""
         with self.snapshot() as connection:
             base_unless_expired(connection, needed_offset=offset)
             [(head, block)] = records_by_batch(connection, offset, until=offset + 1)
