@@ -1,0 +1,117 @@
+"""Test erasure in combination with large batches, failover, backups, retention and the previous release."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from replicad.client import Client
+from replicad.dev import DevCluster
+from replicad.dev.status import status_of
+from tests.faults.release import on_previous_release, previous_release
+from tests.support.clocks import LIBRARY, running_with_clocks
+from tests.support.commandline import CommandLine
+from tests.support.erasure import current_orders, distribute, erase_records, order_line, wait_finished
+from tests.support.nodes import PATIENT, TOKEN, running_cluster, verify_node
+from tests.support.stored_blocks import stored_bytes
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+
+def client_of(cluster: DevCluster) -> Client:
+    return Client([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S)
+
+
+@pytest.mark.slow
+def test_large_erasure_survives_master_crash_backup_rebuild_and_catch_up(tmp_path: Path) -> None:
+    """The orders exceed limits.payload, and the batches grow because the digests are longer than the payloads."""
+    settings = PATIENT | {"limits": {"payload": "1KiB"}}
+    with running_cluster(tmp_path / "cluster", settings=settings, rolled_back=["node-3"]) as cluster:
+        first, second, third = cluster.nodes
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        with client_of(cluster) as client:
+            list(client.post_many(["canary"] * 25_000))
+            assert cli.run("erase", "canary", "--reason", "case 17", "--file", "orders", "--yes").code == 0
+            distribute(cluster, (tmp_path / "orders").read_bytes())
+            eventually_true(lambda: status_of(cluster.layout, first).erasures > 0, what="an order is committed")
+            cluster.kill(first.name)
+            cluster.start(first.name)
+            cli.succeeds("backup", "--config", str(second.config_file), "--out", "backup")
+            list(client.post_many(["kept"] * 1000))
+            wait_finished(cluster)
+            cli.succeeds("verify", "backup", "--config", str(second.config_file))
+
+            cluster.stop(third.name)
+            shutil.rmtree(third.data_dir)
+            cluster.start(third.name)
+            wait_finished(cluster)
+
+            cluster.stop(second.name)
+            assert cli.run("rebuild", "--config", str(second.config_file)).code == 0
+            cluster.start(second.name)
+            wait_finished(cluster)
+            assert [record.payload for record in client.list()] == [b""] * 25_000 + [b"kept"] * 1000
+    for node in cluster.nodes:
+        assert b"canary" not in stored_bytes(node.data_dir)
+        assert verify_node(cluster, node).erased_records == 25_000
+
+
+@pytest.mark.slow
+def test_order_waits_for_previous_release_whose_clients_are_then_refused(tmp_path: Path) -> None:
+    previous = tmp_path / "previous"
+    if why := previous_release(previous):
+        pytest.skip(why)
+    with running_cluster(tmp_path / "cluster", nodes=2, settings=PATIENT, start=["node-2"]) as cluster:
+        old, new = cluster.nodes
+        on_previous_release(cluster, previous).start(old.name, timeout_s=PATIENCE_S)
+        cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
+        old_cli = CommandLine(cluster.client_env() | {"PYTHONPATH": str(previous)}, cwd=previous)
+        old_cli.succeeds("post", "-w", "all", "canary")
+        CommandLine.of(cluster).succeeds("switchover", "--to", new.name)
+        with client_of(cluster) as client:
+            order = order_line(client.list(level="linearizable"))
+
+        distribute(cluster, order, [new])
+        eventually_true(
+            lambda: "has not been confirmed by node-1" in repr(status_of(cluster.layout, new).problems),
+            what="the order waits for the old node",
+        )
+        assert all(b"canary" in stored_bytes(node.data_dir) for node in cluster.nodes)
+        (tmp_path / "policy").write_text(old_cli.run("policy").out)
+        audit = ("checkpoint", "--policy", str(tmp_path / "policy"), "--state", str(tmp_path / "state"))
+        assert old_cli.run(*audit).code == 0
+
+        cluster.stop(old.name)
+        distribute(cluster, order, [old])
+        cluster.start(old.name, timeout_s=PATIENCE_S)
+        wait_finished(cluster)
+        assert not any(b"canary" in stored_bytes(node.data_dir) for node in cluster.nodes)
+        for command in (("status",), audit):
+            refused = old_cli.run(*command)
+            assert refused.code != 0, command
+            assert "upgrade the client" in refused.out + refused.err
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
+def test_orders_continue_after_retention_deletes_an_erasure_record(tmp_path: Path) -> None:
+    settings = PATIENT | {"failover": "manual", "retention": {"keep": "1d"}}
+    with running_with_clocks(tmp_path, settings) as clocks, clocks.client("node-1") as client:
+        cluster = clocks.cluster
+        erase_records(cluster, [client.get(client.post("canary").id)])
+        cluster.kill("node-3")
+        client.post("missed by node-3")
+        begin = clocks.advance(0.5)
+        clocks.advance(1.1)
+        clocks.wait_for_start_offset(begin)
+        assert list(client.list(headers={"replicad:type": "erasure"})) == []
+
+        record = client.get(client.post("canary").id)
+        distribute(cluster, current_orders(cluster) + order_line([record]))
+        cluster.start("node-3")
+        wait_finished(cluster)
+        assert client.get("replicad:erasure:2").offset > record.offset
+        assert next(client.tail(record.offset)).erased
+    for node in cluster.nodes:
+        assert verify_node(cluster, node).erased_records == 1
