@@ -2,6 +2,9 @@
 
 Nodes can record every query in the log, so searching for a secret would store it again. Only arrival time, offset,
 stream and author filters are therefore sent to a node. Everything else is evaluated here.
+
+Unlike a search, an erasure cannot be undone, so conditions use SQL's three-valued logic. A term that may be in content
+that we cannot read is unknown, and so is its negation. Records with an unknown result are reported but not selected.
 """
 
 from __future__ import annotations
@@ -9,10 +12,11 @@ from __future__ import annotations
 import csv
 import os
 import re
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -24,11 +28,12 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import PART_HEADER, READ_PREFIX
 from replicad.log.source_ids import HASH_CHARS
 from replicad.log.streams import SYSTEM_STREAM
-from replicad.query.conditions import And, Condition, HasText, HasValue, Not, Or, leaves_of
+from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or
 from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
 from replicad.query.filters import condition_of
 from replicad.query.parser import query_regexes
 from replicad.query.regexes import check_regexes
+from replicad.query.text import Contains, MailAddress, Payload, Words
 from replicad.query.values import Equals, EqualsIgnoringCase
 from replicad.security import erasures_file
 from replicad.wire.filters import Filter
@@ -38,6 +43,65 @@ Pair = tuple[int, int]  # a record's offset and time_ms
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _PART_ID = re.compile(r"(?P<event>.+)\.(?P<number>[0-9]{1,9})(?:~[0-9])?")
 _READ_GAP = 256  # reading this many unneeded records is cheaper than another request
+_COMPRESSED = (b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd", b"PK\x03\x04")  # gzip, zstd and zip
+_EXAMPLES = 10
+_UNIX_MS_DIGITS = 13  # from 2001 to 2286
+
+
+class Candidate:
+    """A record, or a split event that has been rejoined from ``records``."""
+
+    def __init__(self, records: Sequence[Record], time_fields: Sequence[str], *, is_complete: bool = True) -> None:
+        self.records = records
+        self._is_complete = is_complete
+        self._parts: list[Event] = []
+        whole = records[0]
+        if _event_key(whole):
+            self._parts = [Event(part, time_fields) for part in records]
+            headers = {key: value for key, value in whole.headers.items() if key != PART_HEADER}
+            whole = whole._replace(payload=b"".join(part.payload for part in records), headers=headers)
+        self._event = Event(whole, time_fields)
+        self._texts = [self._event.payload]
+        if whole.headers:
+            self._texts += [_payload_of(f"{key} {value}") for key, value in whole.headers.items()]
+            self._texts += map(_payload_of, whole.headers.values())  # for anchored regular expressions
+
+    @property
+    def obstacle(self) -> str:
+        """The reason that the payload cannot be read in full, or ""."""
+        record = self._event.record
+        if record.encrypted and not record.decrypted:
+            return "encrypted"
+        if record.payload.startswith(_COMPRESSED):
+            return "compressed"
+        return "" if self._is_complete else "incomplete"
+
+    def matches(self, leaf: Leaf) -> bool | None:
+        """Return None if the result depends on content that cannot be searched."""
+        if isinstance(leaf, HasText):
+            if any(map(leaf.test.accepts, self._texts)):
+                return True
+            return None if self.obstacle else False
+        if any(map(leaf.matches, [self._event, *self._parts])):  # the whole may be too large to parse
+            return True
+        is_payload_field = isinstance(leaf, HasValue | HasField) and not is_builtin_field(leaf.field)
+        return None if is_payload_field and (self.obstacle or "true" in self._event.values(UNPARSED)) else False
+
+    def may_match(self, leaf: Leaf) -> bool | None:
+        """Like :meth:`matches`, but also return None for words that occur inside longer ones or as UTF-16."""
+        result = self.matches(leaf)
+        if result is False and isinstance(leaf, HasText) and isinstance(leaf.test, Words | MailAddress):
+            texts = self._texts
+            if b"\0" in self._event.payload.content:
+                texts = [*texts, Payload(self._event.payload.content.replace(b"\0", b""))]
+            if any(map(_substring_test(leaf.test.text).accepts, texts)):
+                return None
+        return result
+
+
+@lru_cache
+def _substring_test(text: str) -> Contains:
+    return Contains(("", text, ""))
 
 
 class Terms:
@@ -49,29 +113,35 @@ class Terms:
         self._condition = condition_of(replace(match, include_system=True))
         if match.query:
             check_regexes(query_regexes(match.query))
-        self.uses_fields = any(_is_content_value(leaf) for leaf in leaves_of(self._condition))
 
-    def match(self, event: Event) -> bool:
-        """Like a query, except that words also match in headers."""
-        return _matches(self._condition, event)
+    def match(self, candidate: Candidate) -> bool | None:
+        """Like a query, except that words also match in headers. Return None if the result is unknown."""
+        return _evaluate(self._condition, candidate.matches)
+
+    def nearly_match(self, candidate: Candidate) -> bool:
+        """Return whether the candidate might match if word boundaries were ignored."""
+        return _evaluate(self._condition, candidate.may_match) is not False
 
     def occur_in(self, text: str) -> bool:
         """Return whether ``text`` contains the words and field values that are being searched for."""
         return bool(_occurs(self._condition, text))
 
 
-def _matches(condition: Condition, event: Event) -> bool:
+def _evaluate(condition: Condition, test: Callable[[Leaf], bool | None]) -> bool | None:
     match condition:
-        case And(parts):
-            return all(_matches(part, event) for part in parts)
-        case Or(parts):
-            return any(_matches(part, event) for part in parts)
+        case And(parts) | Or(parts):
+            decisive = isinstance(condition, Or)
+            is_known = True
+            for part in parts:
+                result = _evaluate(part, test)
+                if result is decisive:
+                    return decisive
+                is_known &= result is not None
+            return not decisive if is_known else None
         case Not(part):
-            return not _matches(part, event)
-        case HasText() if event.record.headers:
-            headers = "\n".join(f"{key} {value}" for key, value in event.record.headers.items())
-            return condition.matches(event) or condition.matches(_text_event(headers))
-    return condition.matches(event)
+            result = _evaluate(part, test)
+            return None if result is None else not result
+    return test(condition)
 
 
 def _occurs(condition: Condition, text: str) -> bool | None:
@@ -82,7 +152,7 @@ def _occurs(condition: Condition, text: str) -> bool | None:
             if results:
                 return all(results) if isinstance(condition, And) else any(results)
         case HasText():
-            return condition.matches(_text_event(text))
+            return condition.test.accepts(_payload_of(text))
         case HasValue(_, test) if _is_content_value(condition):
             if isinstance(test, Equals | EqualsIgnoringCase):
                 whole_words = rf"(?<![^\W_]){re.escape(test.value.casefold())}(?![^\W_])"
@@ -97,8 +167,20 @@ def _is_content_value(leaf: Condition) -> bool:
     return isinstance(leaf, HasValue) and (leaf.field.startswith(HEADER_PREFIX) or not is_builtin_field(leaf.field))
 
 
-def _text_event(text: str) -> Event:
-    return Event(Record(0, 0, 0, "", "", {}, text.encode(errors="replace"), committed=True))
+def _payload_of(text: str) -> Payload:
+    return Payload(text.encode(errors="replace"))
+
+
+@dataclass
+class Caveat:
+    """Counts records, and keeps the first few offsets so that the operator can inspect them."""
+
+    count: int = 0
+    examples: list[int] = field(default_factory=list)
+
+    def add(self, *offsets: int) -> None:
+        self.count += len(offsets)
+        self.examples += offsets[: _EXAMPLES - len(self.examples)]
 
 
 class Selection:
@@ -107,7 +189,7 @@ class Selection:
     Attributes:
         pairs: The selected records.
         skipped_reads: The offsets of matching read records, which are selected only with ``include_system``.
-        caveats: The number of records, by the reason that they cannot be searched or fully erased.
+        caveats: The records that need attention, by the reason that they cannot be searched or fully erased.
     """
 
     def __init__(self, client: AsyncClient, *, include_system: bool, show: Callable[[Record], None]) -> None:
@@ -119,7 +201,7 @@ class Selection:
         self._split_events: set[tuple[str, ...]] = set()  # those of which a part has been read
         self.pairs: set[Pair] = set()
         self.skipped_reads: set[int] = set()
-        self.caveats = Counter[str]()
+        self.caveats = defaultdict[str, Caveat](Caveat)
 
     async def add_matches(self, filters: dict[str, Any], terms: Terms, progress: Callable[[float], None]) -> None:
         """Select the records that match the command's filter options."""
@@ -140,23 +222,36 @@ class Selection:
         self._time_fields = time_fields_with(explanation.event_time_fields)
 
     def _examine(self, record: Record, terms: Terms) -> None:
-        event = Event(record, self._time_fields)
-        is_match = not record.erased and terms.match(event)
-        if (is_match or record.erased) and terms.occur_in(f"{record.id} {record.author}"):
-            self.caveats["in_id"] += 1
-        self._note_part(record)
-        if is_match:
-            self._select(record)
-        elif record.encrypted and not record.decrypted:
-            self.caveats["encrypted"] += 1
-        elif terms.uses_fields and not _event_key(record) and "true" in event.values(UNPARSED):
-            self.caveats["unparsed"] += 1
+        if record.erased:
+            self._check_id(record, terms)
+        elif _event_key(record):
+            self._note_part(record)  # another part may contain a term that excludes the event
+        else:
+            self._select_if_matching(Candidate([record], self._time_fields), terms)
+
+    def _select_if_matching(self, candidate: Candidate, terms: Terms) -> bool:
+        if not terms.nearly_match(candidate):
+            return False
+        result = terms.match(candidate)
+        for record in candidate.records:
+            if result:
+                self._check_id(record, terms)
+                self._select(record)
+            elif is_erasable(record.id):
+                reason = (candidate.obstacle or "unparsed") if result is None else "near_match"
+                self.caveats[reason].add(record.offset)
+        return bool(result)
+
+    def _check_id(self, record: Record, terms: Terms) -> None:
+        if terms.occur_in(f"{record.id} {record.author}"):
+            self.caveats["in_id"].add(record.offset)
 
     async def add_listed(self, offsets: Collection[int], pairs: Collection[Pair], *, begin: int) -> None:
         """Select records by offset alone, or by offset and time. Only the latter need not exist on the nodes."""
         missing_offsets = set(offsets)
         missing_pairs = set(pairs)
         listed = {*offsets, *(offset for offset, _ in pairs)}
+        with_other_time = set()
         for run in _runs(sorted(offset for offset in listed if offset >= begin)):
             records = self._client.list(
                 run.start, before_offset=run.stop, level="linearizable", stream=False, include_system=True
@@ -167,10 +262,13 @@ class Selection:
                     missing_pairs.discard((record.offset, record.time_ms))
                     self._note_part(record)
                     self._select(record)
+                elif record.offset in listed:
+                    with_other_time.add(record.offset)
         if missing_offsets:
             raise BadRequest(f"offset {min(missing_offsets)} is not in the log; for archived records, use --records")
         self.pairs |= missing_pairs
-        self.caveats["not_on_nodes"] += len(missing_pairs)
+        for offset, _ in sorted(missing_pairs):
+            self.caveats["other_time" if offset in with_other_time else "not_on_nodes"].add(offset)
         await self._add_parts(terms=None)
 
     def _select(self, record: Record) -> None:
@@ -178,7 +276,7 @@ class Selection:
         if record.erased or pair in self.pairs:
             return
         if not is_erasable(record.id):
-            self.caveats["system"] += 1
+            self.caveats["system"].add(record.offset)
         elif record.is_system and not self._include_system:
             self.skipped_reads.add(record.offset)
         else:
@@ -190,7 +288,7 @@ class Selection:
             self._split_events.add(key)
 
     async def _add_parts(self, terms: Terms | None) -> None:
-        """Select all parts of each split event that has a selected part, or that matches once it is rejoined."""
+        """Select all parts of each split event that was noted, provided that it matches any ``terms``."""
         if not self._split_events:
             return
         events: dict[tuple[str, ...], list[Record]] = {}
@@ -201,18 +299,15 @@ class Selection:
                 events.setdefault(key, []).append(record)
                 *_, part_count = key
                 if str(len(events[key])) == part_count:
-                    self._add_event(events.pop(key), terms)
+                    self._add_event(events.pop(key), terms, is_complete=True)
         for parts in events.values():
-            if self._add_event(parts, terms):
-                self.caveats["incomplete"] += len(parts)
+            if self._add_event(parts, terms, is_complete=False):
+                self.caveats["incomplete"].add(*(part.offset for part in parts))
 
-    def _add_event(self, parts: list[Record], terms: Terms | None) -> bool:
+    def _add_event(self, parts: list[Record], terms: Terms | None, *, is_complete: bool) -> bool:
         parts.sort(key=lambda part: (len(part.headers[PART_HEADER]), part.headers[PART_HEADER]))  # "9/10" < "10/10"
-        headers = {key: value for key, value in parts[0].headers.items() if key != PART_HEADER}
-        whole = parts[0]._replace(payload=b"".join(part.payload for part in parts), headers=headers)
-        has_selected_part = any((part.offset, part.time_ms) in self.pairs for part in parts)
-        if not (has_selected_part or (terms and terms.match(Event(whole, self._time_fields)))):
-            return False
+        if terms:
+            return self._select_if_matching(Candidate(parts, self._time_fields, is_complete=is_complete), terms)
         for part in parts:
             self._select(part)
         return True
@@ -263,6 +358,8 @@ def parse_pairs(content: bytes) -> set[Pair]:
 
 def _time_ms(text: str) -> int:
     if text.isdigit():
+        if len(text) != _UNIX_MS_DIGITS:  # an order in another unit would finish without erasing anything
+            raise ValueError("not in milliseconds")
         return int(text)
     time = datetime.fromisoformat(text)
     return (time.replace(tzinfo=time.tzinfo or UTC) - _EPOCH) // timedelta(milliseconds=1)

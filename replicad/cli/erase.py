@@ -24,6 +24,9 @@ _SELECTORS = ("query", "stream", "id", "author", "headers", "text", "since", "un
 _CAVEATS = {
     "encrypted": "could not be searched because of encryption; pass --key-file",
     "unparsed": "could not be searched by field; search for the value as a word instead",
+    "compressed": "could not be searched because of compression; select any matches with --offset",
+    "near_match": "matched only inside a longer word or as UTF-16 and will be kept; use *VALUE* or --offset to erase",
+    "other_time": "will not be erased on the nodes, where the time differs; check the time zone and the milliseconds",
     "in_id": "will keep the search terms in the ID or author, which cannot be erased",
     "system": "of replicad's own matched but cannot be erased",
     "incomplete": "may have further parts that are not on the nodes; check the archive",
@@ -147,7 +150,8 @@ def command(
         added = f"added order {', '.join(map(str, numbers))} to" if numbers else "the order is already in"
         text = f"{added} {file}; to erase {records}, run the erase playbook, or reload all nodes with this file"
     counts = {"records": len(selection.pairs), "read_records": len(selection.skipped_reads)}
-    output.show_completed(text, counts | {"caveats": +selection.caveats, "orders": list(numbers)})
+    caveats = {name: caveat.count for name, caveat in selection.caveats.items()}
+    output.show_completed(text, counts | {"caveats": caveats, "orders": list(numbers)})
 
 
 def _check_order_options(file: Path | None, reason: str | None, terms: Terms) -> None:
@@ -188,8 +192,10 @@ async def _newest_status(client: AsyncClient, output: Output) -> Status:
 
 
 def _show_caveats(output: Output, selection: Selection, *, begin: int) -> None:
-    for name, count in (+selection.caveats).items():
-        output.note(f"{count_text(count, 'record')} {_CAVEATS[name]}")
+    for name, caveat in selection.caveats.items():
+        offsets = ", ".join(map(str, caveat.examples))
+        more = ", ..." if caveat.count > len(caveat.examples) else ""
+        output.note(f"{count_text(caveat.count, 'record')} (at {offsets}{more}) {_CAVEATS[name]}")
     if selection.skipped_reads:
         reads = count_text(len(selection.skipped_reads), "read record")
         output.note(f"{reads} also matched; they show who searched for this, so pass --include-system to erase them")

@@ -118,7 +118,7 @@ TARGETS = (
         pairs,
         (ValueError,),
         ("admin.erasure.parse_pairs",),
-        lambda: [b"offset,time\n7,2026-12-26 09:30:11.974+00\n9,1000\n"],
+        lambda: [b"offset,time\n7,2026-12-26 09:30:11.974+00\n9,1798277411974\n"],
     ),
     Target("proofs.footer", footer, (VerificationError,), ("archive.layout.parse_footer",), _footers),
     Target(
