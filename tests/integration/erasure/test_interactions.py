@@ -1,8 +1,9 @@
-"""Test erasure in combination with large batches, failover, backups, retention and the previous release."""
+"""Test erasure in combination with large batches, crashes, a compromised master, retention and the previous release."""
 
 from __future__ import annotations
 
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,18 @@ from tests.support.erasure import current_orders, distribute, erase_records, ord
 from tests.support.nodes import PATIENT, TOKEN, running_cluster, verify_node
 from tests.support.stored_blocks import stored_bytes
 from tests.support.waiting import PATIENCE_S, eventually_true
+
+# A node that commits its orders without asking the others.
+COMPROMISED_NODE = """
+import runpy
+from replicad.services.erasure.eraser import Eraser
+
+async def confirm(self, name):
+    return self.pending_digests
+
+Eraser._pending_or_nothing = confirm
+runpy.run_module("replicad", run_name="__main__")
+"""
 
 
 def client_of(cluster: DevCluster) -> Client:
@@ -115,3 +128,23 @@ def test_orders_continue_after_retention_deletes_an_erasure_record(tmp_path: Pat
         assert next(client.tail(record.offset)).erased
     for node in cluster.nodes:
         assert verify_node(cluster, node).erased_records == 1
+
+
+@pytest.mark.slow
+def test_forged_order_neither_erases_nor_blocks_reads(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, nodes=2, settings=PATIENT | {"failover": "manual"}) as cluster:
+        master, honest = cluster.nodes
+        with client_of(cluster) as client:
+            canary = client.get(client.post("canary").id)
+            evidence = client.get(client.post("evidence").id)
+        erase_records(cluster, [canary])
+        cluster.stop(master.name)
+        distribute(cluster, current_orders(cluster) + order_line([evidence]), [master])
+        compromised = DevCluster(cluster.layout, command=[sys.executable, "-c", COMPROMISED_NODE])
+        compromised.start(master.name, timeout_s=PATIENCE_S)
+        eventually_true(lambda: status_of(cluster.layout, honest).erasures == 2, what="the forged order is committed")
+
+        cluster.restart(honest.name)
+        with Client([honest.address], token=TOKEN, timeout_s=PATIENCE_S) as client:
+            assert [record.payload for record in client.list()] == [b"", b"evidence"]
+        assert "erasure_differs" in repr(status_of(cluster.layout, honest).problems)
