@@ -25,9 +25,10 @@ from replicad.errors import BadRequest, ConfigError
 from replicad.files import exists, replace_atomically, take_lock
 from replicad.log.erasure import MAX_ORDER_RECORDS, NO_ORDERS, OrderChain, Orders, is_erasable, make_order
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import PART_HEADER, READ_PREFIX
+from replicad.log.record import PART_HEADER, READ_PREFIX, epoch_record_id
 from replicad.log.source_ids import HASH_CHARS
 from replicad.log.streams import SYSTEM_STREAM
+from replicad.log.voters import parse_lists
 from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or
 from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
 from replicad.query.filters import condition_of
@@ -189,6 +190,7 @@ class Selection:
     Attributes:
         pairs: The selected records.
         skipped_reads: The offsets of matching read records, which are selected only with ``include_system``.
+        histories: The histories that the searched log spans. Earlier ones may have more records in the archive.
         caveats: The records that need attention, by the reason that they cannot be searched or fully erased.
     """
 
@@ -201,6 +203,7 @@ class Selection:
         self._split_events: set[tuple[str, ...]] = set()  # those of which a part has been read
         self.pairs: set[Pair] = set()
         self.skipped_reads: set[int] = set()
+        self.histories: set[str] = set()
         self.caveats = defaultdict[str, Caveat](Caveat)
 
     async def add_matches(self, filters: dict[str, Any], terms: Terms, progress: Callable[[float], None]) -> None:
@@ -217,6 +220,9 @@ class Selection:
         async for record in self._client.list(level="linearizable", stream=SYSTEM_STREAM):
             if record.id.startswith(READ_PREFIX) and not record.erased and terms.occur_in(_queries_in(record)):
                 self._select(record)
+            elif record.id == epoch_record_id(record.epoch):
+                lists = parse_lists(record.payload)
+                self.histories.add(lists.history if lists else "")
 
     def _use_time_fields(self, explanation: Explanation) -> None:
         self._time_fields = time_fields_with(explanation.event_time_fields)

@@ -149,9 +149,12 @@ def command(
         numbers = append_orders(file, selection.pairs, status, by=by, reason=reason)
         added = f"added order {', '.join(map(str, numbers))} to" if numbers else "the order is already in"
         text = f"{added} {file}; to erase {records}, run the erase playbook, or reload all nodes with this file"
-    counts = {"records": len(selection.pairs), "read_records": len(selection.skipped_reads)}
+    output.show_completed(text, _summary(selection) | {"orders": list(numbers)})
+
+
+def _summary(selection: Selection) -> dict[str, Any]:
     caveats = {name: caveat.count for name, caveat in selection.caveats.items()}
-    output.show_completed(text, counts | {"caveats": caveats, "orders": list(numbers)})
+    return {"records": len(selection.pairs), "read_records": len(selection.skipped_reads), "caveats": caveats}
 
 
 def _check_order_options(file: Path | None, reason: str | None, terms: Terms) -> None:
@@ -199,5 +202,7 @@ def _show_caveats(output: Output, selection: Selection, *, begin: int) -> None:
     if selection.skipped_reads:
         reads = count_text(len(selection.skipped_reads), "read record")
         output.note(f"{reads} also matched; they show who searched for this, so pass --include-system to erase them")
+    if len(selection.histories) > 1:
+        output.note("records lost in a restore or forced promotion were not searched; query the archive for them")
     if begin:
         output.note(f"offsets below {begin} have expired and were not searched; query the archive and use --records")

@@ -256,6 +256,7 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
             cluster.restart(node.name)  # applies the order again
             wait_finished(cluster)
             assert client.count(text="new").total == 30
+        assert "lost in a restore" in cli.run("erase", "lost", "--dry-run").err
         assert_erased(cluster, canary)
 
 
