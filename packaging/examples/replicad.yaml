@@ -97,7 +97,7 @@ failover: automatic
 #tokens_file: /etc/replicad/tokens.yaml
 
 # File containing the erasure orders written by `replicad-cli erase`. It must be the same on all nodes, and is reread on
-# reload. Default: none, which means that no record can be erased.
+# reload. Without it, no record can be erased. Default: none.
 #erasures_file: /etc/replicad/erasures.jsonl
 
 # The fingerprint of the gateways' ID key, as printed by `replicad-cli keys generate-id`. Must be the same on all nodes.

@@ -394,7 +394,7 @@ def restore(
 @program.command(
     epilog=epilog(
         """\
-JSON fields: id, offset, headers (null with --bare), receipt.
+JSON fields: id, offset, headers (null if bare), erased, receipt.
 Exit code 5: the record was not found; 2: several records match; 10: it is not
   verified or may be in a corrupt file; 7: it may be in an unreadable file.""",
         """\

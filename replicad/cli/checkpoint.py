@@ -28,7 +28,7 @@ _STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after 
     epilog=epilog(
         """\
 JSON fields: origin, size, root, checkpoint. --state adds begin (the start
-  offset), erasures, old_size and old_begin (both null if nothing was compared).
+  offset), erasures, old_size and old_begin (null if nothing was compared).
 Exit code 10: the log is inconsistent with the saved checkpoint, consistency
   cannot be verified, or records were deleted early; 14: the policy is
   outdated; 15: records were deleted and --keep was not specified; 16: there

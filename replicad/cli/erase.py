@@ -45,9 +45,9 @@ _WHAT_REMAINS = (
     epilog=epilog(
         QUERY_HELP,
         """\
-Words also match in headers. Use --include-system to erase the read records of
-  earlier searches for the same words as well.
-JSON output: the records as in `list`, then an object with the fields records,
+Words also match in headers. Use --include-system to erase the read records
+  of earlier searches for the same words as well.
+JSON output: the records as in `list`, then a summary with records,
   read_records (matching but not selected), caveats and orders.""",
         """\
 Examples:

@@ -52,7 +52,8 @@ _COMPARE = "do not change the directory; run `replicad-cli verify` on other node
 JSON fields: ok (no errors found), proved (checkpoints cover all records),
   proved_size, origin, cosigners, data_dir, cluster, node, records, batches,
   epochs, last_epoch, root, commit_size, signers, signatures_checked,
-  erasures, erased_records, bad_offset (null if no record is corrupt), reason.
+  erasures, erased_records, bad_offset (null if no record is corrupt),
+  reason.
 Exit code 10: the log is corrupt or contradicts a checkpoint, or a public key
   is missing from the config; 3: DATA_DIR is not a data directory or backup,
   belongs to another cluster, or is in use; 11: disk read error;

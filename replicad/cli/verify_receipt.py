@@ -37,7 +37,7 @@ _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every
 JSON fields: origin, offset, id, author, time, size, cosigners, nodes,
   payload_checked, headers_checked.
 For an evidence file, the records are printed as in `list`, followed by a
-  summary with the JSON fields origin, count, erased, query and query_checked.
+  summary with the JSON fields origin, count, erased, query, query_checked.
 Exit code 10: the file was rejected. The error names the failed check.
 Exit code 16: some entries are marked as erased, so their content is absent.""",
         """\

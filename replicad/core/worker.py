@@ -114,6 +114,7 @@ class Worker:
         self.epoch = start.promised_epoch
         self.master = start.promised_to
         self._membership = start.membership
+        self._erasure_rejected_at: int | None = None  # the log size at the time
         self._epoch_on_disk = start.promised_epoch
 
         self._session = MasterSession(stream="", master=self.master, epoch=self.epoch)
@@ -306,6 +307,11 @@ class Worker:
         return [log_event, *self._send_promise()]
 
     @property
+    def rejects_erasure(self) -> bool:
+        """Whether replication is stuck at an erasure that this node's orders do not authorize."""
+        return self._erasure_rejected_at == self.log.tip
+
+    @property
     def _is_writing(self) -> bool:
         """Whether the log or the promise has changes that are not yet on disk."""
         log = self.log
@@ -344,6 +350,8 @@ class Worker:
 
     def _end_session(self, reason: str, text: str) -> list[Effect]:
         """Reject the master's last frame, close the replication session, and wait for a master to reconnect."""
+        if reason == "erased":
+            self._erasure_rejected_at = self.log.tip
         peer = self._session.stream
         if not peer:
             return []

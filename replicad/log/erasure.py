@@ -8,7 +8,8 @@ Because anyone could blank a record in this way without breaking a signature, an
 - as the payload of *erasure record* N, which makes the erasure part of the signed history.
 
 Nodes check erased records against their file (:class:`Orders`), because the erasure record comes later in the log.
-Offline verifiers check them against the erasure records (:class:`ErasureAudit`).
+They replicate an erasure record only if it is in that file too, so offline verifiers can rely on the erasure records
+that a majority has cosigned (:class:`ErasureAudit`).
 """
 
 from __future__ import annotations

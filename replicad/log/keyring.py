@@ -40,7 +40,7 @@ class Keyring:
     def __init__(self, keys: Mapping[str, Sequence[TrustedKey]], orders: Orders | None = NO_ORDERS) -> None:
         """``keys`` maps each node name to its keys, newest first.
 
-        Signatures do not reveal erasure, so ``orders`` determines which erased records to accept. None accepts all.
+        Signatures do not reveal erasure, so ``orders`` determines which erasures to accept. None accepts all.
         """
         self.orders = orders
         self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}

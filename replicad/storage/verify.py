@@ -221,9 +221,10 @@ class _Verification:
             return
         base = self._stored.base
         chain = base.retain.erasures if base else OrderChain()
-        for erasure in audit.erasures:
-            chain = chain.extended(erasure.order.line)
-        if not orders.starts_with(chain):
+        lines = {erasure.number: erasure.order.line for erasure in audit.erasures}
+        while chain.length + 1 in lines:
+            chain = chain.extended(lines[chain.length + 1])
+        if not orders.starts_with(chain) or not {erasure.order for erasure in audit.erasures} <= set(orders):
             text = f"this node's erasures_file does not start with the orders in the log, which has {chain.length}"
             raise VerificationError(MISSING_ORDERS, text)
         if (offset := audit.uncovered(orders)) is not None:

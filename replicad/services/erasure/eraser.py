@@ -9,8 +9,7 @@ An order passes through these stages:
 
 No progress is stored. After a restart, every order is checked again, which makes a crash, a snapshot rollback and a
 restore the same case. Since the content may have come back, the node rejects reads until the orders that it started
-with are applied or canceled. If its file differs from the log, it erases nothing, but still serves reads provided that
-those orders have nothing left to erase. Otherwise, one forged erasure record would disable every node that restarts.
+with are applied or canceled.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from replicad.config.live import LiveConfig
 from replicad.core.effects import State
 from replicad.core.master import Master
 from replicad.errors import PeerError, ServiceError
-from replicad.log.erasure import NO_ORDERS, Order, OrderChain, Orders
+from replicad.log.erasure import NO_ORDERS, OrderChain, Orders
 from replicad.log.record import Messages
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
@@ -77,7 +76,6 @@ class Eraser:
         self._at_startup = live.config.orders
         self._searched_size = 0  # the commit size up to which ``logged`` is complete
         self._applied = NO_ORDERS
-        self._without_content = NO_ORDERS  # the applied orders, or more if they have nothing left to erase
         self.logged = OrderChain()
         self.committed = NO_ORDERS
         self.finished = 0
@@ -103,16 +101,14 @@ class Eraser:
     @property
     def blocks_reads(self) -> bool:
         """Whether an order that the node started with has been neither applied nor canceled."""
-        return len(self._without_content) < min(len(self._at_startup), len(self._live.config.orders))
+        return len(self._applied) < min(len(self._at_startup), len(self._live.config.orders))
 
     async def step(self) -> None:
         """Advance the orders as far as currently possible. Raises CorruptionError, DiskFullError or ServiceError."""
         await self._find_committed()
         if self._applied != self.committed:
             await self._apply(self.committed)
-        if self.differs and self.blocks_reads:
-            await self._skip_erased_orders()
-        self._derived.forget(self._without_content)
+        self._derived.forget(self._applied)
         self._at_startup = self._at_startup.first(len(self._live.config.orders))  # canceled numbers can be reused
         if self.finished < len(self._applied):
             await self._finish()
@@ -134,7 +130,8 @@ class Eraser:
     async def _apply(self, orders: Orders) -> None:
         self._store.committed_orders = orders
         for number in range(len(self._applied) + 1, len(orders) + 1):
-            offsets = self._retained_offsets(orders.order(number))
+            retained = range(self._store.begin, self._runtime.commit_on_disk)
+            offsets = [offset for offset in orders.order(number).offsets if offset in retained]
             done = 0
             while done < len(offsets):
                 self.progress = f"order {number}: {done} of {len(offsets)} records are erased"
@@ -148,28 +145,6 @@ class Eraser:
         self._runtime.log.evict_stored()
         self._store.applied_orders = orders
         self._applied = orders
-        self._without_content = orders
-
-    async def _skip_erased_orders(self) -> None:
-        """Advance ``_without_content`` to the first order in the file that still covers some content."""
-        orders = self._live.config.orders.first(self.logged.length)
-        known = self._without_content if orders.starts_with(self._without_content.chain()) else self._applied
-        count = len(known)
-        while count < len(orders) and not await self._covers_content(orders, count + 1):
-            count += 1
-        self._without_content = orders.first(count)
-
-    async def _covers_content(self, orders: Orders, number: int) -> bool:
-        offsets = self._retained_offsets(orders.order(number))
-        for start in range(0, len(offsets), STEP_RECORDS):
-            chunk = offsets[start : start + STEP_RECORDS]
-            if await self._runtime.disk.read(partial(first_unerased, self._store, orders, chunk)) is not None:
-                return True
-        return False
-
-    def _retained_offsets(self, order: Order) -> list[int]:
-        retained = range(self._store.begin, self._runtime.commit_on_disk)
-        return [offset for offset in order.offsets if offset in retained]
 
     async def _rewrite_batch(self, offset: int) -> None:
         """Erase all covered records in the batch that contains ``offset``, in one transaction."""
@@ -181,7 +156,7 @@ class Eraser:
 
     async def _finish(self) -> None:
         disk = self._runtime.disk
-        if not self._derived.has_deleted(self._without_content):
+        if not self._derived.has_deleted(self._applied):
             self.progress = "deleting parts of the search index"
             return
         self.progress = "reclaiming the space of expired records"

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from replicad.config.model import Config
 from replicad.core.health import Problem, Reason
+from replicad.core.worker import Worker
 from replicad.errors import ConfigError, CorruptionError, DiskFullError, ServiceError, Unavailable
 from replicad.node.corruption import KnownCorruption
 from replicad.process.metric import Metric, Values
@@ -78,7 +79,17 @@ class ErasureService(Service):
                 text = f"erasures_file: order {number} is already committed and cannot be changed or removed"
                 raise ConfigError([f"{text}; restore line {number} of {self._node.config.erasures_file}"])
 
+    @property
+    def _differs(self) -> bool:
+        machine = self._node.runtime.machine
+        return self._eraser.differs or (isinstance(machine, Worker) and machine.rejects_erasure)
+
     def _check_content_readable(self) -> None:
+        if self._differs:  # typically a snapshot that includes an old file, and therefore erased content
+            raise Unavailable(
+                f"{self._node.config.node} is rejecting reads because its erasures_file does not match the log; "
+                "run `replicad-cli status`"
+            )
         if self._eraser.blocks_reads:
             raise Unavailable(
                 f"{self._node.config.node} is rejecting reads until it has applied the orders in its erasures_file; "
@@ -88,11 +99,11 @@ class ErasureService(Service):
     def problems(self) -> Iterator[Problem]:
         eraser = self._eraser
         config = self._node.config
-        if eraser.differs:
-            text = f"erasures_file does not match the orders in the log, which has {eraser.logged.length}"
+        if self._differs:
+            text = "the log contains an erasure that is not in erasures_file, so reads are rejected"
             remedy = (
-                "review them with `replicad-cli list --header replicad:type=erasure`; if they are genuine, "
-                f"copy the current erasures_file to {config.node} and reload it"
+                f"copy the current erasures_file to {config.node} and reload it; "
+                "if it is already current, stop the master, which may be compromised"
             )
             yield Problem(Reason.ERASURE_DIFFERS.value, text, remedy)
         elif eraser.finished < len(config.orders):

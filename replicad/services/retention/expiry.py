@@ -237,6 +237,8 @@ def base_for(store: Readable, retain: RetentionRecord) -> Base:
     batch = batch_at(store, begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):
         raise CorruptionError(f"retention record mismatch: no batch of epoch {retain.epoch} starts at offset {begin}")
+    if retain.erasures != logged_orders(store, size=begin):
+        raise CorruptionError(f"retention record mismatch: it misstates the erasures below offset {begin}")
     base = Base(retain, tuple(store.with_tree(begin, lambda hashes: edge_of(hashes, begin))))
     tree = base.tree()
     tree.append(leaf_hashes_of(batch))

@@ -211,6 +211,14 @@ def test_content_stays_erased_after_rollback_and_replacement(shared: DevCluster)
     wait_finished(shared)
 
     shared.kill(node.name)
+    roll_back(node)
+    order_file(node).write_bytes(before)
+    shared.start(node.name)
+    wait_for_problem(shared, node, "erasure_differs")
+    with client_of(node, timeout_s=1) as client, pytest.raises(Unavailable, match="does not match the log"):
+        list(client.list())
+
+    shared.kill(node.name)
     shutil.rmtree(node.data_dir)
     order_file(node).write_bytes(before)
     shared.start(node.name)

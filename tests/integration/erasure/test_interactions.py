@@ -131,20 +131,26 @@ def test_orders_continue_after_retention_deletes_an_erasure_record(tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_forged_order_neither_erases_nor_blocks_reads(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, nodes=2, settings=PATIENT | {"failover": "manual"}) as cluster:
-        master, honest = cluster.nodes
+def test_forged_order_is_never_committed(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings=PATIENT | {"failover": "manual"}) as cluster:
+        master, *honest = cluster.nodes
         with client_of(cluster) as client:
             canary = client.get(client.post("canary").id)
             evidence = client.get(client.post("evidence").id)
-        erase_records(cluster, [canary])
-        cluster.stop(master.name)
-        distribute(cluster, current_orders(cluster) + order_line([evidence]), [master])
+        cluster.kill(master.name)
+        distribute(cluster, order_line([evidence]), [master])
         compromised = DevCluster(cluster.layout, command=[sys.executable, "-c", COMPROMISED_NODE])
-        compromised.start(master.name, timeout_s=PATIENCE_S)
-        eventually_true(lambda: status_of(cluster.layout, honest).erasures == 2, what="the forged order is committed")
+        compromised.start(master.name, wait=False)
+        eventually_true(
+            lambda: all("erasure_differs" in repr(status_of(cluster.layout, node).problems) for node in honest),
+            what="the workers reject the order",
+        )
+        assert all(status_of(cluster.layout, node).erasures == 0 for node in cluster.nodes)
 
-        cluster.restart(honest.name)
-        with Client([honest.address], token=TOKEN, timeout_s=PATIENCE_S) as client:
+        compromised.kill(master.name)
+        with client_of(cluster) as client:
+            client.promote(honest[0].name)
+            distribute(cluster, b"")
+            cluster.start(master.name)
+            erase_records(cluster, [canary])
             assert [record.payload for record in client.list()] == [b"", b"evidence"]
-        assert "erasure_differs" in repr(status_of(cluster.layout, honest).problems)

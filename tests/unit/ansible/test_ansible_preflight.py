@@ -154,6 +154,7 @@ def test_every_playbook_starts_with_the_preflight_check() -> None:
 
 
 def test_healthy_cluster_passes_without_changes(cluster: Cluster) -> None:
+    (cluster.fleet / "erasures.jsonl").touch()
     for playbook in preflight.POLICIES:
         assert cluster.check(playbook) == preflight.Outcome(warnings=[], revoked=[])
 

@@ -125,6 +125,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
         "problems": [],
         "indexed": None,
         **{"begin": 0, "keep_ms": 0, "expired_size": 0, "overdue": 0, "retention_waits": ""},
+        **{"erasures": 0, "erasures_digest": "", "erasures_finished": 0},
         "consumers": None,
         "cluster": "c",
         "node": "n3",

@@ -34,6 +34,7 @@ OTHER_VALUES: dict[str, Any] = {
     "search.words": False,
     "search.fields": False,
     "search.event_time": ["created_at"],
+    "erasures_file": "/srv/erasures.jsonl",
     "tokens_file": "/srv/tokens.yaml",
     "write_concern.default": "all",
     "write_concern.timeout": "7s",

@@ -604,7 +604,7 @@ def test_splitting_an_address_reverses_joining_it(host: str, port: int) -> None:
 def test_every_field_but_the_token_is_a_described_key() -> None:
     described = {(path[:-1], key.field) for path, key in walk_keys(Config)}
     assert ((), "auth_token") not in described
-    assert {field.name for field in dataclasses.fields(Config)} - {"auth_token", "principals", "ignored"} == {
+    assert {field.name for field in dataclasses.fields(Config)} - {"auth_token", "principals", "orders", "ignored"} == {
         field for path, field in described if not path
     }
     for path, key in walk_keys(Config):

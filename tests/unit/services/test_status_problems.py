@@ -33,7 +33,7 @@ def test_a_problem_is_logged_once_and_is_in_the_metric() -> None:
 def test_a_problem_is_the_verdict(reason: Reason) -> None:
     status = node_status("n2")._replace(problems=(Problem(reason, "text", "remedy"),))
     verdict = verdict_of(rows_of(whole(n2=status)))
-    condition = "critical" if reason == Reason.FORK else "warning"
+    condition = "critical" if reason in (Reason.FORK, Reason.ERASURE_DIFFERS) else "warning"
     assert (verdict.condition, verdict.reason, verdict.remedy) == (condition, reason, "remedy")
 
 

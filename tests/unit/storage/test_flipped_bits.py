@@ -283,7 +283,7 @@ class Trial:
 
     async def _scrub(self, store: SqliteStore) -> None:
         runtime: Any = SimpleNamespace(
-            disk=SimpleNamespace(read=at_once, written=at_once),
+            disk=SimpleNamespace(read=at_once, repaired=at_once),
             visible_size=lambda _: at_once(lambda: self._size),
             machine=SimpleNamespace(log=SimpleNamespace(known_root=self._model.root_at)),
         )

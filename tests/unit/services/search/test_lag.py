@@ -12,6 +12,7 @@ import pytest
 
 from replicad.config.tuning import Tuning
 from replicad.core.health import is_warning
+from replicad.log.erasure import NO_ORDERS
 from replicad.services.search.indexer import BUSY_SHARE, HURRIED_SHARE, Indexer
 from replicad.services.search.lag import IndexLag
 from replicad.services.search.pacing import PacedThread
@@ -115,7 +116,9 @@ async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_p
     live.config = Mock(node="n1", data_dir=tmp_path, limits=Mock(disk_reserve=1 << 60, scrub_rate=0))
     runtime = Mock(commit_on_disk=MILLION, batches_read=0, store=Mock(begin=0))
     runtime.machine.log.stored_size = MILLION
-    index = Mock(records=1000, paths=list, suspects=set(), draft=tmp_path / "draft", limits=IndexLimits())
+    index = Mock(
+        records=1000, paths=list, orders=NO_ORDERS, suspects=set(), draft=tmp_path / "draft", limits=IndexLimits()
+    )
     index.gaps = Mock(return_value=[])
     indexer = Indexer(live, runtime, index, Mock(cpu_s=0), log=Mock())
     running = asyncio.create_task(indexer.run())
