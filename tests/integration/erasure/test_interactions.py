@@ -149,7 +149,7 @@ def test_forged_order_is_never_committed(tmp_path: Path) -> None:
 
         compromised.kill(master.name)
         with client_of(cluster) as client:
-            client.promote(honest[0].name)
+            client.promote(honest[0].address)
             distribute(cluster, b"")
             cluster.start(master.name)
             erase_records(cluster, [canary])
