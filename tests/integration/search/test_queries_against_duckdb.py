@@ -156,6 +156,7 @@ def engine(log: SearchedLog) -> Iterator[duckdb.DuckDBPyConnection]:
         yield connection
 
 
+@pytest.mark.slow
 def test_duckdb_finds_the_same_records_and_top_values(log: SearchedLog, engine: duckdb.DuckDBPyConnection) -> None:
     def column(sql: str) -> list[Any]:
         return [value for (value,) in engine.execute(sql).fetchall()]

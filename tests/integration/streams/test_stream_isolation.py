@@ -123,6 +123,7 @@ def test_responses_do_not_depend_on_similarly_named_streams(twins: Twins, roles:
     check(twins, FULL_SCENE._replace(is_blank=roles == "reader"), roles)
 
 
+@pytest.mark.slow
 @examples(one_in=10)
 @given(scene=scenes, roles=st.sampled_from(sorted(ROLES)))
 def test_responses_do_not_depend_on_other_streams(twins: Twins, scene: Scene, roles: str) -> None:
