@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pty
 import re
@@ -55,7 +56,8 @@ def check_the_answers(said: str) -> None:
 
 
 def check_the_proved_event(file: Path) -> None:
-    assert '"user": "svc-sync", "action": "supplier.update"' in file.read_text()
+    *_, last_entry, _closing = map(json.loads, file.read_text().splitlines())
+    assert '"user": "svc-sync", "action": "supplier.update"' in last_entry["text"]
 
 
 def check_the_story(said: str) -> None:
@@ -89,7 +91,7 @@ def take_the_steps_of_the_readme(directory: Path) -> None:
     for shown in ("hello, log", "on 3 nodes", " records of replicad/dev/", "verified up to offset"):
         assert shown in ran.stdout
     check_the_answers(ran.stdout)
-    check_the_proved_event(directory / "event.json")
+    check_the_proved_event(directory / "break-in.evidence")
     [killed] = re.findall(r"^killed (node-\d)$", ran.stdout, re.MULTILINE)
     [elected] = re.findall(r"^(node-\d) +\S+ +master +open", ran.stdout, re.MULTILINE)
     assert elected != killed
@@ -131,7 +133,7 @@ def test_on_a_terminal_the_cluster_stays_up_for_the_readme_until_ctrl_c(cluster:
         eventually_true(lambda: "Ctrl-C stops all nodes" in output.read_text(), what="the tour's end")
         assert tour.poll() is None
         check_the_story(output.read_text())
-        check_the_proved_event(cluster.layout.directory / "tour" / "event")
+        check_the_proved_event(cluster.layout.directory / "tour" / "break-in.evidence")
         assert len(cluster.running()) == len(cluster.nodes)
         [(url, token_file)] = re.findall(r"Open the web UI: (\S+)/\n.* token: +cat (\S+)", output.read_text())
         assert Path(token_file).read_text().strip() == cluster.layout.token
