@@ -64,7 +64,8 @@ class Shell:
     def query(self, arguments: str) -> str:
         """Run a `replicad-cli` query, then print and return its table. Column headings require a terminal."""
         # At the default read level, the query could be served by a worker that is still missing some events.
-        return self.show(f"replicad-cli {arguments} --level linearizable", on_terminal=True)
+        # All three nodes are still indexing them, so a busy machine can exceed the default timeout.
+        return self.show(f"replicad-cli {arguments} --level linearizable --timeout 60s", on_terminal=True)
 
     def show(self, command: str, *, exit_code: int = ExitCode.OK, on_terminal: bool = False) -> str:
         """Echo and run a command, then print and return its output. Raises TourError on an unexpected exit code."""
