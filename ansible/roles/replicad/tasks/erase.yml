@@ -7,7 +7,7 @@
   ansible.builtin.assert:
     that: replicad_obstacles == []
     quiet: true
-    fail_msg: "Nothing was erased: {{ (replicad_obstacles + [replicad_status.error]) | select | join('. ') }}"
+    fail_msg: "Nothing was erased: {{ replicad_obstacles | join('. ') }}. {{ replicad_status.error }}"
   run_once: true
   vars:
     replicad_obstacles: >-
