@@ -91,6 +91,9 @@ def preflight(site, playbook, *, check_mode=False):
         ValueError: The playbook must not run. The message lists the reasons, and no file has been changed.
     """
     policy = POLICIES[playbook]
+    # Only the erase playbook asks the nodes whether the removed orders are already committed.
+    if site.settings.cancel_erasures and playbook != "erase" and rules.stale_orders in policy.rejects:
+        raise ValueError("replicad_cancel_erasures applies only to replicad.cluster.erase. Unset it for this playbook")
     generated = _generated_principals(site, policy)
     # For the wrong cluster, the other rules would only suggest harmful overrides.
     problems = _apply(site, (rules.mixed_fleet_directories, rules.wrong_cluster)) or _apply(site, policy.rejects)

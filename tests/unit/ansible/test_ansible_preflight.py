@@ -519,4 +519,6 @@ def test_erasure_orders_cannot_be_dropped_by_a_stale_fleet(cluster: Cluster) -> 
     for playbook in NODE_PLAYBOOKS:
         cluster.rejects(playbook, "an erasure order is missing", fleet_dir=stale)
     file.touch()
+    for playbook in (*NODE_PLAYBOOKS, "restore"):
+        cluster.rejects(playbook, "applies only to replicad.cluster.erase", cancel_erasures=True)
     cluster.check("erase", cancel_erasures=True)
