@@ -1,0 +1,1 @@
+"""The scale benchmark: how the cost of routine operations grows with the log."""
