@@ -140,13 +140,8 @@ class Scrubber:
         faults = 0
         last_fault: Corruption | None = None
         while tree.size < until:
-            # A scrub may take days, so do not make readers wait that long for repairs.
-            if self._corruption.is_repairable and time.monotonic() >= self._retry_at:
-                await self._repair_all()
+            await self._repair_if_due()
             step = await self._scrub_step(tree, until)
-            for duplicate in step.duplicates:
-                text = f"{duplicate.reason}; a master should never allow this, so please report it as a bug"
-                self._log.error("duplicate_id", text, offset=duplicate.offset)
             tree = step.tree
             if (fault := step.fault) is not None:
                 if last_fault is not None and fault.offset == last_fault.offset and fault.reason == last_fault.reason:
@@ -159,11 +154,11 @@ class Scrubber:
                 last_fault = fault
                 faults += 1
                 tree = next_tree
-            rate = self._live.config.limits.scrub_rate
-            if not rate:  # a reload has turned the scrub off
+            if not await self._rest_after(step.bodies):
                 return
-            await asyncio.sleep(step.bodies / rate)  # ``bodies`` is the number of bytes that the step has read
-        await self._repairer.repair_ids()  # the scrub's lookups may not have touched every bucket
+        # The scrub's lookups may not have touched every bucket.
+        if await self._repairer.repair_ids():
+            await self._report_duplicates()
         self.scrubbed_ms = time.time_ns() // 1_000_000
         # A clean scrub clears earlier reports. Corruption reported during the scrub may lie in a part already checked.
         if not faults and corrupt_before.issuperset(self._corruption.offsets):
@@ -174,6 +169,28 @@ class Scrubber:
             faults=faults,
             took_s=round(time.monotonic() - started_at, 1),
         )
+
+    async def _rest_after(self, read_bytes: int) -> bool:
+        """Sleep as long as the scrub rate requires. Return False if a reload has turned the scrub off."""
+        rate = self._live.config.limits.scrub_rate
+        if rate:
+            await asyncio.sleep(read_bytes / rate)
+        return bool(rate)
+
+    async def _repair_if_due(self) -> None:
+        """Repair newly found corruption, because a scrub may take days and readers cannot wait that long."""
+        if self._corruption.is_repairable and time.monotonic() >= self._retry_at:
+            await self._repair_all()
+
+    async def _report_duplicates(self) -> None:
+        steps = self._store.duplicate_ids()
+        while step := await self._read(partial(next, steps, None)):
+            for duplicate in step.duplicates:
+                text = f"{duplicate.reason}; a master should never allow this, so please report it as a bug"
+                self._log.error("duplicate_id", text, offset=duplicate.offset)
+            await self._repair_if_due()
+            if not await self._rest_after(step.read_bytes):
+                return
 
     async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
         """Run one scrub step. Raises CorruptionError if a required ID index bucket is corrupt and cannot be rebuilt."""

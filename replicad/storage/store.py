@@ -243,7 +243,13 @@ class ScrubStep:
     tree: Tree  # covers the intact records
     bodies: int  # bytes checked
     fault: Corruption | None  # found at ``tree.size``
-    duplicates: tuple[Corruption, ...] = ()  # records that repeat an earlier ID, which cannot be repaired
+
+
+class DuplicateStep(NamedTuple):
+    """The result of checking part of the ID index for duplicates."""
+
+    read_bytes: int
+    duplicates: tuple[Corruption, ...]  # records that repeat an earlier ID, which cannot be repaired
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,6 +292,12 @@ class RepairableStore(Store, Protocol):
 
         Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Raises
         IdIndexCorruptionError if an ID index bucket must be repaired first.
+        """
+
+    def duplicate_ids(self) -> Iterator[DuplicateStep]:
+        """Search the ID index for IDs that are stored twice, in steps of a few milliseconds.
+
+        No transaction stays open between steps. Iteration raises CorruptionError if the index must be repaired first.
         """
 
     def repair_state(self) -> None:

@@ -18,7 +18,7 @@ from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.storage.sqlite.ids.schedule import Schedule
-from replicad.storage.store import RepairableStore
+from replicad.storage.store import Corruption, RepairableStore
 
 CLUSTER = "test"
 NODE = "node-1"
@@ -95,6 +95,10 @@ class LogMaker:
     def rewind(self, tree: Tree) -> None:
         """Continue from an earlier state of the log, as after a truncation."""
         self.tree = tree.copy()
+
+
+def duplicates_in(store: RepairableStore) -> list[Corruption]:
+    return [duplicate for step in store.duplicate_ids() for duplicate in step.duplicates]
 
 
 def repair_ids(store: RepairableStore) -> int:

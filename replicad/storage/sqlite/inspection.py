@@ -24,12 +24,14 @@ from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.derived import expected_tiles, find_entry_corruption, find_tile_corruption
 from replicad.storage.sqlite.ids import reserved
+from replicad.storage.sqlite.ids.duplicates import DuplicateCheck, check_steps
 from replicad.storage.sqlite.ids.entries import are_in_order
 from replicad.storage.sqlite.ids.lookup import IndexCheck
 from replicad.storage.sqlite.ids.repair import bucket_ranges
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
 from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
+from replicad.storage.store import Corruption
 from replicad.storage.tiles import partial_tiles
 
 # Indexed offsets up to :last, skipping the range where the index may be incomplete. Negative offsets are included so
@@ -147,7 +149,7 @@ class Inspection:
             return exc
 
     def _look_up_ids(self) -> None:
-        """Check that all IDs accumulated since the last call are indexed and unique."""
+        """Check that all IDs accumulated since the last call are indexed."""
         appends = self._unchecked
         self._unchecked = []
         self._unchecked_bytes = 0
@@ -159,10 +161,7 @@ class Inspection:
             check.fetch(self._connection, begin=self.begin)
         except IdIndexCorruptionError:
             return  # check_buckets() reports it
-        faults = list(check.missing())
-        faults += check.duplicates(self._connection, unique_from=self._ids_from)
-        if faults:
-            first = min(faults, key=lambda fault: fault.offset)
+        if first := min(check.missing(), key=lambda fault: fault.offset, default=None):
             raise InvalidLogError(first.offset, first.reason)
 
     def check_buckets(self) -> None:
@@ -183,6 +182,14 @@ class Inspection:
         for bucket, waiting in enumerate(self._waiting.by_bucket):
             if waiting and not are_in_order(bytes(waiting), range(schedule.last_flush(bucket, size), size)):
                 raise InvalidLogError(None, "the ID index journal does not match the log")
+        if first := min(self._duplicates(self._waiting), key=lambda fault: fault.offset, default=None):
+            raise InvalidLogError(first.offset, first.reason)
+
+    def _duplicates(self, waiting: WaitingEntries) -> Iterator[Corruption]:
+        for numbers in check_steps(self.state.size - self.begin):
+            check = DuplicateCheck(waiting, numbers)
+            check.fetch(self._connection, begin=self.begin)
+            yield from check.duplicates(self._connection, unique_from=self._ids_from)
 
     def check_surplus_blocks(self, size: int) -> None:
         """Check that no block extends past the last verified record.

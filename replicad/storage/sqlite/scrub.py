@@ -11,7 +11,6 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from dataclasses import replace
 
 from replicad.errors import CorruptionError
 from replicad.log.base import start_offset_of
@@ -106,9 +105,7 @@ def check_authorized(block: Block, orders: Orders | None) -> None:
                 raise CorruptionError(unauthorized_text(offset), offset=offset)
 
 
-def check_ids(
-    connection: sqlite3.Connection, check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep
-) -> ScrubStep:
+def check_ids(check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep) -> ScrubStep:
     """Check that the records in a scrub step are present in the ID index, and return the updated ``step``.
 
     ``appends`` and ``step`` are the results of :func:`check_batches`, and ``tree`` must be the Merkle tree that was
@@ -116,8 +113,7 @@ def check_ids(
     """
     fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
     if fault is None:
-        duplicates = check.duplicates(connection, unique_from=reserved.complete_from(connection))
-        return replace(step, duplicates=tuple(duplicates))
+        return step
     # Stop before the faulty batch so that the scrub rechecks it after the repair.
     before = [append for append in appends if append.batch.end <= fault.offset]
     tree = tree.copy()

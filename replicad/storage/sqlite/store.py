@@ -15,6 +15,7 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from replicad.errors import CorruptionError, RootMismatchError, invariant
@@ -25,6 +26,7 @@ from replicad.log.erasure import NO_ORDERS, apply_orders, erased_leaves
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.tree import Tree
+from replicad.process.memory import memory_limit_bytes
 from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
 from replicad.storage.reserve import Reserve
@@ -34,6 +36,8 @@ from replicad.storage.sqlite.blocks import Loose, decoded_blocks, plan_append, s
 from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
 from replicad.storage.sqlite.ids.buckets import Buckets
+from replicad.storage.sqlite.ids.duplicates import DuplicateCheck, check_steps
+from replicad.storage.sqlite.ids.filters import Filters
 from replicad.storage.sqlite.ids.lookup import IndexCheck, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.repair import BucketRepair
 from replicad.storage.sqlite.ids.waiting import WaitingEntries, forget_journal
@@ -61,6 +65,7 @@ from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, plan_tiles, r
 from replicad.storage.sqlite.writer import Writer
 from replicad.storage.store import (
     READ_THREADS,
+    DuplicateStep,
     Gap,
     IdRepair,
     ScrubStep,
@@ -97,6 +102,7 @@ class SqliteStore(LogReader):
         """
         super().__init__(database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
+        self.memory_limit_bytes = memory_limit_bytes()
         self.committed_orders = NO_ORDERS
         self.applied_orders = NO_ORDERS
         with creating_files(data_dir):
@@ -436,8 +442,19 @@ class SqliteStore(LogReader):
                 self.check_unedited(range(step.tree.size, step.tree.size + 1))
         if not appends or self._waiting is None:
             return step
-        with self._looking_up(lambda waiting: IndexCheck(waiting, appends)) as (connection, check):
-            return scrub.check_ids(connection, check, appends, tree=tree, step=step)
+        with self._looking_up(lambda waiting: IndexCheck(waiting, appends)) as (_, check):
+            return scrub.check_ids(check, appends, tree=tree, step=step)
+
+    def duplicate_ids(self) -> Iterator[DuplicateStep]:
+        for numbers in check_steps(self._size - self._begin):
+            with self._looking_up(partial(DuplicateCheck, numbers=numbers)) as (connection, check):
+                duplicates = tuple(check.duplicates(connection, unique_from=reserved.complete_from(connection)))
+            yield DuplicateStep(check.read_bytes, duplicates)
+
+    def discard_filters(self) -> None:
+        """Discard the ID index's Bloom filters after their rows have been rewritten."""
+        if self._waiting is not None:
+            self._waiting.filters = Filters()
 
     def repair_state(self) -> None:
         with self._writer.transaction("repair the state") as connection:
@@ -554,8 +571,8 @@ class SqliteStore(LogReader):
 class _IdRepair:
     """Implements :class:`replicad.storage.store.IdRepair` by running each BucketRepair step in a transaction."""
 
-    def __init__(self, reader: LogReader, writer: Writer, repair: BucketRepair) -> None:
-        self._reader = reader
+    def __init__(self, store: SqliteStore, writer: Writer, repair: BucketRepair) -> None:
+        self._store = store
         self._writer = writer
         self._repair = repair
 
@@ -564,7 +581,7 @@ class _IdRepair:
         return self._repair.rows
 
     def step(self) -> bool:
-        with self._reader.snapshot() as connection:
+        with self._store.snapshot() as connection:
             state = intact_state(connection)
             kept = range(stored_start_offset(connection), state.size)
             return self._repair.step(connection, kept, commit_size=state.commit_size)
@@ -572,4 +589,5 @@ class _IdRepair:
     def write(self) -> None:
         with self._writer.transaction("repair the ID index") as connection:
             self._repair.write(connection, range(stored_start_offset(connection), intact_state(connection).size))
+        self._store.discard_filters()
         self._writer.checkpoint_if_due()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import cast
 
@@ -34,6 +34,9 @@ class Store:
 
     def id_repair(self) -> SimpleNamespace:
         return SimpleNamespace(rows=[], step=lambda: False)
+
+    def duplicate_ids(self) -> Iterator[object]:
+        return iter(())
 
     def gap_at(self, offset: int) -> Gap:
         if offset == STRUCTURE:

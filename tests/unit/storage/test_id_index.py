@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import sqlite3
 import threading
 from collections.abc import Iterator, Sequence
@@ -17,11 +18,11 @@ from replicad.log.base import Base, RetentionRecord
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, edge_length, tile_levels
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.sqlite.ids import entries, schedule
+from replicad.storage.sqlite.ids import entries, filters, schedule
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.store import MAX_KEY_OFFSETS, Gap, ScrubStep
 from replicad.storage.verify import verify_directory
-from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, repair_ids
+from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, duplicates_in, repair_ids
 
 ROUND = SMALL_SCHEDULE.round_records
 GENERATION = SMALL_SCHEDULE.generation_records
@@ -245,6 +246,7 @@ def test_the_scrub_and_verify_find_an_edited_bucket(log: Log) -> None:
     for row in range(16):
         log.sql("UPDATE id_buckets SET data = ? WHERE number = ?", buckets.encode(row, GENERATION, b""), row)
     assert "is missing from the ID index" in log.fault()
+    assert not log.finds_all()  # this builds filters from the edited rows
     fault = log.scrub().fault
     assert fault is not None
     assert fault.append is not None
@@ -254,13 +256,15 @@ def test_the_scrub_and_verify_find_an_edited_bucket(log: Log) -> None:
     assert log.finds_all()
 
 
-def test_the_scrub_and_verify_report_an_id_that_is_stored_twice(log: Log) -> None:
-    log.add(GENERATION + ROUND)
-    log.add(ids=["id-000000005"])
-    step = log.scrub()
-    expected = "duplicate ID at offsets 5 and 512"
-    assert [duplicate.reason for duplicate in step.duplicates] == [expected]
-    assert (step.fault, step.tree.size) == (None, 513)
+@pytest.mark.parametrize("first", [5, 3 * GENERATION - 1])
+@pytest.mark.parametrize("later_records", [1, 2 * GENERATION])
+def test_the_scrub_and_verify_report_an_id_that_is_stored_twice(log: Log, first: int, later_records: int) -> None:
+    log.add(3 * GENERATION)
+    log.add(ids=[f"id-{first:09}"])
+    log.add(later_records)
+    expected = f"duplicate ID at offsets {first} and {3 * GENERATION}"
+    assert [duplicate.reason for duplicate in duplicates_in(log.store)] == [expected]
+    assert log.scrub().fault is None
     assert log.fault() == expected
 
 
@@ -326,3 +330,91 @@ def test_greatest_id_that_is_not_text_counts_as_a_corrupt_state(log: Log) -> Non
         log.store.commit_size()
     log.store.repair_state()
     assert log.fault() == ""
+
+
+@pytest.fixture
+def rows_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The numbers of the bucket rows that have been read from the database."""
+    rows: list[int] = []
+    fetch = Buckets.fetch
+
+    def recording(self: Buckets, connection: sqlite3.Connection, flushes: dict[int, int]) -> dict[int, bytes | None]:
+        rows.extend(flushes)
+        return fetch(self, connection, flushes)
+
+    monkeypatch.setattr(Buckets, "fetch", recording)
+    return rows
+
+
+def generations_of(rows: list[int]) -> set[int]:
+    return {row // SMALL_SCHEDULE.buckets for row in rows}
+
+
+def test_scrub_step_reads_only_the_generations_of_its_records(log: Log, rows_read: list[int]) -> None:
+    for _ in range(6):
+        log.add(GENERATION)
+    rows_read.clear()
+    step = log.store.scrub_step(log.store.tree_at(2 * GENERATION), until=3 * GENERATION, max_bytes=MAX_INT64)
+    assert step.fault is None
+    assert generations_of(rows_read) == {2, 3}
+
+
+@pytest.mark.parametrize(("limit_bytes", "unfiltered"), [(1 << 30, {4}), (40_000, {0, 1, 4}), (0, {0, 1, 2, 3, 4})])
+def test_new_ids_skip_the_generations_whose_filters_fit_in_memory(
+    log: Log, rows_read: list[int], limit_bytes: int, unfiltered: set[int]
+) -> None:
+    log.store.memory_limit_bytes = limit_bytes
+    log.add(4 * GENERATION + ROUND)
+    assert log.finds_all()
+    assert log.failing_lookups() == 0
+    reads = []
+    for number in range(3):  # a false positive is rare, and will not recur in all three
+        rows_read.clear()
+        assert log.store.find_ids([f"new-{number}"]) == {}
+        reads.append(generations_of(rows_read))
+    assert set.intersection(*reads) == unfiltered
+
+
+def test_filters_do_not_outlive_a_truncated_generation(log: Log) -> None:
+    log.add(10)
+    log.add(2 * GENERATION, commit=False)
+    assert log.finds_all()
+    log.truncate(10)
+    log.add(2 * GENERATION)
+    assert log.failing_lookups() == 0
+
+
+def test_filters_are_not_built_from_a_growing_generation(log: Log) -> None:
+    while log.maker.size < 2 * GENERATION:
+        log.add(32)
+        assert log.finds_all()
+    assert log.failing_lookups() == 0
+
+
+def test_filters_do_not_outlive_a_rebuilt_row(log: Log) -> None:
+    log.add(GENERATION + ROUND)
+    with log.store.snapshot() as connection:
+        log.sql("UPDATE id_buckets SET data = ? WHERE number = 20", Buckets(connection).encode(20, GENERATION, b""))
+    assert not log.finds_all()
+    log.sql("DELETE FROM id_buckets WHERE number = 20")
+    repair_ids(log.store)
+    assert log.failing_lookups() == 0
+
+
+def test_full_filter_rules_out_most_tags_but_no_stored_one_after_any_bit_flip() -> None:
+    rng = random.Random(1)
+    tags = [rng.randbytes(3) for _ in range(256)]
+    generation = filters.GenerationFilters(3)
+    generation.add(0, b"".join(tag + bytes(4) for tag in tags))
+    assert all(generation.candidates([0], [tag]) for tag in tags)
+    assert sum(len(generation.candidates([0], [rng.randbytes(3)])) for _ in range(10_000)) < 400
+    for at in range(260):
+        generation._memory[at] ^= 1 << at % 8
+        assert all(generation.candidates([0], [tag]) for tag in tags)
+        generation._memory[at] ^= 1 << at % 8
+
+
+def test_lookup_gets_no_filters_for_generations_that_completed_after_it_started() -> None:
+    shared = filters.Filters()
+    assert set(shared.select(range(3), memory_limit_bytes=1 << 30)) == {0, 1, 2}
+    assert set(shared.select(range(1, 2), memory_limit_bytes=1 << 30)) == {1}

@@ -9,7 +9,8 @@ candidate, which the lookup confirms by reading the record and comparing its ID.
 
 New entries wait in memory. Whenever the log size reaches a multiple of 64, the append *flushes* the waiting entries of
 the next 16 buckets to their rows, so a full *round* over all buckets takes 262,144 records. To bound the row size, a
-new *generation* of rows starts every 64 rounds. A lookup reads one row per generation.
+new *generation* of rows starts every 64 rounds. A lookup reads one row per generation, unless a Bloom filter rules it
+out.
 
 The index must never report an existing ID as new. The log size alone determines which rows must exist and the round in
 which each was last written, and every row stores that round along with a checksum. A corrupt, missing or stale row
@@ -20,6 +21,7 @@ Modules:
 - ``entries`` computes entries, and ``schedule`` determines when they are flushed. Neither accesses the database.
 - ``buckets`` manages the ``id_buckets`` table.
 - ``waiting`` manages the in-memory entries and the ``id_journal`` table, from which they are restored at startup.
-- ``lookup`` searches both stored and waiting entries, and ``repair`` rebuilds corrupt buckets.
+- ``lookup`` searches both stored and waiting entries, with the help of ``filters``.
+- ``repair`` rebuilds corrupt buckets, and ``duplicates`` checks that no ID is stored twice.
 - ``reserved`` manages the ``ids`` table and its copy, an ordered index that contains only reserved IDs.
 """

@@ -33,6 +33,8 @@ LOCATOR_BYTES = BUCKET_BYTES + ENTRY_BYTES
 _HASH_AND_POSITION = struct.Struct(f">{HASH_BYTES}sI")
 SELECTOR_AND_ENTRY = struct.Struct(f">H{ENTRY_BYTES}s")
 
+_TAG_AND_POSITION = struct.Struct(f">{TAG_BYTES}sI")
+
 #: Entry kinds.
 OF_ID = 0
 OF_KEY = 1
@@ -62,6 +64,11 @@ def locators_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[
 def kind_at(entries: bytes, at: int) -> int:
     """Return whether the index entry at byte position ``at`` is for a record ID (OF_ID) or a source key (OF_KEY)."""
     return entries[at + ENTRY_BYTES - 1] & 1
+
+
+def id_tags(entries: bytes) -> list[bytes]:
+    """Return the tags of the entries for record IDs, omitting those for source keys."""
+    return [tag for tag, position in _TAG_AND_POSITION.iter_unpack(entries) if position & 1 == OF_ID]
 
 
 def offset_at(entries: bytes, at: int, *, near: int) -> int:

@@ -5,11 +5,10 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
-from replicad.errors import CorruptionError, IdIndexCorruptionError
+from replicad.errors import IdIndexCorruptionError
 from replicad.log.batch import Append
 from replicad.log.block import next_border
 from replicad.storage.sqlite.blocks import block_at
@@ -24,17 +23,25 @@ from replicad.storage.sqlite.ids.entries import (
     locators_of,
     offset_at,
 )
+from replicad.storage.sqlite.ids.filters import GenerationFilters
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.store import MAX_KEY_OFFSETS, Corruption, parsing_block
 
 _FETCH_ROWS = 1024  # rows per query, about 2 MB
 
 
-class _Match(NamedTuple):
-    """A list of index entries, from disk or memory, that may contain a match for the requested hash."""
+class EntryList(NamedTuple):
+    """A list of index entries, from disk or memory."""
 
     entries: bytes
     stop: int  # exclusive upper bound on valid offsets, also used to recover their high bits
+
+    def offsets(self, tag: bytes, kind: int, *, begin: int) -> Iterator[int]:
+        """Yield the offsets of the entries with this tag and kind, newest first, omitting those below ``begin``."""
+        for at in indexes_of(self.entries, tag):
+            offset = offset_at(self.entries, at, near=self.stop)
+            if kind_at(self.entries, at) == kind and begin <= offset < self.stop:
+                yield offset
 
 
 class Lookup:
@@ -57,9 +64,9 @@ class Lookup:
                 if bucket not in copies:
                     copies[bucket] = bytes(waiting.by_bucket[bucket])
         self._size = waiting.size
-        self._matches: defaultdict[int, list[_Match]] = defaultdict(list)  # keyed by index in ``hashes``
+        self._matches: defaultdict[int, list[EntryList]] = defaultdict(list)  # keyed by index in ``hashes``
         for index in matching:
-            self._matches[index].append(_Match(copies[self._bucket_numbers[index]], self._size))
+            self._matches[index].append(EntryList(copies[self._bucket_numbers[index]], self._size))
 
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
         """Search the bucket rows on disk.
@@ -71,14 +78,22 @@ class Lookup:
         indexes: defaultdict[int, list[int]] = defaultdict(list)  # bucket -> indexes of its hashes
         for index, bucket in enumerate(self._bucket_numbers):
             indexes[bucket].append(index)
-        required = iter(schedule.required_rows(set(indexes), begin=self._begin, size=self._size).items())
+        required = iter(self._rows_to_read().items())
         while flushes := dict(islice(required, _FETCH_ROWS)):
             for row, entries in self._buckets.fetch(connection, flushes).items():
                 if entries is None:
                     raise IdIndexCorruptionError(row)
+                self._on_read(row, entries)
                 for index in indexes[row % schedule.buckets]:
                     if self._tags[index] in entries:
-                        self._matches[index].append(_Match(entries, flushes[row]))
+                        self._matches[index].append(EntryList(entries, flushes[row]))
+
+    def _rows_to_read(self) -> dict[int, int]:
+        """Return the rows that may contain the hashes, with the log size at which each was last flushed."""
+        return self._buckets.schedule.required_rows(set(self._bucket_numbers), begin=self._begin, size=self._size)
+
+    def _on_read(self, row: int, entries: bytes) -> None:
+        """Called for each row that has passed validation."""
 
     def matching(self) -> list[int]:
         """Return the indexes of the hashes that have possible matches."""
@@ -86,11 +101,8 @@ class Lookup:
 
     def offsets(self, index: int, kind: int) -> Iterator[int]:
         """Yield the offsets of retained records that match the hash at ``index``, newest first. Offsets may repeat."""
-        for entries, stop in sorted(self._matches.get(index, ()), key=lambda match: -match.stop):
-            for at in indexes_of(entries, self._tags[index]):
-                offset = offset_at(entries, at, near=stop)
-                if kind_at(entries, at) == kind and self._begin <= offset < stop:
-                    yield offset
+        for match in sorted(self._matches.get(index, ()), key=lambda match: -match.stop):
+            yield from match.offsets(self._tags[index], kind, begin=self._begin)
 
     def key_offsets(self, index: int) -> set[int]:
         """Return the offsets of the newest MAX_KEY_OFFSETS retained records that match the source key at ``index``."""
@@ -100,6 +112,34 @@ class Lookup:
             if len(offsets) == MAX_KEY_OFFSETS:
                 break
         return offsets
+
+
+class FilteredLookup(Lookup):
+    """A lookup of record IDs that uses and fills the Bloom filters. It cannot find source keys."""
+
+    def __init__(self, waiting: WaitingEntries, ids: Sequence[str], *, memory_limit_bytes: int) -> None:
+        super().__init__(waiting, hashes_of(waiting.buckets.secret, map(str.encode, ids)))
+        self._all_filters = waiting.filters
+        self._memory_limit_bytes = memory_limit_bytes
+        self._filters: dict[int, GenerationFilters] = {}
+
+    def _rows_to_read(self) -> dict[int, int]:
+        schedule = self._buckets.schedule
+        generations = schedule.generations(begin=self._begin, size=self._size)
+        self._filters = self._all_filters.select(generations[:-1], memory_limit_bytes=self._memory_limit_bytes)
+        flushes: dict[int, int] = {}
+        for generation in generations:
+            if filters := self._filters.get(generation):
+                buckets = filters.candidates(self._bucket_numbers, self._tags)
+            else:
+                buckets = set(self._bucket_numbers)
+            flushes |= schedule.rows_in(generation, buckets, begin=self._begin, size=self._size)
+        return flushes
+
+    def _on_read(self, row: int, entries: bytes) -> None:
+        generation, bucket = divmod(row, self._buckets.schedule.buckets)
+        if filters := self._filters.get(generation):
+            filters.add(bucket, entries)
 
 
 def lookup_of(waiting: WaitingEntries, texts: Sequence[str]) -> Lookup:
@@ -113,20 +153,20 @@ def confirmed_ids(connection: sqlite3.Connection, lookup: Lookup, ids: Sequence[
     Call :meth:`Lookup.fetch` first. Raises CorruptionError.
     """
     candidates = {(offset, ids[index]) for index in lookup.matching() for offset in lookup.offsets(index, OF_ID)}
+    stored = dict(stored_ids(connection, {offset for offset, _ in candidates}))
     # Offsets are ascending, so the newer record wins if an ID was reused after expiring.
-    return {record_id: offset for offset, record_id in _confirmed(connection, candidates)}
+    return {record_id: offset for offset, record_id in sorted(candidates) if stored[offset] == record_id.encode()}
 
 
-def _confirmed(connection: sqlite3.Connection, candidates: set[tuple[int, str]]) -> Iterator[tuple[int, str]]:
-    """Yield the (offset, ID) pairs that exist in the log, in offset order, reading each block once."""
+def stored_ids(connection: sqlite3.Connection, offsets: set[int]) -> Iterator[tuple[int, bytes]]:
+    """Yield the offset and ID of each record, in offset order, reading each block once. Raises CorruptionError."""
     block_ids: dict[int, bytes] = {}  # offset -> ID for the current block
-    for offset, record_id in sorted(candidates):
+    for offset in sorted(offsets):
         if offset not in block_ids:
             block = block_at(connection, offset)
             with parsing_block(offset):
                 block_ids = dict(enumerate(block.ids(), block.first_offset))
-        if block_ids[offset] == record_id.encode():
-            yield offset, record_id
+        yield offset, block_ids[offset]
 
 
 class IndexCheck(Lookup):
@@ -143,6 +183,16 @@ class IndexCheck(Lookup):
             self._locators += locators_of(waiting.buckets.secret, list(map(str.encode, ids)), start)
             start = stop
         super().__init__(waiting, self._locators)
+
+    def _rows_to_read(self) -> dict[int, int]:
+        """Read only the generations that the entries belong in, so that the cost does not grow with the log."""
+        schedule = self._buckets.schedule
+        begin = max(self._begin, self._first_offset)
+        flushed_by = self._first_offset + len(self._ids) + schedule.round_records
+        flushes: dict[int, int] = {}
+        for generation in schedule.generations(begin=begin, size=min(self._size, flushed_by)):
+            flushes |= schedule.rows_in(generation, set(self._bucket_numbers), begin=begin, size=self._size)
+        return flushes
 
     def _offset_of(self, locator: bytes) -> int:
         return offset_at(locator, BUCKET_BYTES, near=self._first_offset)
@@ -172,17 +222,3 @@ class IndexCheck(Lookup):
                 is_missing = offset >= required_from[key] and offset not in by_key[key]
             if is_missing and offset >= self._begin:
                 yield self._bucket_numbers[index], offset
-
-    def duplicates(self, connection: sqlite3.Connection, *, unique_from: int) -> Iterator[Corruption]:
-        """Report each record whose ID duplicates an earlier one. Records below ``unique_from`` are ignored."""
-        for index, locator in enumerate(self._locators):
-            if kind_at(locator, BUCKET_BYTES) != OF_ID:
-                continue
-            offset = self._offset_of(locator)
-            earlier = [other for other in self.offsets(index, OF_ID) if unique_from <= other < offset]
-            if not earlier:
-                continue
-            record_id = self._ids[offset - self._first_offset]
-            with suppress(CorruptionError):  # reported when the corrupt record itself is checked
-                for other, _ in islice(_confirmed(connection, {(other, record_id) for other in earlier}), 1):
-                    yield Corruption(offset, f"duplicate ID at offsets {other} and {offset}")

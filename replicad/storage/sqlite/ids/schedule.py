@@ -6,6 +6,7 @@ for offsets below N are on disk.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from replicad.log.block import BLOCK_RECORDS
@@ -65,18 +66,27 @@ class Schedule:
         ``begin``, the row is omitted: it refers only to deleted records, and a node that joined the cluster at
         ``begin`` never wrote it.
         """
+        flushes: dict[int, int] = {}
+        for generation in self.generations(begin=begin, size=size):
+            flushes |= self.rows_in(generation, buckets, begin=begin, size=size)
+        return flushes
+
+    def generations(self, *, begin: int, size: int) -> range:
+        """Return the generations of a log that spans offsets ``[begin, size)``. All but the last are completed."""
+        return range(begin // self.generation_records, size // self.generation_records + 1)
+
+    def rows_in(self, generation: int, buckets: Iterable[int], *, begin: int, size: int) -> dict[int, int]:
+        """Like :meth:`required_rows`, but for one generation."""
         round_records = self.round_records
-        generation_records = self.generation_records
-        flushes = {}
-        for generation in range(begin // generation_records, size // generation_records + 1):
-            first_row = generation * self.buckets
-            start = max(begin, generation * generation_records)
-            stop = min(size, (generation + 1) * generation_records)
-            for bucket in buckets:  # last_flush() is inlined to avoid a call per posted ID
-                flush_in_round = (bucket // FLUSH_BUCKETS + 1) * FLUSH_RECORDS
-                flush = stop - (stop - flush_in_round) % round_records
-                if flush > start:
-                    flushes[first_row + bucket] = flush
+        first_row = generation * self.buckets
+        start = max(begin, generation * self.generation_records)
+        stop = min(size, (generation + 1) * self.generation_records)
+        flushes: dict[int, int] = {}
+        for bucket in buckets:  # last_flush() is inlined to avoid a call per posted ID
+            flush_in_round = (bucket // FLUSH_BUCKETS + 1) * FLUSH_RECORDS
+            flush = stop - (stop - flush_in_round) % round_records
+            if flush > start:
+                flushes[first_row + bucket] = flush
         return flushes
 
     def first_kept_row(self, begin: int) -> int:

@@ -30,6 +30,7 @@ from replicad.storage.store import Store
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, node_key
 from tests.support.memory_store import MemoryStore
+from tests.support.storage_log import duplicates_in
 from tests.support.stored_blocks import execute, stored_bytes
 
 LISTS = EpochLists(("n1", "n2", "n3"), (), (), "a" * 16)
@@ -173,8 +174,7 @@ def test_id_can_be_used_again_only_after_a_retention_record_above_it(
     log.add_messages(messages("m-000001", "m-000003"))
     with closing(open_store(tmp_path / "data")) as store:
         catch_up(store, log)
-        step = store.scrub_step(store.tree_at(0), until=log.size, max_bytes=MAX_INT64)
-    assert [each.offset for each in step.duplicates] == duplicates
+        assert sorted(duplicate.offset for duplicate in duplicates_in(store)) == duplicates
 
 
 def test_the_newer_record_of_an_id_is_found(store: Store) -> None:
