@@ -11,6 +11,8 @@ class Subcommand(NamedTuple):
 SUBCOMMANDS = {
     "search": Subcommand("search.command", "query latency and indexing cost on realistic events (W10)"),
     "indexing": Subcommand("indexing", "throughput including search indexing"),
+    "scale": Subcommand("scale.command", "cost of routine operations on up to 50 million records"),
+    "ids": Subcommand("scale.ids", "deduplication rate with 400 million stored IDs"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),
     "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),

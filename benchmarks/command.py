@@ -69,7 +69,7 @@ Workloads (every post is signed and synced to disk on a majority):
   W7  like W1, using the same client as W6
   W8  HTTP posts from wrk to the gateway, over 1 and 64 connections
   W9  bulk posts of audit events (about 300 bytes, random IDs, two headers),
-      through the library and through the gateway's /v1/batch
+      through the library, a stock client's PostStream, and /v1/batch
 Results exclude the warm-up. Percentiles use the nearest-rank method.
 JSON, one object per line: workload, size, messages, seconds, msg_per_s,
   p50_ms and p99_ms (null unless posts are awaited individually), mb_per_s
@@ -217,13 +217,19 @@ async def _over_http(name: str, rig: Rig, plan: Plan, payload: bytes) -> Measure
         return await asyncio.to_thread(load, connections=int(name.removeprefix("W8/")))
 
 
+async def _with_stock_client(name: str, rig: Rig, plan: Plan, payload: bytes) -> Measured:
+    async with rig.stock_channel() as (channel, token):
+        if name == "W9/stream":
+            return await events.through_post_stream(channel, token, plan.messages)
+        workload = workloads.many_callers if name == "W6" else workloads.one_at_a_time
+        return await workload(workloads.unary_post(channel, token, payload), seconds=plan.seconds)
+
+
 async def _drive(name: str, rig: Rig, plan: Plan, payload: bytes) -> Measured:
     if name == "W5":
         return await rig.catch_up(payload, messages=plan.missed)
-    if name in ("W6", "W7"):
-        workload = workloads.many_callers if name == "W6" else workloads.one_at_a_time
-        async with rig.stock_channel() as (channel, token):
-            return await workload(workloads.unary_post(channel, token, payload), seconds=plan.seconds)
+    if name in ("W9/stream", "W6", "W7"):
+        return await _with_stock_client(name, rig, plan, payload)
     if name == "W4":
         await _fill(rig, payload, plan.messages)
     async with rig.client(*rig.addresses[:1] if name == "W4" else ()) as client:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 import random
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from time import perf_counter, time
 
+from grpc import aio
+
 from benchmarks.workloads import CONCERN, PER_FRAME_S, WARM_UP_PART, Measured
 from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.errors import OperatorError
+from replicad.v1.log_pb2 import Message, PostStreamRequest, PostStreamResponse
 
 EVENT_BYTES = 300  # approximate
-BATCH_EVENTS = 1000  # events per HTTP request, or per transaction in other systems
+BATCH_EVENTS = 1000  # events per request, or per transaction in other systems
 CONNECTIONS = 4  # concurrent connections to the gateway
 
 _BATCH = "/v1/batch?id=/id&header=verb:/verb&header=user:/user"
@@ -63,6 +66,27 @@ async def through_the_library(client: AsyncClient, count: int, *, warm_up: bool 
     events, posted, started_at = new_events(count), 0, perf_counter()
     async for results in client.post_many(events, write_concern=CONCERN, timeout_s=PER_FRAME_S):
         posted += sum(isinstance(each, Posted) for each in results)
+    return Measured(posted, perf_counter() - started_at)
+
+
+async def through_post_stream(channel: aio.Channel, token: str, count: int, *, warm_up: bool = True) -> Measured:
+    """Post new events like a stock gRPC client, with one replicad.v1.Log/PostStream RPC."""
+    if warm_up:
+        await through_post_stream(channel, token, count // WARM_UP_PART, warm_up=False)
+    batches = in_batches(new_events(count))
+
+    def requests() -> Iterator[PostStreamRequest]:
+        for sequence, batch in enumerate(batches):
+            messages = [Message(id=event.id, payload=payload_of(event), headers=event.headers) for event in batch]
+            yield PostStreamRequest(sequence=sequence, messages=messages, write_concern=CONCERN)
+
+    path = "/replicad.v1.Log/PostStream"
+    method = channel.stream_stream(path, PostStreamRequest.SerializeToString, PostStreamResponse.FromString)
+    metadata = (("authorization", f"Bearer {token}"),) if token else ()
+    posted = 0
+    started_at = perf_counter()
+    async for response in method(requests(), metadata=metadata):
+        posted += sum(result.HasField("posted") for result in response.results)
     return Measured(posted, perf_counter() - started_at)
 
 

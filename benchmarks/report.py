@@ -24,6 +24,7 @@ TITLES = {
     "W8/1": "HTTP",
     "W8/64": "HTTP",
     "W9/library": "bulk",
+    "W9/stream": "bulk",
     "W9/batch": "bulk",
 }
 _HEAD = ("WORKLOAD", "SIZE", "MSG/S", "P50 MS", "P99 MS", "MB/S", "SECONDS", "RSS MIB BY NODE")

@@ -24,6 +24,7 @@ _WORKLOADS = {
     ("W2", "gRPC for Python, unary"): "W6",
     **{(name, "wrk"): name for name in CONNECTIONS if wrk.is_installed()},
     ("W9", "library"): "W9/library",
+    ("W9", "gRPC for Python, PostStream"): "W9/stream",
     ("W9", "/v1/batch"): "W9/batch",
 }
 

@@ -24,6 +24,7 @@ _TITLES = {
     ("W8/1", "wrk"): "W8: HTTP, 1 connection",
     ("W8/64", "wrk"): "W8: HTTP, 64 connections",
     ("W9", "library"): "W9: bulk events",
+    ("W9", "gRPC for Python, PostStream"): "W9: bulk events, stock gRPC PostStream",
     ("W9", "/v1/batch"): "W9: bulk events through /v1/batch",
     ("W9/indexed", "library"): "W9: bulk events, including indexing",
 }

@@ -28,6 +28,7 @@ from replicad.log.seal import Part, Sealer
 from replicad.security.signing_key import load_signer
 from replicad.storage.sqlite import SqliteStore, offline
 from tests.support.clocks import Clocks, with_clock
+from tests.support.tuned_node import NODE_PROGRAM
 
 DAYS = 400  # the records' timestamps are spread evenly over this many days
 _POLL_S = 5.0
@@ -109,7 +110,7 @@ def cloned(directory: Path) -> Iterator[DevCluster]:
     """Yield a stopped, temporary cluster in which every node has the prepared log and search index."""
     source = directory / FIRST_NODE / "data"
     with signals_interrupt(), TemporaryDirectory(prefix="clone-", dir=directory.parent) as clone:
-        shutil.copytree(directory, clone, ignore=shutil.ignore_patterns("data"), dirs_exist_ok=True)
+        shutil.copytree(directory, clone, ignore=shutil.ignore_patterns("data", "log"), dirs_exist_ok=True)
         layout = load(Path(clone))
         for node in layout.nodes:
             node.data_dir.mkdir(0o700)
@@ -118,5 +119,5 @@ def cloned(directory: Path) -> Iterator[DevCluster]:
                 log.assign_to(node.name)
             if (source / "search").exists():  # splits are immutable, so the nodes can share their files
                 shutil.copytree(source / "search", node.data_dir / "search", copy_function=os.link)
-        with DevCluster(layout) as cluster:
+        with DevCluster(layout, command=NODE_PROGRAM) as cluster:
             yield cluster

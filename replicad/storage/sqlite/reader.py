@@ -30,6 +30,7 @@ from replicad.storage.sqlite.batches import heads_from, log_end, records_by_batc
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.duplicates import DuplicateCheck
+from replicad.storage.sqlite.ids.filters import FilterStep
 from replicad.storage.sqlite.ids.lookup import FilteredLookup, Lookup, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.scrub import check_authorized
@@ -46,7 +47,7 @@ from replicad.storage.sqlite.tree import LeafHashCache, append_checked, edited_b
 from replicad.storage.store import MAX_KEY_OFFSETS, parsing_block, records_from_blocks
 
 T = TypeVar("T")
-L = TypeVar("L", bound=Lookup | DuplicateCheck)
+L = TypeVar("L", bound=Lookup | DuplicateCheck | FilterStep)
 
 
 @contextmanager
@@ -111,7 +112,6 @@ class LogReader:
         self._idle: list[sqlite3.Connection] = []  # list.append and list.pop are atomic
         self._closed = False
         self.accepted_orders: Orders | None = None
-        self.memory_limit_bytes = 0  # of the process; determines how many Bloom filters the ID index may keep
         self._leaf_hashes = LeafHashCache()
         self._edited: set[range] = set()  # offset ranges of tampered batches awaiting repair
         # Prevents a truncation between an ID lookup's read of the waiting entries and its read of the database.
@@ -308,8 +308,7 @@ class LogReader:
             yield connection, lookup
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
-        start = partial(FilteredLookup, ids=ids, memory_limit_bytes=self.memory_limit_bytes)
-        with self._looking_up(start) as (connection, lookup):
+        with self._looking_up(partial(FilteredLookup, ids=ids)) as (connection, lookup):
             return confirmed_ids(connection, lookup, ids)
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:

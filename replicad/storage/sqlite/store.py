@@ -26,7 +26,6 @@ from replicad.log.erasure import NO_ORDERS, apply_orders, erased_leaves
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.tree import Tree
-from replicad.process.memory import memory_limit_bytes
 from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
 from replicad.storage.reserve import Reserve
@@ -37,7 +36,7 @@ from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.sqlite.ids.duplicates import DuplicateCheck, check_steps
-from replicad.storage.sqlite.ids.filters import Filters
+from replicad.storage.sqlite.ids.filters import FilterStep, supported_records
 from replicad.storage.sqlite.ids.lookup import IndexCheck, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.repair import BucketRepair
 from replicad.storage.sqlite.ids.waiting import WaitingEntries, forget_journal
@@ -102,7 +101,6 @@ class SqliteStore(LogReader):
         """
         super().__init__(database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
-        self.memory_limit_bytes = memory_limit_bytes()
         self.committed_orders = NO_ORDERS
         self.applied_orders = NO_ORDERS
         with creating_files(data_dir):
@@ -451,10 +449,24 @@ class SqliteStore(LogReader):
                 duplicates = tuple(check.duplicates(connection, unique_from=reserved.complete_from(connection)))
             yield DuplicateStep(check.read_bytes, duplicates)
 
+    def filtered_records(self, *, memory_limit_bytes: int) -> int:
+        return supported_records(memory_limit_bytes)
+
+    def build_filters(self, *, memory_limit_bytes: int) -> bool:
+        def start(waiting: WaitingEntries) -> FilterStep:
+            return FilterStep(
+                waiting.filters, waiting.buckets, size=waiting.size, memory_limit_bytes=memory_limit_bytes
+            )
+
+        if self._waiting is None:
+            return False
+        with self._looking_up(start) as (_, step):
+            return step.has_built
+
     def discard_filters(self) -> None:
         """Discard the ID index's Bloom filters after their rows have been rewritten."""
         if self._waiting is not None:
-            self._waiting.filters = Filters()
+            self._waiting.filters = {}
 
     def repair_state(self) -> None:
         with self._writer.transaction("repair the state") as connection:

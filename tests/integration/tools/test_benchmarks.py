@@ -29,7 +29,8 @@ def test_every_subcommand_is_listed_and_has_help() -> None:
 
 @pytest.mark.slow
 def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
-    names = ["W1", "W2", "W3", "W4", "W5", "W6", "W7", *["W8/64"] * wrk.is_installed(), "W9/library", "W9/batch"]
+    names = ["W1", "W2", "W3", "W4", "W5", "W6", "W7", *["W8/64"] * wrk.is_installed()]
+    names += ["W9/library", "W9/stream", "W9/batch"]
     chosen = [f"--workload={name}" for name in names]
     lines = CommandLine({}, module="benchmarks").objects(*SMALL, *chosen, "--size", "100", "--dir", str(tmp_path))
     assert [line["workload"] for line in lines] == names

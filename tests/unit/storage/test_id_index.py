@@ -36,6 +36,7 @@ class Log:
         self.store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
         self.store.set_promise(1, NODE)
         self.maker = LogMaker()
+        self.memory_limit_bytes = 1 << 30
         self.offsets: dict[str, int] = {}
 
     def add(self, count: int = 1, *, ids: Sequence[str] | None = None, commit: bool = True) -> None:
@@ -69,12 +70,18 @@ class Log:
         self.restart()
         return fault.reason if fault else ""
 
+    def build_filters(self) -> None:
+        while self.store.build_filters(memory_limit_bytes=self.memory_limit_bytes):
+            pass
+
     def finds_all(self) -> bool:
+        self.build_filters()
         kept = {record_id: offset for record_id, offset in self.offsets.items() if offset >= self.store.begin}
         return self.store.find_ids([*self.offsets, "unknown"]) == kept
 
     def failing_lookups(self) -> int:
         """Look up each id alone. Assert that each answer is right, and count the errors."""
+        self.build_filters()
         errors = 0
         for record_id, offset in self.offsets.items():
             try:
@@ -197,6 +204,7 @@ def test_lookups_miss_no_id_while_the_writer_appends_and_truncates(log: Log) -> 
     def look_up() -> None:
         while not is_done.is_set():
             expected = committed
+            log.build_filters()
             assert log.store.find_ids(list(expected)) == expected
 
     with ThreadPoolExecutor(1) as threads:
@@ -363,7 +371,7 @@ def test_scrub_step_reads_only_the_generations_of_its_records(log: Log, rows_rea
 def test_new_ids_skip_the_generations_whose_filters_fit_in_memory(
     log: Log, rows_read: list[int], limit_bytes: int, unfiltered: set[int]
 ) -> None:
-    log.store.memory_limit_bytes = limit_bytes
+    log.memory_limit_bytes = limit_bytes
     log.add(4 * GENERATION + ROUND)
     assert log.finds_all()
     assert log.failing_lookups() == 0
@@ -404,7 +412,7 @@ def test_filters_do_not_outlive_a_rebuilt_row(log: Log) -> None:
 def test_full_filter_rules_out_most_tags_but_no_stored_one_after_any_bit_flip() -> None:
     rng = random.Random(1)
     tags = [rng.randbytes(3) for _ in range(256)]
-    generation = filters.GenerationFilters(3)
+    generation = filters.GenerationFilters(0)
     generation.add(0, b"".join(tag + bytes(4) for tag in tags))
     assert all(generation.candidates([0], [tag]) for tag in tags)
     assert sum(len(generation.candidates([0], [rng.randbytes(3)])) for _ in range(10_000)) < 400
@@ -412,9 +420,3 @@ def test_full_filter_rules_out_most_tags_but_no_stored_one_after_any_bit_flip() 
         generation._memory[at] ^= 1 << at % 8
         assert all(generation.candidates([0], [tag]) for tag in tags)
         generation._memory[at] ^= 1 << at % 8
-
-
-def test_lookup_gets_no_filters_for_generations_that_completed_after_it_started() -> None:
-    shared = filters.Filters()
-    assert set(shared.select(range(3), memory_limit_bytes=1 << 30)) == {0, 1, 2}
-    assert set(shared.select(range(1, 2), memory_limit_bytes=1 << 30)) == {1}

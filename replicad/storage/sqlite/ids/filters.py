@@ -1,35 +1,34 @@
-"""Bloom filters that let ID lookups skip most rows of completed generations. See the package docstring for terminology.
+"""Bloom filters that let ID lookups skip most rows of completed generations. See the package docstring for terms.
 
-Without them, every new ID would cost one random read per generation. Each row has its own filter, which is built when a
-lookup first reads the row, so only a node that looks up IDs spends memory on them. At 8 bits per ID, a filter rules out
-about 97% of the reads. All bits for a tag lie in one 256-bit block, so that adding or testing the tag is a single
-integer operation (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007).
+Without them, every new ID would cost one random read per generation. Each row has its own filter, which at 8 bits per
+ID rules out about 97% of the reads. All bits for a tag lie in one 256-bit block, so that adding or testing the tag is a
+single integer operation (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007).
 
 A filter must never rule out a row that contains the tag:
 
 1. It is built only from a row that has passed validation, and that appends no longer modify.
 2. It exists only in memory, so it cannot become stale through a crash or a restored snapshot.
-3. The store replaces all filters after a truncation or a repair of the index. A lookup obtains the filters before its
-   database snapshot, so it cannot add an old row to the new filters.
-4. It has a checksum, seeded with the row number. If a filter is missing, half-written or corrupt, the row is read.
+3. The store replaces all filters after a truncation or a repair of the index. The builder obtains the filters before
+   its database snapshot, so it cannot add an old row to the new filters.
+4. It has a checksum, seeded with the row number. If a filter is missing or corrupt, the row is read.
 """
 
 from __future__ import annotations
 
-import mmap
 import random
-import threading
+import sqlite3
 import zlib
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import cache
 
 from replicad.storage.sqlite.ids import schedule
+from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.sqlite.ids.entries import id_tags
 
 #: The filters may use this fraction of the node's memory limit. Generations that do not fit are read from disk.
 MEMORY_SHARE = 0.45
 
+_STEP_ROWS = 128  # about 10 ms
 _BLOCKS = 8
 _BLOCK_BYTES = 32
 _BLOCK_BITS = 8 * _BLOCK_BYTES
@@ -68,53 +67,63 @@ def _filter_of(row: int, entries: bytes) -> bytes:
 
 
 class GenerationFilters:
-    """The filters for the rows of one completed generation. Thread-safe."""
+    """The filters for the rows of one completed generation. Supports one builder and concurrent readers."""
 
     def __init__(self, generation: int) -> None:
         buckets = schedule.SCHEDULE.buckets
         self._first_row = generation * buckets
-        # Unlike a bytearray, an anonymous mapping uses memory only for the pages that have been written.
-        self._memory = mmap.mmap(-1, buckets * _FILTER_BYTES, flags=mmap.MAP_PRIVATE)
+        self._memory = bytearray(buckets * _FILTER_BYTES)
+        self.unbuilt = range(buckets)
 
     def candidates(self, buckets: Iterable[int], tags: Iterable[bytes]) -> set[int]:
         """Return the buckets whose row may contain an ID with the corresponding tag."""
         masks = _masks()
         candidates = set()
         for bucket, (first, second, third) in zip(buckets, tags, strict=True):
+            data = self._memory[bucket * _FILTER_BYTES : (bucket + 1) * _FILTER_BYTES]
             start = first % _BLOCKS * _BLOCK_BYTES
-            unused_bits = int.from_bytes(self._intact_filter(bucket)[start : start + _BLOCK_BYTES])
-            if not unused_bits & masks[second << 8 | third]:
+            is_absent = int.from_bytes(data[start : start + _BLOCK_BYTES]) & masks[second << 8 | third]
+            if not is_absent or zlib.crc32(data, self._first_row + bucket) != _CRC_RESIDUE:
                 candidates.add(bucket)
         return candidates
 
-    def add(self, bucket: int, entries: bytes) -> None:
-        """Build the filter for a bucket from its row's validated entries, unless an intact one exists."""
-        if not self._intact_filter(bucket):
-            start = bucket * _FILTER_BYTES
-            self._memory[start : start + _FILTER_BYTES] = _filter_of(self._first_row + bucket, entries)
-
-    def _intact_filter(self, bucket: int) -> bytes:
-        """Return the bucket's filter, or b"" if it is missing or corrupt."""
-        start = bucket * _FILTER_BYTES
-        data = self._memory[start : start + _FILTER_BYTES]
-        return data if zlib.crc32(data, self._first_row + bucket) == _CRC_RESIDUE else b""
+    def add(self, row: int, entries: bytes) -> None:
+        """Build a row's filter from its validated entries."""
+        start = (row - self._first_row) * _FILTER_BYTES
+        self._memory[start : start + _FILTER_BYTES] = _filter_of(row, entries)
 
 
-class Filters:
-    """The filters of all generations. Thread-safe."""
+class FilterStep:
+    """Builds a few missing filters. Create the object before starting the read transaction, then call :meth:`fetch`."""
 
-    def __init__(self) -> None:
-        self._generations: dict[int, GenerationFilters] = {}
-        self._lock = threading.Lock()
+    def __init__(
+        self, filters: dict[int, GenerationFilters], buckets: Buckets, *, size: int, memory_limit_bytes: int
+    ) -> None:
+        self._filters = filters
+        self._buckets = buckets
+        self._size = size
+        self._max_generations = supported_generations(memory_limit_bytes)
+        self.has_built = False
 
-    def select(self, completed: range, *, memory_limit_bytes: int) -> dict[int, GenerationFilters]:
-        """Return filters for as many of the newest ``completed`` generations as fit, and free those of older ones."""
-        first = max(completed.start, completed.stop - supported_generations(memory_limit_bytes))
-        with self._lock:
-            self._generations = {number: kept for number, kept in self._generations.items() if number >= first}
-            with suppress(OSError):  # out of address space, so the lookup reads the remaining rows
-                for number in range(first, completed.stop):
-                    if number not in self._generations:
-                        self._generations[number] = GenerationFilters(number)
-            # A concurrent lookup may have seen a longer log. This one must not add its outdated rows to those filters.
-            return {number: kept for number, kept in self._generations.items() if number in completed}
+    def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
+        """Extend the filters of the newest completed generations that fit, and free all others."""
+        completed = self._buckets.schedule.generations(begin=begin, size=self._size)[:-1]
+        selected = completed[::-1][: self._max_generations]
+        for generation in self._filters.keys() - selected:
+            del self._filters[generation]
+        for generation in selected:
+            if generation not in self._filters:
+                self._filters[generation] = GenerationFilters(generation)
+            if self._filters[generation].unbuilt:
+                self._extend(connection, generation, begin=begin)
+                self.has_built = True
+                return
+
+    def _extend(self, connection: sqlite3.Connection, generation: int, *, begin: int) -> None:
+        filters = self._filters[generation]
+        numbers = filters.unbuilt[:_STEP_ROWS]
+        filters.unbuilt = filters.unbuilt[_STEP_ROWS:]  # first, so that an unreadable page does not block the rest
+        flushes = self._buckets.schedule.rows_in(generation, numbers, begin=begin, size=self._size)
+        for row, entries in self._buckets.fetch(connection, flushes).items():
+            if entries is not None:  # a corrupt row gets no filter, so its lookups fail until it is repaired
+                filters.add(row, entries)

@@ -23,7 +23,6 @@ from replicad.storage.sqlite.ids.entries import (
     locators_of,
     offset_at,
 )
-from replicad.storage.sqlite.ids.filters import GenerationFilters
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.store import MAX_KEY_OFFSETS, Corruption, parsing_block
 
@@ -83,7 +82,6 @@ class Lookup:
             for row, entries in self._buckets.fetch(connection, flushes).items():
                 if entries is None:
                     raise IdIndexCorruptionError(row)
-                self._on_read(row, entries)
                 for index in indexes[row % schedule.buckets]:
                     if self._tags[index] in entries:
                         self._matches[index].append(EntryList(entries, flushes[row]))
@@ -91,9 +89,6 @@ class Lookup:
     def _rows_to_read(self) -> dict[int, int]:
         """Return the rows that may contain the hashes, with the log size at which each was last flushed."""
         return self._buckets.schedule.required_rows(set(self._bucket_numbers), begin=self._begin, size=self._size)
-
-    def _on_read(self, row: int, entries: bytes) -> None:
-        """Called for each row that has passed validation."""
 
     def matching(self) -> list[int]:
         """Return the indexes of the hashes that have possible matches."""
@@ -115,31 +110,22 @@ class Lookup:
 
 
 class FilteredLookup(Lookup):
-    """A lookup of record IDs that uses and fills the Bloom filters. It cannot find source keys."""
+    """A lookup of record IDs that uses the Bloom filters. It cannot find source keys."""
 
-    def __init__(self, waiting: WaitingEntries, ids: Sequence[str], *, memory_limit_bytes: int) -> None:
+    def __init__(self, waiting: WaitingEntries, ids: Sequence[str]) -> None:
         super().__init__(waiting, hashes_of(waiting.buckets.secret, map(str.encode, ids)))
-        self._all_filters = waiting.filters
-        self._memory_limit_bytes = memory_limit_bytes
-        self._filters: dict[int, GenerationFilters] = {}
+        self._filters = waiting.filters
 
     def _rows_to_read(self) -> dict[int, int]:
         schedule = self._buckets.schedule
-        generations = schedule.generations(begin=self._begin, size=self._size)
-        self._filters = self._all_filters.select(generations[:-1], memory_limit_bytes=self._memory_limit_bytes)
         flushes: dict[int, int] = {}
-        for generation in generations:
+        for generation in schedule.generations(begin=self._begin, size=self._size):
             if filters := self._filters.get(generation):
                 buckets = filters.candidates(self._bucket_numbers, self._tags)
             else:
                 buckets = set(self._bucket_numbers)
             flushes |= schedule.rows_in(generation, buckets, begin=self._begin, size=self._size)
         return flushes
-
-    def _on_read(self, row: int, entries: bytes) -> None:
-        generation, bucket = divmod(row, self._buckets.schedule.buckets)
-        if filters := self._filters.get(generation):
-            filters.add(bucket, entries)
 
 
 def lookup_of(waiting: WaitingEntries, texts: Sequence[str]) -> Lookup:

@@ -19,7 +19,7 @@ from replicad.log.block import Block, next_border
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids.buckets import INCOMPLETE, Buckets
 from replicad.storage.sqlite.ids.entries import LOCATOR_BYTES, SELECTOR_AND_ENTRY, bytes_below, limit_keys, locators_of
-from replicad.storage.sqlite.ids.filters import Filters
+from replicad.storage.sqlite.ids.filters import GenerationFilters
 from replicad.storage.sqlite.ids.schedule import FLUSH_RECORDS
 from replicad.storage.sqlite.rows import fetch_rows
 from replicad.storage.store import parsing_block
@@ -48,7 +48,7 @@ class WaitingEntries:
     Attributes:
         by_bucket: Each bucket's concatenated entries. Entries at or beyond offset ``size`` must be ignored.
         size: The log size.
-        filters: The Bloom filters. They are kept here because whatever invalidates the entries also invalidates them.
+        filters: The Bloom filters by generation. Whatever invalidates the entries also invalidates these.
         has_uncommitted: True between :meth:`add` and :meth:`committed`. Remains true if the append fails.
     """
 
@@ -56,7 +56,7 @@ class WaitingEntries:
         """Restore the unflushed entries of a log that spans offsets ``[begin, size)``. Raises CorruptionError."""
         self.buckets = Buckets(connection)
         self.size = size
-        self.filters = Filters()
+        self.filters: dict[int, GenerationFilters] = {}
         self.has_uncommitted = False
         self._schedule = self.buckets.schedule
         self.by_bucket = [bytearray() for _ in range(self._schedule.buckets)]
