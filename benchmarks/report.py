@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
@@ -57,12 +56,7 @@ class Report:
     @contextmanager
     def busy(self, doing: str) -> Iterator[None]:
         """Show the current step on a terminal."""
-        if self._output.json or not sys.stderr.isatty():
-            yield
-            return
-        from replicad.cli.progress import spinner  # noqa: PLC0415 - importing rich takes 50 ms
-
-        with spinner(f"{doing} ..."):
+        with self._output.busy(doing):
             yield
 
     def skipped(self, name: str, reason: str) -> None:

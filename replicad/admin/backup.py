@@ -18,6 +18,7 @@ from replicad.config.model import Config
 from replicad.errors import OffsetExpired, ReplicadError
 from replicad.files import is_dir
 from replicad.log.checkpoint import Checkpoint
+from replicad.progress import ReportProgress
 from replicad.security.keyring import keyring_of
 from replicad.storage.backup import Backup, back_up
 
@@ -31,25 +32,26 @@ class BackupResult(NamedTuple):
     why_no_checkpoint: str  # "" if the backup includes a checkpoint
 
 
-def back_up_node(config: Config, config_file: Path, target: Path) -> BackupResult:
+def back_up_node(config: Config, config_file: Path, target: Path, progress: ReportProgress) -> BackupResult:
     """Back up a local node's log. Raises the same errors as :func:`replicad.storage.backup.back_up`.
 
     Args:
         config: The node's config, which need not include credentials.
         config_file: The path of the config. It is reloaded to obtain credentials for the checkpoint request.
         target: The file to create, or a directory in which to create CLUSTER-NODE-TIME.backup.
+        progress: Receives progress reports.
     """
     if is_dir(target):
         target /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
     for _ in range(ATTEMPTS - 1):
         try:
-            return _back_up_once(config, config_file, target)
+            return _back_up_once(config, config_file, target, progress)
         except OffsetExpired:
             continue  # Retention or an erasure overtook the copy. Retry with a newer checkpoint.
-    return _back_up_once(config, config_file, target)
+    return _back_up_once(config, config_file, target, progress)
 
 
-def _back_up_once(config: Config, config_file: Path, target: Path) -> BackupResult:
+def _back_up_once(config: Config, config_file: Path, target: Path, progress: ReportProgress) -> BackupResult:
     checkpoint = None
     why_none = ""
     try:
@@ -57,7 +59,9 @@ def _back_up_once(config: Config, config_file: Path, target: Path) -> BackupResu
     except ReplicadError as error:
         why_none = str(error)
     keyring = keyring_of(config)
-    backup = back_up(Path(config.data_dir), target, cluster=config.cluster, keyring=keyring, checkpoint=checkpoint)
+    backup = back_up(
+        Path(config.data_dir), target, cluster=config.cluster, keyring=keyring, checkpoint=checkpoint, progress=progress
+    )
     if checkpoint is not None and backup.checkpoint is None:
         why_none = "this node is missing records covered by the cluster's checkpoint"
     return BackupResult(backup, why_none)

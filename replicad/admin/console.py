@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
+from replicad.progress import Progress
+
 
 class ProgressDisplay(Protocol):
     """Displays the progress of a long-running operation."""
 
-    def show(self, part: float) -> None:
-        """Show the completed fraction, from 0 to 1."""
+    def show(self, progress: Progress) -> None:
+        """Record the progress, and display it if an update is due."""
 
     def close(self) -> None:
         """Hide the progress display until the next call to :meth:`show`, so that other output can be printed."""
@@ -31,5 +33,5 @@ class Console(Protocol):
     def note(self, text: str) -> None:
         """Print an informational message."""
 
-    def progress_line(self, work: str) -> ProgressDisplay:
-        """Return a progress display labeled ``work``, for example "archiving"."""
+    def progress_line(self) -> ProgressDisplay:
+        """Return a new progress display."""

@@ -12,6 +12,7 @@ from pathlib import Path
 from replicad.address import split_address
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode
+from replicad.progress import ReportProgress
 from replicad.security import erasures_file
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import Evidence
@@ -22,7 +23,7 @@ _CONNECT_TIMEOUT_S = 2.0  # a node that does not accept a connection within this
 
 
 def restore_node(
-    config: Config, backup: Path, *, log_id: int, evidence: Evidence, unproved: bool
+    config: Config, backup: Path, *, log_id: int, evidence: Evidence, unproved: bool, progress: ReportProgress
 ) -> VerificationReport:
     """Verify a backup and install it as the node's log.
 
@@ -32,6 +33,7 @@ def restore_node(
         log_id: The new log ID. It must be the same on all restored nodes, or they will not replicate from each other.
         evidence: The policy and checkpoints to verify the backup against.
         unproved: Whether to also restore records that are not covered by a verified checkpoint.
+        progress: Receives progress reports.
 
     Returns:
         The verification report. If it contains a fault, nothing was restored.
@@ -53,6 +55,7 @@ def restore_node(
         keyring=keyring_of(erasures_file.with_orders(config)),
         evidence=evidence,
         unproved=unproved,
+        progress=progress,
     )
 
 

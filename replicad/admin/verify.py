@@ -13,6 +13,7 @@ from typing import NamedTuple
 from replicad.config.model import Config
 from replicad.log.keyring import Keyring, NoKeyring
 from replicad.node.missing_keys import Missing, missing_keys
+from replicad.progress import ReportProgress
 from replicad.storage.evidence import Evidence
 from replicad.storage.verify import VerificationReport, verify_directory
 
@@ -33,13 +34,17 @@ class CopyVerification(NamedTuple):
     signatures_checked: bool  # whether batch signatures were verified
 
 
-def verify_copy(copy: CopyToVerify, evidence: Evidence, config: Config | None) -> CopyVerification:
+def verify_copy(
+    copy: CopyToVerify, evidence: Evidence, config: Config | None, progress: ReportProgress
+) -> CopyVerification:
     """Verify every record in the copy and compare the log with the checkpoints in ``evidence``.
 
     If the keyring was built from a node config, pass that config as ``config``. An invalid record is described in the
     returned report, whereas a structurally corrupt file raises CorruptionError.
     """
-    report = verify_directory(copy.path, cluster=copy.cluster, keyring=copy.keyring, evidence=evidence)
+    report = verify_directory(
+        copy.path, cluster=copy.cluster, keyring=copy.keyring, evidence=evidence, progress=progress
+    )
     missing: Sequence[Missing] = ()
     if config is not None and report.fault is not None and report.fault.unknown_key:
         missing = missing_keys(config, copy.path)

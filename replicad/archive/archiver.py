@@ -49,6 +49,7 @@ from replicad.log.base import check_kept
 from replicad.log.erasure import OrderChain, Orders
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.position import NOTE_CHARS
+from replicad.progress import Progress
 
 RENEW_MS = 3_600_000  # recheck approved records that have not been deleted after this long
 MAX_RACES = 20  # after this many restarts with no commit by anyone, the cause cannot be another archiver
@@ -64,6 +65,9 @@ class RecordedFile(NamedTuple):
 
 class Observer(Protocol):
     """Receives progress reports and warnings from the archiver."""
+
+    def on_maintenance(self, progress: Progress) -> None:
+        """Report the progress of checking or erasing existing files."""
 
     def progress(self, offset: int) -> None:
         """Report that the current file has been written up to ``offset``."""
@@ -293,7 +297,7 @@ class _ArchiveRound:
 
     # --- the three steps ----------------------------------------------------------------------------------------------
 
-    def _walk(self, *, read_below: int) -> None:
+    def _walk(self, *, read_below: int, work: str = "checking") -> None:
         """Follow the file chain to its end, repairing it as needed.
 
         Files that contain records below offset ``read_below`` are reread even if they appear unchanged.
@@ -301,6 +305,8 @@ class _ArchiveRound:
         self._end = self._consumer.begin
         self._last = None
         while self._end < self._consumer.commit_size:
+            begin = self._consumer.begin
+            self._observer.on_maintenance(Progress(work, max(0, self._end - begin), self._consumer.commit_size - begin))
             must_read = self._end < read_below and not self._break  # nothing past a break can be approved
             try:
                 if self._take_file(must_read=must_read):
@@ -332,19 +338,24 @@ class _ArchiveRound:
         """Rewrite the files that contain covered content, and describe those that cannot be rewritten."""
         if not self._eraser.agreed:
             return []
-        plan = self._eraser.plan(cluster_in(self._position.directory), reported=self._consumer.erasures_finished)
+        plan = self._eraser.plan(
+            cluster_in(self._position.directory),
+            reported=self._consumer.erasures_finished,
+            progress=self._observer.on_maintenance,
+        )
         for rewrite in plan.rewrites:
             if rewrite.replaces not in self._ledger.rewrites.lineage(rewrite.name, rewrite.sha256):
                 self._report_erasures(plan.finished_before, rewrite)
         if plan.rewrites:
             self._report_erasures(plan.finished_before)
             self._extend(is_due=lambda _: False)  # archives the declarations
-            for rewrite, stored in plan.rewrites.items():
+            for count, (rewrite, stored) in enumerate(plan.rewrites.items()):
+                self._observer.on_maintenance(Progress("erasing", count, len(plan.rewrites), "files"))
                 if not self._eraser.replace(rewrite, stored):
                     raise _FileChanged(stored.path)
                 self._observer.warn(f"erased records in {self._target}/{stored.path}")
             self._inventory = self._new_inventory()
-            self._walk(read_below=0)  # records the new fingerprints
+            self._walk(read_below=0, work="rechecking")  # records the new fingerprints
         if plan.finished_after > self._consumer.erasures_finished:
             self._target.prepare()  # a killed archiver's draft may contain the content too
         self._report_erasures(plan.finished_after)
@@ -362,7 +373,7 @@ class _ArchiveRound:
         """
         size = min(self._consumer.expired, self._end)
         self._inventory = self._new_inventory()
-        self._walk(read_below=size)
+        self._walk(read_below=size, work="checking expired records")
         self._extend(is_due=lambda _: False)  # only archives the manifest entries of files that the walk rebuilt
         size = min(size, self._break.offset if self._break else self._end)
         if size > first_held_offset(self._consumer):

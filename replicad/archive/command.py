@@ -35,7 +35,7 @@ from replicad.cli.options import (
     period,
     timeout_option,
 )
-from replicad.cli.output import Output, ProgressLine
+from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
@@ -278,7 +278,7 @@ def verify(
         consumer=consumer,
         from_offset=from_offset,
     )
-    with closing(ProgressLine("verifying", output)) as progress:
+    with closing(output.progress_line()) as progress:
         result = reading.verify(target, options, progress.show)
     report.show(result, target, options, output)
     if result.problems:
@@ -379,14 +379,14 @@ def restore(
     policies = _policies(policy_files)
     cluster = _cluster_of(policies, config)
     options = _verify_options(policies, config, cluster=cluster, consumer=consumer, before_offset=before_offset)
-    with closing(ProgressLine("verifying", output)) as progress:
+    with closing(output.progress_line()) as progress:
         reader = ArchiveReader(target, options, progress.show)
         archive, history = history_to_restore(reader, log=log, unproved=unproved)
         orders = orders_to_apply(reader, archive, history, lambda text: output.note(escape_text(text)))
     report.note_problems(archive, history, target, options, output)
     candidates = [key for policy in policies for key in policy_keys(policy)]
     keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
-    with closing(ProgressLine("writing", output)) as progress:
+    with closing(output.progress_line()) as progress:
         write_backup(target, archive, history, out, keys=keys, orders=orders, progress=progress.show)
     report.show_restored(out, archive, history, keys, output)
 

@@ -26,6 +26,7 @@ from replicad.archive.target import StoredFile, Target, scratch_file, sha256_of
 from replicad.archive.writing import write_erased
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
 from replicad.log.erasure import NO_ORDERS, OrderChain, Orders
+from replicad.progress import Progress, ReportProgress, ignore_progress
 
 
 class ErasurePlan(NamedTuple):
@@ -56,7 +57,7 @@ class FileEraser:
         """The orders to obey: those in the log, provided that the archiver's file starts with them."""
         return self.own.first(self.logged.length) if self.own.starts_with(self.logged) else NO_ORDERS
 
-    def plan(self, cluster: str, *, reported: int) -> ErasurePlan:
+    def plan(self, cluster: str, *, reported: int, progress: ReportProgress = ignore_progress) -> ErasurePlan:
         """Check the affected files. ``reported`` is the number of orders that were previously reported as finished.
 
         Finished orders are checked too, because someone may have put back an old copy of a file.
@@ -64,7 +65,9 @@ class FileEraser:
         rewrites = {}
         obstacles = []
         before = after = max(reported, len(self.agreed))  # ``logged`` may come from a lagging node
-        for (name, stored), numbers in self._affected_files(cluster).items():
+        affected = self._affected_files(cluster)
+        for count, ((name, stored), numbers) in enumerate(affected.items()):
+            progress(Progress("planning the erasure", count, len(affected), "files"))
             state = (stored.stamp, self.own.chain(max(numbers)))
             if self._clean.get(name) == state:
                 continue

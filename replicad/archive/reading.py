@@ -20,11 +20,10 @@ from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention
 from replicad.log.batch import signed_bytes
 from replicad.log.erasure import ErasureAudit, Order, Orders
 from replicad.log.position import POSITION_PREFIX, Position, parse_position
+from replicad.progress import Progress, ReportProgress, ignore_progress
 
-Progress = Callable[[float], None]  # called with the completed fraction, from 0 to 1
 
-
-def verify(target: Target, options: VerifyOptions, progress: Progress = lambda _: None) -> ArchiveVerification:
+def verify(target: Target, options: VerifyOptions, progress: ReportProgress = ignore_progress) -> ArchiveVerification:
     """Read and verify an archive's files."""
     reader = ArchiveReader(target, options, progress)
     # Also read files below ``from_offset``: queries see them, and a forged file can hold any rows under any name.
@@ -36,7 +35,7 @@ def verify(target: Target, options: VerifyOptions, progress: Progress = lambda _
 class ArchiveReader:
     """Lists TARGET once and reads files on demand."""
 
-    def __init__(self, target: Target, options: VerifyOptions, progress: Progress = lambda _: None) -> None:
+    def __init__(self, target: Target, options: VerifyOptions, progress: ReportProgress = ignore_progress) -> None:
         self.target = target
         self.options = options
         self.stored: dict[FileName, StoredFile] = {}
@@ -73,12 +72,13 @@ class ArchiveReader:
         names = self.names_newest_first(cluster, offset)
         for count, name in enumerate(names):
             if name not in self._entries:
-                self._progress(count / len(names))
+                self._progress(Progress("verifying", count, len(names), "files"))
                 self._entries[name] = self._read_versions(name, has_all_points=False)
         archive = self._model(names)
         # Overlapping files can end or diverge at any batch, so reread them and keep every point.
         overlapping = {file.name for pair in archive.overlaps() for file in pair}
-        for name in overlapping:
+        for count, name in enumerate(overlapping):
+            self._progress(Progress("comparing overlaps", count, len(overlapping), "files"))
             self._entries[name] = self._read_versions(name, has_all_points=True)
         return self._model(names) if overlapping else archive
 

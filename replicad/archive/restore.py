@@ -26,7 +26,7 @@ from replicad.archive import parquet
 from replicad.archive.keys import BatchKeys
 from replicad.archive.layout import FileName, directory_of
 from replicad.archive.model import Archive, ChainLink, History
-from replicad.archive.reading import ArchiveReader, Progress
+from replicad.archive.reading import ArchiveReader
 from replicad.archive.target import Target
 from replicad.errors import (
     CommandRejected,
@@ -45,6 +45,7 @@ from replicad.log.keyring import NoKeyring
 from replicad.log.policy import OUTDATED
 from replicad.log.state import Membership
 from replicad.log.tree import Tree, tree_from_edge
+from replicad.progress import Progress, ReportProgress
 from replicad.storage.backup import new_backup
 from replicad.storage.copying import LogCopy
 from replicad.wire.output.json_text import time_text
@@ -255,7 +256,7 @@ def write_backup(
     *,
     keys: BatchKeys,
     orders: Orders,
-    progress: Progress,
+    progress: ReportProgress,
 ) -> None:
     """Write the history's retained records to a new backup file. Raises VerificationError or StorageError."""
     links = [link for link in history.links if link.stop > history.begin]
@@ -282,10 +283,10 @@ def write_backup(
                     else:
                         copy.add(batch)
                     last_signer = batch.signer
+                    progress(Progress("writing", batch.end - history.begin, history.size - history.begin))
             except (PeerError, VerificationError) as exc:
                 check = exc.reason if isinstance(exc, PeerError) else exc.check
                 raise VerificationError(check, f"{link.file.name.path}: {exc}") from exc
-            progress((link.stop - history.begin) / (history.size - history.begin))
         if (copy.tree.size, copy.tree.root()) != last.end:
             raise VerificationError("root", "the archive changed while it was being read")
         copy.flush()

@@ -19,7 +19,8 @@ from replicad.config.units import period_text
 from replicad.errors import ConfigError, OffsetExpired, PeerError, ServiceError, TargetError
 from replicad.log.erasure import NO_ORDERS, Orders
 from replicad.net.backoff import backoff_s
-from replicad.process.systemd import Notifier
+from replicad.process.systemd import STATUS_S, Notifier
+from replicad.progress import Estimator, Progress, progress_text
 from replicad.security import erasures_file
 from replicad.wire.output.text import escape_text
 
@@ -61,10 +62,10 @@ class ArchiveService:
         self._once = once
         self._retry_s = retry_s
         self._schedule = _Schedule(every_s=0 if once else every_s)
-        self._printer = _Printer(target, output)
+        self._notifier = Notifier()
+        self._printer = _Printer(target, output, self._notifier)
         self._archiver = Archiver(client, target, consumer, self._printer)
         self._order_file = _OrderFile(erasures, self._printer) if erasures else None
-        self._notifier = Notifier()
         self._is_prepared = False
 
     def run(self) -> None:
@@ -102,7 +103,7 @@ class ArchiveService:
                 self._prepare(consumer)
             has_new_orders = self._archiver.update_orders(self._order_file.read() if self._order_file else NO_ORDERS)
             if has_new_orders or self._schedule.is_round_due(consumer):
-                self._printer.offsets = range(consumer.position, consumer.commit_size)
+                self._printer.start_round(range(consumer.position, consumer.commit_size))
                 consumer = self._archiver.run_round(self._schedule.is_file_due)
                 self._schedule.round_ended(consumer)
         except OffsetExpired:
@@ -110,7 +111,10 @@ class ArchiveService:
                 raise
             self._step()  # retention deleted records during the round; retry from the new start offset
         else:
-            self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
+            status = f"position {consumer.position}, lag {consumer.lag}"
+            if consumer.erasures_finished:
+                status += f", erasures finished: {consumer.erasures_finished}"  # the erase playbook waits for this
+            self._notifier.status(status)
 
     def _prepare(self, consumer: Consumer) -> None:
         """Check the token and target, signal readiness to systemd, and warn if the archiving interval is too long."""
@@ -193,15 +197,34 @@ class _Schedule:
 class _Printer:
     """An :class:`~replicad.archive.archiver.Observer` that prints to the console."""
 
-    def __init__(self, target: Target, output: Console) -> None:
-        self.offsets = range(0)  # the records pending in this round
+    def __init__(self, target: Target, output: Console, notifier: Notifier) -> None:
         self._target = target
         self._output = output
-        self._line = output.progress_line("archiving")
+        self._notifier = notifier
+        self._line = output.progress_line()
+        self.start_round(range(0))
+
+    def start_round(self, pending: range) -> None:
+        """Reset the progress display, so that short rounds show nothing."""
+        self.close()
+        self._pending = pending
+        self._line = self._output.progress_line()
+        self._estimator = Estimator()
+        self._notify_at = time.monotonic() + STATUS_S
 
     def progress(self, offset: int) -> None:
-        if offset in self.offsets:
-            self._line.show((offset - self.offsets.start) / len(self.offsets))
+        if offset in self._pending:
+            self._show(Progress("archiving", offset - self._pending.start, len(self._pending)))
+
+    def on_maintenance(self, progress: Progress) -> None:
+        self._show(progress)
+
+    def _show(self, progress: Progress) -> None:
+        self._line.show(progress)
+        now = time.monotonic()
+        if now >= self._notify_at:
+            self._notify_at = now + STATUS_S
+            self._notifier.status(progress_text(self._estimator.estimate(progress, now=now)))
 
     def on_file_recorded(self, file: RecordedFile) -> None:
         name, sha256, end, _ = file.entry

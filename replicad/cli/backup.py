@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -76,8 +77,8 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     require_keys(config, config_file)
     started = time.monotonic()
     started_unix_s = time.time()
-    with output.busy(f"backing up {config.data_dir} ..."):
-        backup, why_no_checkpoint = back_up_node(config, config_file, out)
+    with closing(output.progress_line()) as progress:
+        backup, why_no_checkpoint = back_up_node(config, config_file, out, progress.show)
     try:
         record_backup(Path(config.data_dir), started_unix_s)
     except OSError as exc:

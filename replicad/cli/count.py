@@ -105,8 +105,8 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
 
     async def work() -> Counts:
         async with make_client(session, timeout_s=timeout_s) as client:
-            with closing(output.progress_line("counting")) as progress:
-                return await client.count(**options, all_notes=True, progress=progress.show)
+            with closing(output.progress_line()) as progress:
+                return await client.count(**options, all_notes=True, progress=progress.fraction("counting"))
 
     counts = run(work())
     with hints.around_results(counts.explanation, is_empty=not counts.total):

@@ -67,7 +67,7 @@ def command(session: Session, *, config_file: Path, timeout_s: float) -> int:
     from replicad.cli.connect import run  # noqa: PLC0415 - slow to import; --help does not need them
 
     output = Output(session)
-    with output.busy("checking ..."):
+    with output.busy("checking"):
         findings = run(diagnose(config_file, timeout_s=timeout_s))
     for finding in findings:
         output.show(_text(finding, output), asdict(finding))

@@ -13,7 +13,7 @@ from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, 
 from replicad.cli.filters import QUERY_HELP, QueryCommand, filter_options
 from replicad.cli.listing import KEY_FILE_HELP
 from replicad.cli.options import FilePath, Session, common_options, epilog, key_file_option, offset, timeout_option
-from replicad.cli.output import Output, OutputClosed, ProgressLine, confirm
+from replicad.cli.output import Output, OutputClosed, confirm
 from replicad.client import AsyncClient, Record, Status
 from replicad.client.streams import filter_of
 from replicad.errors import Forbidden, ServiceError
@@ -109,7 +109,7 @@ def command(
         _check_order_options(file, reason, terms)
     pairs = _pairs_in(records_file) if records_file else set()
     output = Output(session)
-    progress = ProgressLine("searching", output)
+    progress = output.progress_line()
 
     def show(record: Record) -> None:
         progress.close()
@@ -128,7 +128,7 @@ def command(
             if is_listed:
                 await selection.add_listed(offsets, pairs, begin=status.begin)
             else:
-                await selection.add_matches(filters, terms, progress.show)
+                await selection.add_matches(filters, terms, progress.fraction("searching"))
             return principal.name, status, selection
 
     with closing(progress):

@@ -23,7 +23,7 @@ from replicad.cli.options import (
     offset,
     timeout_option,
 )
-from replicad.cli.output import Output, ProgressLine
+from replicad.cli.output import Output
 from replicad.cli.records import RecordPrinter, printing_options
 from replicad.client.hints import deleted_hint, expiry_reason
 from replicad.errors import OffsetExpired, Unavailable
@@ -177,9 +177,12 @@ async def _print_records(
     printer = RecordPrinter(output, fields=fields, full=full, extract=read_options["extract"])
     read_options["query"] = printer.query_for(read_options["query"])
     client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
-    with closing(ProgressLine("searching", output)) as progress:
+    with closing(output.progress_line()) as progress:
         batches = client.list_batches(
-            **read_options, progress=progress.show, dropped=deletion_reporter(output), explained=hints.keep
+            **read_options,
+            progress=progress.fraction("searching"),
+            dropped=deletion_reporter(output),
+            explained=hints.keep,
         )
         async with client, aclosing(batches):  # cancel the read even if the output is closed
             async for records in batches:
@@ -197,9 +200,12 @@ async def _export_evidence(session: Session, read_options: dict[str, Any], *, ti
     hints = HintPrinter(output, read_options)
     client = make_client(session, timeout_s=timeout_s)
     line_count = 0
-    with closing(ProgressLine("exporting", output)) as progress:
+    with closing(output.progress_line()) as progress:
         lines = client.evidence(
-            **read_options, progress=progress.show, dropped=deletion_reporter(output), explained=hints.keep
+            **read_options,
+            progress=progress.fraction("exporting"),
+            dropped=deletion_reporter(output),
+            explained=hints.keep,
         )
         async with client, aclosing(lines):
             async for line in lines:

@@ -119,6 +119,8 @@ Environment:
   FERNET_KEY                comma-separated payload encryption keys, newest
                             first
   REPLICAD_FERNET_KEY_FILE  file containing those keys, one per line
+  REPLICAD_PROGRESS         `never` hides progress lines; `always` also shows
+                            them with --output json
   NO_COLOR                  if set, disables colored output""",
     f"Exit codes:\n{_EXIT_CODES}",
     """\

@@ -11,8 +11,7 @@ import contextlib
 import errno
 import os
 import sys
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from io import TextIOWrapper
 from typing import TYPE_CHECKING, TextIO
@@ -21,6 +20,7 @@ import click
 
 from replicad.cli.errors import Failure, output_failure
 from replicad.cli.options import Session, wants_color
+from replicad.cli.progress_line import ProgressLine
 from replicad.cli.tables import columns_text
 from replicad.wire.hints import Hint, hint_json
 from replicad.wire.output.json_text import record_json, time_text, to_json
@@ -36,7 +36,7 @@ COMMA = r"\x2c"
 EQUALS = r"\x3d"
 
 ENCRYPTED = "(encrypted) "
-PROGRESS_S = 0.5  # delay before progress is shown
+PROGRESS_VARIABLE = "REPLICAD_PROGRESS"
 
 
 class OutputClosed(Exception):
@@ -56,6 +56,7 @@ class Output:
         self.terminal = not self.json and self._stream.isatty()
         self._color = self.terminal and wants_color()
         self._author_width = 0  # longest author so far; the column widens as records stream in
+        self._progress = ProgressLine(None)
         if self.csv:
             self.as_utf8()
 
@@ -102,6 +103,7 @@ class Output:
 
     def note(self, text: str, **json_fields: object) -> None:
         """Print a notice to standard error."""
+        self._progress.close()
         with contextlib.suppress(OSError):  # standard error may be closed
             # Avoid click.echo, which would garble an active progress bar.
             print(to_json({"note": text, **json_fields}) if self.json else f"note: {text}", file=sys.stderr, flush=True)
@@ -115,17 +117,19 @@ class Output:
         if not self.json:
             self.note(text)
 
-    def busy(self, text: str) -> contextlib.AbstractContextManager[None]:
-        """Return a context manager that shows ``text`` with a spinner if standard error is a terminal."""
-        if self.json or not sys.stderr.isatty():
-            return contextlib.nullcontext()
-        from replicad.cli.progress import spinner  # noqa: PLC0415 - importing rich takes 50 ms
+    def progress_line(self) -> ProgressLine:
+        """Return a new progress display on standard error. The caller must close it."""
+        setting = os.environ.get(PROGRESS_VARIABLE)
+        is_enabled = setting == "always" or (setting != "never" and not self.json)
+        self._progress = ProgressLine(sys.stderr if is_enabled else None)
+        return self._progress
 
-        return spinner(text)
-
-    def progress_line(self, work: str) -> ProgressLine:
-        """Return a progress indicator labeled with ``work``, for example "archiving"."""
-        return ProgressLine(work, self)
+    @contextlib.contextmanager
+    def busy(self, work: str) -> Iterator[None]:
+        """Show a progress line for work that cannot be measured."""
+        with contextlib.closing(self.progress_line()) as line:
+            line.announce(work)
+            yield
 
     def records(self, records: Iterable[Record], *, summary: Callable[[Record], str] | None = None) -> None:
         """Print one record per line. On a terminal, a non-empty ``summary`` replaces the payload, headers and ID."""
@@ -182,31 +186,6 @@ class Output:
         if not short_line:
             parts.append(self.style(record.id, dim=True))
         return "  ".join(parts)
-
-
-class ProgressLine:
-    """A one-line progress indicator for long operations, shown only if standard error is a terminal."""
-
-    def __init__(self, work: str, output: Output) -> None:
-        self._work = work
-        self._is_enabled = not output.json and sys.stderr.isatty()
-        self._show_from = time.monotonic() + PROGRESS_S
-        self._text = ""  # currently displayed
-
-    def show(self, part: float) -> None:
-        """Display the completed fraction, from 0 to 1."""
-        if not self._is_enabled or time.monotonic() < self._show_from:
-            return
-        text = f"{self._work}: {part:.0%} of the records"
-        if text != self._text:
-            self._text = text
-            print(f"\r{text}", end="", file=sys.stderr, flush=True)
-
-    def close(self) -> None:
-        """Clear the line until the next update."""
-        if self._text:
-            print(f"\r{' ' * len(self._text)}\r", end="", file=sys.stderr, flush=True)
-            self._text = ""
 
 
 def record_text(record: Record) -> str:

@@ -1,4 +1,4 @@
-"""Progress bars and spinners, shown on standard error.
+"""The progress bar of ``post --lines``, shown on standard error.
 
 This module is imported only if standard error is a terminal, because the ``rich`` library takes 50 ms to load.
 """
@@ -13,7 +13,6 @@ from contextlib import contextmanager
 
 from rich.console import Console
 from rich.progress import BarColumn, Progress, ProgressColumn, SpinnerColumn, TextColumn, TimeRemainingColumn
-from rich.text import Text
 
 from replicad.cli.options import wants_color
 
@@ -21,13 +20,6 @@ from replicad.cli.options import wants_color
 def terminal() -> Console:
     """Return a rich console for standard error."""
     return Console(stderr=True, no_color=not wants_color(), highlight=False, markup=False, emoji=False)
-
-
-@contextmanager
-def spinner(text: str) -> Iterator[None]:
-    """Show ``text`` with a spinner for the duration of the block."""
-    with terminal().status(Text(text)):
-        yield
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from pathlib import Path
 
 import click
@@ -57,7 +58,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
     config = erasures_file.with_orders(load_config(config_file, signs=False, unused=["PORT"]))
     client = repair_client(config)
     require_keys(config, config_file)
-    with output.busy(f"rebuilding {config.data_dir} ..."):
+    with closing(output.progress_line()) as progress:
         result = asyncio.run(
             rebuild(
                 config,
@@ -65,6 +66,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
                 fetch=client.batches,
                 base_of=client.base,
                 drop_older=drop_older,
+                progress=progress.show,
             )
         )
     records = count_text(result.size - result.begin, "record")

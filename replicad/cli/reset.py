@@ -62,7 +62,7 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     # The node's key signs the new quarantine entry.
     signer = signing_key.load_signer(key_file or config.key_file, config.node)
     signing_key.check_matches(signer, config.this_node.signing_keys)
-    with output.busy(f"comparing logs with {name} ..."):
+    with output.busy(f"comparing logs with {name}"):
         result = asyncio.run(follow(config, name, fetch=repair_client(config).batches, signer=signer))
     if not result.entry:
         advice = ""

@@ -6,6 +6,7 @@ A restore assigns a new log ID, so that restored nodes never replicate from a no
 from __future__ import annotations
 
 import re
+from contextlib import closing
 from pathlib import Path
 
 import click
@@ -120,9 +121,11 @@ def command(
     is_first_node = log_id is None
     if log_id is None:
         log_id = new_log_id()
-    with output.busy(f"restoring {data_dir} ..."):
+    with closing(output.progress_line()) as progress:
         try:
-            report = restore_node(config, backup, log_id=log_id, evidence=evidence, unproved=unproved)
+            report = restore_node(
+                config, backup, log_id=log_id, evidence=evidence, unproved=unproved, progress=progress.show
+            )
         except CorruptionError as exc:
             raise Failure(
                 f"verification failed: {backup} is corrupt or incomplete: {exc}; nothing was restored",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
 
@@ -35,6 +35,7 @@ from replicad.cli.tables import columns_text
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
 from replicad.config.units import period_text
 from replicad.errors import ExitCode
+from replicad.progress import Progress, progress_text
 from replicad.wire.output.text import count_text, escape_text
 
 MIB = 1 << 20
@@ -66,8 +67,8 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
   links_down, indexed (records in the search index), consumers (master only),
   begin, keep_ms, expired_size, overdue (records), retention_waits,
-  successor, problems (reasons), condition, in_sync, can_restart, can_remove;
-  null if unknown.
+  successor, problems (reasons), condition, in_sync, can_restart, can_remove,
+  progress (work, done, total, unit, remaining_ms); null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
         """\
 Examples:
@@ -148,6 +149,8 @@ _COLUMNS = {
     "NOTE": "note",
 }
 
+_WORK_TITLES = {"catch_up": "catch-up", "search_index": "search index", "erasure_cleanup": "erasure cleanup"}
+
 #: Columns to omit on a narrow terminal, least important first.
 _OPTIONAL = ("RSS", "ROOT", "ADDRESS", "COMMITTED", "EPOCH", "HEALTH", "ROLE")
 
@@ -196,7 +199,7 @@ def show_table(rows: Sequence[Row], output: Output) -> None:
 
 def _show_cluster(rows: Sequence[Row], output: Output) -> None:
     """Print the cluster-wide summary below the table."""
-    output.write(_index_text(rows))
+    output.lines(progress_lines(rows))
     output.write(_consumers_text(rows))
     if retention := retention_text(rows):
         output.write(f"retention: {escape_text(retention)}\n")
@@ -205,14 +208,19 @@ def _show_cluster(rows: Sequence[Row], output: Output) -> None:
     output.write(f"failover: {escape_text(failover_text(rows))}\n")
 
 
-def _index_text(rows: Sequence[Row]) -> str:
-    """Return a line listing the search indexes that lag enough to slow down searches, or "" if none do."""
-    behind = []
+def progress_lines(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield a line for each long operation that is running on a node."""
     for status in statuses_of(rows):
+        running = {progress.work: progress for progress in status.progress}
         if status.indexed is not None and status.commit_size - status.indexed > UNINDEXED_RECORDS:
-            percent = 100 * status.indexed // status.commit_size
-            behind.append(f"{escape_text(status.node)} {percent} %")
-    return f"search index: {', '.join(behind)}; searches are slower but still complete\n" if behind else ""
+            # Nodes report no progress in release 0.5, or to principals that are limited to streams.
+            indexed = max(0, status.indexed - status.begin)
+            running.setdefault("search_index", Progress("search_index", indexed, status.commit_size - status.begin))
+        for work, progress in running.items():
+            text = progress_text(progress._replace(work=f"{_WORK_TITLES.get(work, work)} on {status.node}"))
+            if work == "search_index":
+                text += "; searches are slower but still complete"
+            yield escape_text(text)
 
 
 def _erasures_text(rows: Sequence[Row]) -> str:

@@ -6,6 +6,7 @@ Public keys are specified in VKEY format: NAME+ID+KEY.
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from itertools import groupby
 from pathlib import Path
 
@@ -123,9 +124,9 @@ def command(
     copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_files)
     evidence = evidence_of(config, policy_files, checkpoint_files)
     started = time.monotonic()
-    with output.busy(f"verifying {copy.path} ..."):
+    with closing(output.progress_line()) as progress:
         try:
-            result = verify_copy(copy, evidence, config)
+            result = verify_copy(copy, evidence, config, progress.show)
         except CorruptionError as exc:
             raise Failure(
                 f"verification failed: {copy.path} is corrupt or incomplete: {exc}",

@@ -60,6 +60,7 @@ from replicad.errors import (
 )
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.receipt import Verified, verify_receipt
+from replicad.progress import Progress
 from replicad.wire.consumers import Consumer
 from replicad.wire.evidence import Evidence, verify_evidence
 from replicad.wire.hints import Hint
@@ -101,6 +102,7 @@ __all__ = [
     "Posted",
     "Principal",
     "Problem",
+    "Progress",
     "RateLimited",
     "Receipt",
     "RecentFields",

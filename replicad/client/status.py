@@ -6,6 +6,8 @@ from typing import Any
 
 from replicad.client.types import NodeKey, NodeStatus, Status
 from replicad.log.parsing import parse_peer
+from replicad.progress import Progress
+from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire.consumers import consumer_of
 from replicad.wire.problems import problem_of
 from replicad.wire.v1 import log_pb2
@@ -27,7 +29,13 @@ def status_from_message(message: log_pb2.StatusResponse) -> Status:
     fields["nodes"] = tuple(map(_node_status, message.nodes))
     fields["problems"] = tuple(map(problem_of, [*message.problems, *message.chores]))  # `chores` is sent only by 0.5
     fields["consumers"] = tuple(map(consumer_of, message.consumers))
+    fields["progress"] = tuple(map(_progress, message.progress))
     return Status(**fields)
+
+
+def _progress(message: public_pb2.Progress) -> Progress:
+    remaining_ms = message.remaining_ms if message.HasField("remaining_ms") else None
+    return Progress(message.work, message.done, message.total, message.unit, remaining_ms)
 
 
 def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:

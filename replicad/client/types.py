@@ -8,6 +8,7 @@ from typing import Any, Literal, NamedTuple, TypedDict
 
 from replicad.core.health import Problem
 from replicad.errors import ServiceError
+from replicad.progress import Progress
 from replicad.wire.consumers import Consumer
 from replicad.wire.records import Record
 
@@ -211,3 +212,4 @@ class Status(NamedTuple):
     erasures: int = 0  # erasure orders committed to the node's log
     erasures_digest: str = ""  # identifies those orders
     erasures_finished: int = 0  # how many of them the node has finished
+    progress: tuple[Progress, ...] = ()  # running long operations; 0.5 nodes report none

@@ -174,6 +174,14 @@ class Worker:
         return self.is_replicating(now) and self._session.has_caught_up and self._session.keeps_up and is_fit
 
     @property
+    def catch_up_size(self) -> int | None:
+        """The master's commit size while this node is catching up with it, and None otherwise."""
+        session = self._session
+        if self.state is not State.FOLLOWING or (session.has_caught_up and session.keeps_up):
+            return None
+        return session.master_commit_size if session.master_commit_size > self.log.stored_size else None
+
+    @property
     def can_reach_master(self) -> bool:
         """Whether this node's outgoing stream to the master is working.
 

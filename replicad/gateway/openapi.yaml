@@ -1060,6 +1060,19 @@ components:
         commit_size: {type: integer, format: int64, nullable: true}
         version: {type: string, nullable: true}
         uptime_ms: {type: integer, format: int64, nullable: true}
+        progress:
+          type: array
+          nullable: true
+          description: The node's running long operations. Empty for a principal that is limited to streams.
+          items:
+            type: object
+            required: [work, done, total, unit, remaining_ms]
+            properties:
+              work: {type: string, description: "catch_up, search_index, scrub, erasure or erasure_cleanup. New values may be added."}
+              done: {type: integer, format: int64}
+              total: {type: integer, format: int64, description: 0 if unknown.}
+              unit: {type: string, example: records}
+              remaining_ms: {type: integer, format: int64, nullable: true, description: The estimated time until completion.}
         note: {type: string, description: Information or advice for the operator. Empty for a healthy voter.}
     Problem:
       type: object

@@ -54,6 +54,7 @@ _NODE_FIELDS = (
     "version",
     "uptime_ms",
     "problems",
+    "progress",
     "note",
 )
 

@@ -23,6 +23,7 @@ from replicad.log.batch import Batch
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
+from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.copying import LogCopy
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.store import Store
@@ -55,7 +56,13 @@ class Rebuilt:
 
 
 async def rebuild(
-    config: Config, *, keyring: Keyring, fetch: FetchOfLog, base_of: BaseOf, drop_older: bool = False
+    config: Config,
+    *,
+    keyring: Keyring,
+    fetch: FetchOfLog,
+    base_of: BaseOf,
+    drop_older: bool = False,
+    progress: ReportProgress = ignore_progress,
 ) -> Rebuilt:
     """Rebuild the configured node's log.
 
@@ -71,6 +78,8 @@ async def rebuild(
         await work.begin()
         while work.tree.size < old.size and not old.is_superseded(size=work.tree.size, last_epoch=work.copy.last_epoch):
             await work.step(drop_older=drop_older)
+            size = work.tree.size
+            progress(Progress("rebuilding", size - store.begin, max(size, old.size) - store.begin))
         work.take_rest()
         work.copy.flush()
         return Rebuilt(old.node, work.tree.size, work.kept, work.fetched, work.tree.root(), store.begin)

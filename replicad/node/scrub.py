@@ -26,6 +26,7 @@ from replicad.node.repair import Fetch
 from replicad.node.repairer import Repairer
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
+from replicad.progress import Progress
 from replicad.storage.store import Corruption, RepairableStore, ScrubStep
 
 FIRST_DELAY_S = 60.0  # delay between startup and the first scrub
@@ -65,6 +66,7 @@ class Scrubber:
         self._retry_at = 0.0  # when to retry failed repairs
         live.on_replaced(corruption.noticed.set)  # the next scrub may be due now
         self.scrubbed_ms = 0  # when the last full scrub finished; 0 if none has since startup
+        self.progress: Progress | None = None  # of the running scrub
 
     async def run(self) -> None:
         """Scrub and repair until canceled."""
@@ -83,6 +85,7 @@ class Scrubber:
             if self._live.config.limits.scrub_rate and is_due:
                 self._corruption.scrubs_needed = max(0, self._corruption.scrubs_needed - 1)
                 await self._run_and_record_corruption(self._scrub())
+                self.progress = None
                 idle_since = loop.time()
                 first_due = math.inf  # from now on only the interval counts
 
@@ -140,6 +143,7 @@ class Scrubber:
         faults = 0
         last_fault: Corruption | None = None
         while tree.size < until:
+            self.progress = Progress("scrub", tree.size - first, until - first)
             # A scrub may take days, so do not make readers wait that long for repairs.
             if self._corruption.is_repairable and time.monotonic() >= self._retry_at:
                 await self._repair_all()

@@ -32,6 +32,7 @@ from replicad.node.reads import read_base
 from replicad.node.repair import Fetch
 from replicad.node.scrub import Scrubber
 from replicad.process.metric import Metric, Values
+from replicad.progress import Progress
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import bodies_bytes
 from replicad.services.service import Service
@@ -85,6 +86,10 @@ class RepairService(Service):
             "last_scrub_timestamp_seconds": scrubbed_ms / 1000 if scrubbed_ms else None,
             "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate else None,
         }
+
+    def progress(self) -> Iterator[Progress]:
+        if self._scrubber.progress:
+            yield self._scrubber.progress
 
     def add_status(self, status: StatusResponse) -> None:
         status.scrubbed_ms = self._scrubber.scrubbed_ms

@@ -14,6 +14,7 @@ from replicad.core.master import Master
 from replicad.core.progress import Health, Phase
 from replicad.core.worker import Worker
 from replicad.process.metric import Metric, Values
+from replicad.progress import Progress
 from replicad.services.context import NodeContext
 from replicad.services.service import Service
 from replicad.transport.call import Methods
@@ -75,6 +76,14 @@ class ReplicationService(Service):
         yield from self._node.runtime.problems
         if self._waits_to_be_listed():
             yield problems.not_listed(self._node.config.node)
+
+    def progress(self) -> Iterator[Progress]:
+        runtime = self._node.runtime
+        machine = runtime.machine
+        if isinstance(machine, Worker) and (target := machine.catch_up_size):
+            size = machine.log.stored_size
+            begin = min(runtime.store.begin, size)  # the store installs a log base before the machine learns of it
+            yield Progress("catch_up", size - begin, target - begin)
 
     def _waits_to_be_listed(self) -> bool:
         """Return whether this is a new node that has not yet been added to every peer's config.

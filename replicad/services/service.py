@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 
 from replicad.core.health import Problem
 from replicad.process.metric import Metric, Values
+from replicad.progress import Progress
 from replicad.transport.call import Methods
 from replicad.wire.v1.log_pb2 import StatusResponse
 
@@ -37,6 +38,10 @@ class Service:
     def metrics(self) -> Values:
         """Return the values of METRICS by name. Another thread reads the result, so do not mutate it afterward."""
         return {}
+
+    def progress(self) -> Iterable[Progress]:
+        """Return the running long operations without accessing the disk. The status service adds the estimates."""
+        return ()
 
     def add_status(self, status: StatusResponse) -> None:
         """Fill in this service's fields in the node status."""

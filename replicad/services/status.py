@@ -23,6 +23,7 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import origin_at, role_of
 from replicad.process.metric import Metric, Values
+from replicad.progress import Estimator, Progress
 from replicad.security.keyring import keys_of
 from replicad.services.consumers.service import consumers_for
 from replicad.services.context import NodeContext
@@ -79,6 +80,7 @@ class StatusService(Service):
         self._log = node.logger
         self._services = services
         self._logged: dict[str, Problem] = {}  # active problems that this service has logged, keyed by reason
+        self._estimators: dict[str, Estimator] = {}  # for each running operation
         self._started = time.monotonic()
 
     def methods(self) -> Methods:
@@ -92,6 +94,13 @@ class StatusService(Service):
         while True:
             await asyncio.sleep(LOG_CHECK_S)
             self.log_changes()
+            self.all_progress(now=time.monotonic())  # so that even the first request receives an estimate
+
+    def all_progress(self, *, now: float) -> list[Progress]:
+        """Sample the running long operations, and return them with their estimates."""
+        running = {progress.work: progress for service in self._services for progress in service.progress()}
+        self._estimators = {work: self._estimators.get(work) or Estimator() for work in running}
+        return [self._estimators[work].estimate(progress, now=now) for work, progress in running.items()]
 
     def log_changes(self) -> None:
         """Log the problems that have appeared or been resolved since the last call."""
@@ -122,7 +131,10 @@ class StatusService(Service):
     async def _public_status(self, call: Call) -> bytes:
         """Handle the public Status RPC, which returns a subset of the fields."""
         parse_request(rpcs.STATUS.request, call.request)
-        return encode_status(await self.report())
+        status = await self.report()
+        if call.principal.streams.is_limited:
+            _hide_others(status, call.principal)
+        return encode_status(status)
 
     async def _full_status(self, call: Call) -> bytes:
         """Handle Status for the client library, the gateway and other nodes."""
@@ -171,6 +183,7 @@ class StatusService(Service):
             time_ms=int(time.time() * 1000),
             origin=origin_at(machine),
             problems=map(problem_message, self.all_problems()),
+            progress=[progress._asdict() for progress in self.all_progress(now=time.monotonic())],
         )
         if isinstance(machine, Master):
             response.spare = machine.spare
@@ -230,6 +243,7 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
 
     # The index ends at a block boundary, which would leak information about record sizes.
     status.indexed -= status.indexed % BLOCK_RECORDS
+    del status.progress[:]  # so would the position and speed of a scrub or catch-up
 
 
 def _describe_self(entry: pb.NodeStatus, machine: Master | Worker) -> None:

@@ -34,6 +34,7 @@ from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Stamps
 from replicad.log.tree import Tree
+from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.copying import STEP_BYTES, LogCopy
 from replicad.storage.data_dir import open_log
 from replicad.storage.draft import check_free_space, draft_directory
@@ -75,6 +76,7 @@ def back_up(
     keyring: Keyring,
     checkpoint: Checkpoint | None = None,
     read_bytes: int = STEP_BYTES,
+    progress: ReportProgress = ignore_progress,
 ) -> Backup:
     """Copy the log in ``data_dir`` to a new file, whether or not the daemon is running.
 
@@ -87,6 +89,7 @@ def back_up(
         keyring: The public keys used to verify batches.
         checkpoint: A verified checkpoint. It is omitted if the node does not catch up to it within CATCH_UP_S.
         read_bytes: The size of each read.
+        progress: Receives progress reports.
 
     Raises:
         DataDirectoryError: The log is missing or belongs to another cluster, or ``target`` already exists or cannot
@@ -107,7 +110,7 @@ def back_up(
         with new_backup(target, cluster=cluster, node=node, note=checkpoint.note if checkpoint else "") as store:
             copy = LogCopy(store, cluster=cluster, keyring=keyring.accepting_erased())
             _copy_base(reader, copy, size=size)
-            _copy_batches(reader, copy, size=size, read_bytes=read_bytes)
+            _copy_batches(reader, copy, size=size, read_bytes=read_bytes, progress=progress)
             _check_erasures(reader, copy)
             root = copy.tree.root()
             # Read the state last, so that the promised epoch is at least the epoch of every copied record.
@@ -204,8 +207,9 @@ def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
         raise _invalid_log_error(base.begin, exc) from exc
 
 
-def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: int) -> None:
+def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: int, progress: ReportProgress) -> None:
     """Verify and copy batches until the copy contains ``size`` records."""
+    first = copy.tree.size
     while copy.tree.size < size:
         try:
             batches = reader.read(copy.tree.size, max_bytes=read_bytes, until_offset=size)
@@ -217,6 +221,7 @@ def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: in
             raise _invalid_log_error(copy.tree.size, exc) from exc
         if not batches:
             raise _truncation_error(size)
+        progress(Progress("backing up", copy.tree.size - first, size - first))
     copy.flush()
 
 

@@ -29,6 +29,7 @@ from replicad.log.check import check_batch
 from replicad.log.erasure import Erasure, ErasureAudit, OrderChain, Orders, unauthorized_text
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree, root_at
+from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.errors import translated
 from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
@@ -92,6 +93,7 @@ def verify_directory(
     keyring: Keyring,
     evidence: Evidence = NO_EVIDENCE,
     orders: Orders | None = None,
+    progress: ReportProgress = ignore_progress,
 ) -> VerificationReport:
     """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
 
@@ -104,6 +106,7 @@ def verify_directory(
         evidence: The operator's policy and checkpoints.
         orders: For a restore, the node's erasure orders. They must include those in the log, and they authorize erased
             records in place of the log's erasure records.
+        progress: Receives progress reports.
 
     Returns:
         A report, even if the log is invalid.
@@ -116,20 +119,20 @@ def verify_directory(
     path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
         database.check_backup(path)
-        return _verify_file(path, cluster, keyring, evidence, orders)
+        return _verify_file(path, cluster, keyring, evidence, orders, progress=progress)
     with closing(DirectoryLock(data_dir, shared=True)):
-        return _verify_file(path, cluster, keyring, evidence, orders)
+        return _verify_file(path, cluster, keyring, evidence, orders, progress=progress)
 
 
 def _verify_file(
-    path: Path, cluster: str, keyring: Keyring, evidence: Evidence, orders: Orders | None
+    path: Path, cluster: str, keyring: Keyring, evidence: Evidence, orders: Orders | None, *, progress: ReportProgress
 ) -> VerificationReport:
     """Verify a database file, recording the first error as the report's fault."""
     with inspecting(path, cluster=cluster) as stored:
         verification = _Verification(stored, cluster, keyring)
         try:
             with translated(f"read {path}"):
-                verification.check_intact()
+                verification.check_intact(progress)
                 verification.prove(evidence)
                 verification.check_erasures(orders)
                 verification.check_comparable()
@@ -168,7 +171,7 @@ class _Verification:
         """The offset of the first unverified record."""
         return self._tree.size
 
-    def check_intact(self) -> None:
+    def check_intact(self, progress: ReportProgress) -> None:
         """Verify the log. Raises InvalidLogError for the first fault."""
         stored = self._stored
         stored.start()
@@ -176,6 +179,10 @@ class _Verification:
         try:
             for batch in stored.batches():
                 self._check_batch(batch)
+                # The stored size has not been verified yet.
+                end = stored.state.size if stored.state.intact else stored.begin
+                progress(Progress("verifying", self.size - stored.begin, end - stored.begin))
+            progress(Progress("checking the indexes"))
             stored.check_surplus_tiles(self.size)
         except InvalidLogError:
             # Report the lowest invalid offset, which could be an orphaned index entry within the valid prefix.
@@ -191,6 +198,7 @@ class _Verification:
         self._check_state()
         stored.check_surplus_blocks(self.size)
         stored.check_buckets()
+        progress(Progress("checking the file structure"))
         stored.check_structure()
 
     def prove(self, evidence: Evidence) -> None:

@@ -659,7 +659,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "node", "version", "role", "detail", "size", "commit_size", "master", "nodes", "origin", "begin")
+    __slots__ = ("cluster", "node", "version", "role", "detail", "size", "commit_size", "master", "nodes", "origin", "begin", "progress")
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -671,6 +671,7 @@ class StatusResponse(_message.Message):
     NODES_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     node: str
     version: str
@@ -682,7 +683,22 @@ class StatusResponse(_message.Message):
     nodes: _containers.RepeatedCompositeFieldContainer[Node]
     origin: str
     begin: int
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., detail: _Optional[str] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., master: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., origin: _Optional[str] = ..., begin: _Optional[int] = ...) -> None: ...
+    progress: _containers.RepeatedCompositeFieldContainer[Progress]
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., detail: _Optional[str] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., master: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., origin: _Optional[str] = ..., begin: _Optional[int] = ..., progress: _Optional[_Iterable[_Union[Progress, _Mapping]]] = ...) -> None: ...
+
+class Progress(_message.Message):
+    __slots__ = ("work", "done", "total", "unit", "remaining_ms")
+    WORK_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    UNIT_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_MS_FIELD_NUMBER: _ClassVar[int]
+    work: str
+    done: int
+    total: int
+    unit: str
+    remaining_ms: int
+    def __init__(self, work: _Optional[str] = ..., done: _Optional[int] = ..., total: _Optional[int] = ..., unit: _Optional[str] = ..., remaining_ms: _Optional[int] = ...) -> None: ...
 
 class Node(_message.Message):
     __slots__ = ("name", "address", "role", "voter")

@@ -203,6 +203,7 @@ def encode_status(status: internal.StatusResponse) -> bytes:
         master=status.master,
         origin=status.origin,
         begin=status.begin,
+        progress=status.progress,
         nodes=[
             pb.Node(name=node.name, address=node.address, role=_ROLES[node.role], voter=not node.no_vote)
             for node in status.nodes

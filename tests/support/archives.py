@@ -39,6 +39,7 @@ from replicad.log.erasure import NO_ORDERS, Orders, make_order, parse_orders
 from replicad.log.policy import parse_policy, policy_text
 from replicad.log.position import COMMIT, Position
 from replicad.log.tree import Hashes, consistency_proof, edge_of, leaf_hashes, root_at, subtree_root
+from replicad.progress import Progress, ignore_progress
 from tests.support.builders import CLUSTER, NODES, LogBuilder, signer
 from tests.support.commandline import CommandLine, CommandResult
 from tests.support.nodes import edit_config, reload
@@ -136,7 +137,7 @@ def restore(root: Path, out: Path, options: VerifyOptions, *, log: str | None = 
     archive, history = history_to_restore(reader, log=log, unproved=unproved)
     keys = BatchKeys(CLUSTER, [signer(node).verifier for node in NODES])
     orders = orders_to_apply(reader, archive, history, print)
-    write_backup(reader.target, archive, history, out, keys=keys, orders=orders, progress=print)
+    write_backup(reader.target, archive, history, out, keys=keys, orders=orders, progress=ignore_progress)
 
 
 def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
@@ -197,6 +198,9 @@ class ArchiverRound:
         archiver.prepare()
         archiver.update_orders(orders)
         archiver.run_round(lambda consumer: bool(consumer.lag))
+
+    def on_maintenance(self, progress: Progress) -> None:
+        pass
 
     def progress(self, offset: int) -> None:
         pass

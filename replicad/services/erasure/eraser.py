@@ -27,6 +27,7 @@ from replicad.log.erasure import NO_ORDERS, OrderChain, Orders
 from replicad.log.record import Messages
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
+from replicad.progress import Progress
 from replicad.storage.erasure import first_unerased, logged_orders
 from replicad.storage.store import ErasableStore, Gap
 
@@ -52,6 +53,7 @@ class Eraser:
         committed: The orders on which this node's file and ``logged`` agree.
         finished: The number of finished orders.
         progress: What the node is doing or waiting for, if it has unfinished orders.
+        running: How far the current step has advanced, while it is erasing records or reclaiming space.
     """
 
     def __init__(
@@ -80,6 +82,7 @@ class Eraser:
         self.committed = NO_ORDERS
         self.finished = 0
         self.progress = ""
+        self.running: Progress | None = None
         self._use_file()
         live.on_replaced(self._use_file)
 
@@ -105,6 +108,12 @@ class Eraser:
 
     async def step(self) -> None:
         """Advance the orders as far as currently possible. Raises CorruptionError, DiskFullError or ServiceError."""
+        try:
+            await self._advance()
+        finally:
+            self.running = None
+
+    async def _advance(self) -> None:
         await self._find_committed()
         if self._applied != self.committed:
             await self._apply(self.committed)
@@ -129,12 +138,17 @@ class Eraser:
 
     async def _apply(self, orders: Orders) -> None:
         self._store.committed_orders = orders
-        for number in range(len(self._applied) + 1, len(orders) + 1):
+        numbers = range(len(self._applied) + 1, len(orders) + 1)
+        total = sum(len(order.offsets) for order in orders)
+        listed = sum(len(order.offsets) for order in self._applied)  # up to and including the current order
+        for number in numbers:
+            listed += len(orders.order(number).offsets)
             retained = range(self._store.begin, self._runtime.commit_on_disk)
             offsets = [offset for offset in orders.order(number).offsets if offset in retained]
             done = 0
             while done < len(offsets):
                 self.progress = f"order {number}: {done} of {len(offsets)} records are erased"
+                self.running = Progress("erasure", listed - len(offsets) + done, total)
                 chunk = offsets[done : done + STEP_RECORDS]
                 offset = await self._runtime.disk.read(partial(first_unerased, self._store, orders, chunk))
                 if offset is None:
@@ -160,8 +174,10 @@ class Eraser:
             self.progress = "deleting parts of the search index"
             return
         self.progress = "reclaiming the space of expired records"
+        steps = 0
         while self._store.begin and await disk.repaired(self._store.sweep):
-            pass
+            steps += 1
+            self.running = Progress("erasure_cleanup", steps, unit="steps")
         if not await disk.written(self._store.empty_wal):
             self.progress = "the write-ahead log cannot be emptied while it is being read or the disk is full"
             return

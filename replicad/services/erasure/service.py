@@ -13,6 +13,7 @@ from replicad.core.worker import Worker
 from replicad.errors import ConfigError, CorruptionError, DiskFullError, ServiceError, Unavailable
 from replicad.node.corruption import KnownCorruption
 from replicad.process.metric import Metric, Values
+from replicad.progress import Progress
 from replicad.services.context import NodeContext
 from replicad.services.erasure.eraser import DerivedData, Eraser
 from replicad.services.service import Service
@@ -119,6 +120,10 @@ class ErasureService(Service):
 
     def metrics(self) -> Values:
         return {"erasures": self._eraser.logged.length}
+
+    def progress(self) -> Iterator[Progress]:
+        if self._eraser.running:
+            yield self._eraser.running
 
     def add_status(self, status: StatusResponse) -> None:
         status.erasures = self._eraser.logged.length

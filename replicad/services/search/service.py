@@ -15,6 +15,7 @@ from replicad.errors import ErrorVariant, NotMaster, Unavailable
 from replicad.log.erasure import Orders
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.process.metric import Metric, Values
+from replicad.progress import Progress
 from replicad.query.words import check_texts
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
@@ -121,6 +122,14 @@ class SearchService(Service):
 
     def metrics(self) -> Values:
         return {"indexed_records": self._index.records, "search_process_failures_total": self._failures}
+
+    def progress(self) -> Iterator[Progress]:
+        begin = self._runtime.store.begin
+        indexed = self._index.records
+        committed = self._runtime.commit_on_disk
+        # Under sustained load, the lag fluctuates around its target.
+        if committed - indexed > 2 * self._node.live.tuning.index_lag_records:
+            yield Progress("search_index", indexed - begin, committed - begin)
 
     def add_status(self, status: StatusResponse) -> None:
         status.indexed = self._index.records

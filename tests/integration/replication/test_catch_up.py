@@ -12,6 +12,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.core.settings import CoreSettings
 from replicad.dev import DevCluster
+from replicad.progress import Progress
 from tests.support.nodes import TOKEN, edit_config, reload, running_cluster, verify_node, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.results import all_posted_async
@@ -98,6 +99,14 @@ async def test_a_lagging_worker_catches_up_at_the_configured_rate(cluster: DevCl
         fed = await eventually(fed_bytes, what="the worker has some of it")
         assert min(fed, FROM_DISK_BYTES) <= RATE_BYTES * (time.monotonic() - began) + AT_ONCE_BYTES
 
+        async def estimated() -> list[Progress]:
+            status = await client.status(cluster.node("node-3").address)
+            return [progress for progress in status.progress if progress.work == "catch_up" and progress.remaining_ms]
+
+        (progress,) = await eventually(estimated, what="the worker estimates the remaining time")
+        assert start < progress.done < size <= progress.total
+
         edit_config(cluster.master, limits={"catch_up_rate": 0})
         await reload(cluster, "node-1")
         await wait_in_sync(logs, size=size)
+        assert not await estimated()

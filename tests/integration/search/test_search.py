@@ -195,6 +195,7 @@ def test_the_index_gives_up_its_space_while_the_disk_is_nearly_full(tmp_path: Pa
         assert all((found(client), client.status().indexed) == (matches, 0) for _ in range(20))
         eventually_true(lambda: "index_behind" in events(cluster.master), what="the problem is logged")
         assert "index_behind" in [problem.reason for problem in client.status().problems]
+        assert ("search_index", 0) in [(progress.work, progress.done) for progress in client.status().progress]
         make_room(cluster.master)
         wait_for_the_index(client)
         assert "index_behind" not in [problem.reason for problem in client.status().problems]

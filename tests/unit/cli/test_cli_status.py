@@ -10,11 +10,12 @@ from replicad.admin.maintenance import Maintenance
 from replicad.admin.status import Row, StatusResult, failover_text, rows_of, verdict_of
 from replicad.cli.options import Session
 from replicad.cli.output import Output
-from replicad.cli.status import show_json, show_table
+from replicad.cli.status import progress_lines, show_json, show_table
 from replicad.client import NodeStatus, Status
 from replicad.errors import Unavailable
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.status import status_fields
+from replicad.progress import Progress
 from replicad.wire.problems import quarantined
 
 NAMES = ("n1", "n2", "n3")
@@ -124,6 +125,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
     assert lines[2] == {
         "problems": [],
         "indexed": None,
+        "progress": [],
         **{"begin": 0, "keep_ms": 0, "expired_size": 0, "overdue": 0, "retention_waits": ""},
         **{"erasures": 0, "erasures_digest": "", "erasures_finished": 0},
         "consumers": None,
@@ -418,3 +420,17 @@ def test_each_problem_has_a_machine_readable_reason_and_a_remedy(
 def test_a_gateway_without_the_id_key_of_the_nodes_does_not_say_that_all_is_well() -> None:
     master = node_status("n1", role="master")._replace(id_key_fingerprint="sha256:1234")
     assert status_fields(whole(n1=master), IdKeyFile(""))["reason"] == "id_key_differs"
+
+
+def test_progress_appears_in_text_and_json() -> None:
+    progress = Progress("catch_up", 1000, 4000, remaining_ms=7_800_000)
+    rows = rows_of(whole(n3=node_status("n3")._replace(progress=(progress,))))
+    assert list(progress_lines(rows)) == ["catch-up on n3: 1,000 of 4,000 records (25%), about 2h 10m left"]
+    assert json.loads(text_of(rows, json=True).splitlines()[2])["progress"] == [progress._asdict()]
+
+
+def test_index_of_a_05_node_is_shown_without_an_estimate() -> None:
+    rows = rows_of(whole(n2=node_status("n2", size=1_000_001)._replace(indexed=600_000, begin=500_000)))
+    assert list(progress_lines(rows)) == [
+        "search index on n2: 100,000 of 500,000 records (20%); searches are slower but still complete"
+    ]

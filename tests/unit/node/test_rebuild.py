@@ -19,6 +19,7 @@ from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.node.rebuild import Rebuilt, rebuild
+from replicad.progress import Progress
 from replicad.storage.draft import INDEX_NAME
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
@@ -41,6 +42,7 @@ class Old:
     def __init__(self, data_dir: Path) -> None:
         self.log, self.data_dir = LogMaker(), data_dir
         self.common = self.log.appends(COMMON // 2, COMMON // 2)
+        self.reports: list[Progress] = []
         self.fork_at = self.log.tree.copy()
         self.tail = self.log.appends(*[TAIL // 3] * 3)
         with closing(self.open()) as store:
@@ -61,6 +63,7 @@ class Old:
             keyring=keyring,
             fetch=others.batches,
             base_of=others.base,
+            progress=self.reports.append,
         )
 
 
@@ -236,3 +239,9 @@ async def test_follow_as_root_gives_all_files_to_the_daemon_user() -> None:
             os.chown(path, 1234, 5678)
         assert (await followed(old, Others(old.common))).entry
         assert {(each.stat().st_uid, each.stat().st_gid) for each in old.data_dir.rglob("*")} == {(1234, 5678)}
+
+
+async def test_rebuild_reports_progress(old: Old) -> None:
+    await old.rebuilt(Others(old.common))
+    assert old.reports[0] == Progress("rebuilding", COMMON // 2, COMMON + TAIL)
+    assert old.reports[-1].done == COMMON + TAIL

@@ -91,6 +91,8 @@ async def test_corruption_found_by_a_reader_is_repaired_during_a_long_scrub() ->
     try:
         await eventually(it_is_seen_to, within_s=5, what="it is looked at")
         assert not scrub.scrubbed_ms
+        assert scrub.progress is not None
+        assert 0 < scrub.progress.done < scrub.progress.total == 1 << 40
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
@@ -108,6 +110,7 @@ async def test_finishing_a_scrub_does_not_clear_corruption_found_meanwhile() -> 
     try:
         await eventually(scrubbed, within_s=5, what="the whole log is looked over")
         assert STRUCTURE in damage.offsets
+        assert scrub.progress is None
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

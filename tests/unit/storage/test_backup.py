@@ -16,6 +16,7 @@ import pytest
 from replicad.errors import CorruptionError, DataDirectoryError, DiskFullError
 from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.state import NO_STAMPS, Membership
+from replicad.progress import Progress
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
 from replicad.storage.copying import STEP_BYTES
@@ -461,3 +462,28 @@ def test_a_backup_has_a_vote_only_after_a_restore(node: Node, outside: Path, tmp
     with closing(open_store(outside, "n2")) as store:
         assert store.load().membership == Membership(log_id=5, partial=True)
         assert "replaced by a backup" in store.stamps().rollback
+
+
+def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None:
+    reports: list[Progress] = []
+    file = outside / "one"
+    back_up(node.data_dir, file, cluster=CLUSTER, keyring=keyring(), progress=reports.append)
+    restore.restore(
+        file,
+        outside / "data",
+        cluster=CLUSTER,
+        node="n3",
+        log_id=7,
+        leads=False,
+        keyring=keyring(),
+        progress=reports.append,
+    )
+    size = node.log.size
+    mib = file.stat().st_size >> 20
+    assert list({report.work: report for report in reports}.values()) == [
+        Progress("backing up", size, size),
+        Progress("copying", mib, mib, "MiB"),
+        Progress("verifying", size, size),
+        Progress("checking the indexes"),
+        Progress("checking the file structure"),
+    ]
