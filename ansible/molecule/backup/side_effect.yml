@@ -16,10 +16,10 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: backup
-        playbook_killed_at: Compute the checksum of the received file
+        playbook_killed_at: Create the checkpoint directory on the controller
 
     - name: Make the leftovers two days old
-      ansible.builtin.shell: touch --date='2 days ago' /var/tmp/replicad-backup-*
+      ansible.builtin.shell: find /var/tmp/replicad-backup-* -exec touch --date='2 days ago' {} +
       delegate_to: log-3
       changed_when: true
 

@@ -20,21 +20,8 @@ def erasure_obstacles(rows, orders, is_canceling):
     return obstacles
 
 
-def unfinished_erasures(rows, count):
-    """Return the nodes and archives that have not finished ``count`` orders."""
-    unfinished = [] if any(row["role"] == "master" and row["reachable"] for row in rows) else ["there is no master"]
-    for row in rows:
-        if row["erasures_finished"] != count:
-            unfinished.append(f"{row['node']} ({row['note']})")
-        for consumer in row["consumers"] or []:
-            is_archiver = consumer["released"] is not None or consumer["owner"] == "archiver"
-            if is_archiver and consumer["erasures_finished"] < count:
-                unfinished.append(f"the archive of consumer {consumer['name']} (see journalctl -u replicad-archive)")
-    return unfinished
-
-
 class FilterModule:
     """Registers the filters with Ansible."""
 
     def filters(self):
-        return {"erasure_obstacles": erasure_obstacles, "unfinished_erasures": unfinished_erasures}
+        return {"erasure_obstacles": erasure_obstacles}

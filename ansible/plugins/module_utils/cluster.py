@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
-import time
 
+from .background import run_in_background
 from .host import CA, ModuleError
+from .waiting import Pending, Waiter, progress_text
 
-POLL_S = 0.2  # delay between polls, each of which spawns a process
+_ERROR_CHARS = 4000  # an error may follow hours of progress lines
 ACCESS = {
     "addresses": {"type": "list", "elements": "str", "required": True},
     "token": {"type": "str", "required": True, "no_log": True},
@@ -45,19 +46,24 @@ class Status:
 class Cluster:
     """Access to the cluster from this host. The token never appears in a command line, log or file."""
 
-    def __init__(self, host, addresses, token, ca=CA):
+    def __init__(self, host, addresses, token, ca=CA, waiter=None):
+        self._waiter = waiter or Waiter(can_resume=False)
         self._host, self._addresses, self._token, self._ca = host, addresses, token, ca
 
-    def call(self, *arguments, addresses=None, success_codes=(0,)):
+    def call(self, *arguments, addresses=None, success_codes=(0,), background=False):
         """Run replicad-cli and return its exit code ``rc``, JSON ``objects`` and ``error``. Raises ModuleError."""
         variables = {"AUTH_TOKEN": self._token, "REPLICAD_ADDRESS": ",".join(addresses or self._addresses)}
         variables["REPLICAD_CA"] = self._ca if variables["REPLICAD_ADDRESS"] else ""
         env = {name: value for name, value in variables.items() if value}  # an empty value would count as a token
-        done = self._host.run("replicad-cli", *arguments, "--output", "json", env=env)
+        argv = ("replicad-cli", *arguments, "--output", "json")
+        if background:
+            done = run_in_background(self._host, self._waiter, argv, {**env, "REPLICAD_PROGRESS": "always"})
+        else:
+            done = self._host.run(*argv, env=env)
         error = [{}, *_objects(done.stderr)][-1]
         result = {"rc": done.returncode, "objects": _objects(done.stdout), "error": error}
         if done.returncode not in success_codes:
-            reason = error.get("message") or done.stderr.strip() or f"exit code {done.returncode}"
+            reason = error.get("message") or done.stderr.strip()[-_ERROR_CHARS:] or f"exit code {done.returncode}"
             text = "; ".join(filter(None, (reason, error.get("remedy"))))
             raise ModuleError(f"replicad-cli {arguments[0]}: {text}", **result)
         return result
@@ -67,23 +73,58 @@ class Cluster:
         found = self.call("status", success_codes=range(13))
         return Status(found["objects"], found["error"].get("message", ""))
 
-    def wait(self, until, timeout_s, status=None):
+    def wait(self, name, until, timeout_s, status=None, *, follow=lambda status: status.behind):
         """Poll until the Status satisfies ``until`` or the timeout expires, and return the latest Status.
 
-        Pass a current ``status`` to skip the first query.
+        Args:
+            name: What is being awaited, such as "a master".
+            until: Takes a Status and returns whether the wait is over.
+            timeout_s: How long to wait without progress.
+            status: A current Status, to skip the first query.
+            follow: Takes a Status and returns the rows of the nodes whose catch-up counts as progress.
         """
-        deadline, status = time.monotonic() + timeout_s, status or self.status()
-        while not until(status) and time.monotonic() < deadline:
-            time.sleep(POLL_S)
-            status = self.status()
+        is_current = status is not None
+
+        def poll():
+            nonlocal status, is_current
+            if not is_current:
+                status = self.status()
+            is_current = False
+            if until(status):
+                return None
+            rows = [row for row in follow(status) if row.get("lag")]
+            text = "; ".join(map(_catch_up_text, rows)) or status
+            return Pending(f"waiting for {name}: {text}", self.catch_up_counters(rows))
+
+        self._waiter.wait(name, poll, timeout_s)
         return status
+
+    def catch_up_counters(self, rows):
+        """Return counters that rise while these nodes catch up, using only fields that release 0.5 also reports."""
+        counters = {}
+        for row in rows:
+            if row["reachable"] and row["lag"]:
+                name = row["node"]
+                # A node that is too slow for the post rate grows forever. Once it has the records that it initially
+                # lacked, only a shrinking lag counts.
+                target = self._waiter.state.setdefault(f"{name} target", row["size"] + row["lag"])
+                counters[f"{name} size"] = min(row["size"], target)
+                counters[f"{name} lag"] = -row["lag"]
+        return counters
 
     def wait_for_master(self, timeout_s, status=None):
         """Wait for an active master and return the Status. Raises ModuleError on timeout."""
-        status = self.wait(lambda status: status.has_master, timeout_s, status)
+        status = self.wait("a master", lambda status: status.has_master, timeout_s, status)
         if not status.has_master:
             raise ModuleError(f"There is no active master. {status}", timed_out=True)
         return status
+
+
+def _catch_up_text(row):
+    for progress in row.get("progress") or []:
+        if progress["work"] == "catch_up":
+            return f"{row['node']} has {progress_text(progress)}"
+    return f"{row['node']} is {row['lag']:,} records behind"
 
 
 def _objects(text):

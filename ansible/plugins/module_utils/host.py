@@ -31,6 +31,14 @@ class ModuleError(Exception):
         self.result = result
 
 
+class StillWaiting(Exception):
+    """Ends the module with a progress message, so that its action plugin resumes it with ``state``."""
+
+    def __init__(self, message, state):
+        super().__init__(message)
+        self.state = state
+
+
 class Host:
     """Runs commands on the managed host. In check mode, callers must run only read-only commands."""
 
@@ -116,6 +124,8 @@ def run_module(options, work, *, needs_cryptography=False):
     os.umask(0o022)  # with a hardened umask, the service could not enter the directories that we create
     try:
         result = work(Host(check_mode=module.check_mode), **module.params)
+    except StillWaiting as waiting:
+        result = {"progress": str(waiting), "resume": waiting.state}
     except ModuleError as error:
         module.fail_json(msg=str(error), **error.result)
     if not module._diff:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from ..module_utils.cluster import Cluster
 from ..module_utils.host import CA, run_module
+from ..module_utils.waiting import RESUME, Waiter
 
 DOCUMENTATION = r"""
 module: cli
@@ -29,6 +30,11 @@ options:
     type: list
     elements: int
     default: [0, 12]
+  background:
+    description: Detach a long command from the SSH session, and show its progress until it ends. Requires root.
+    type: bool
+    default: false
+  resume: {description: Set by the action plugin., type: dict}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -52,13 +58,16 @@ OPTIONS = {
     "token": {"type": "str", "default": "", "no_log": True},
     "read_only": {"type": "bool", "default": False},
     "success_codes": {"type": "list", "elements": "int", "default": [0, 12]},
+    "background": {"type": "bool", "default": False},
+    **RESUME,
 }
 
 
-def cli(host, *, arguments, read_only, success_codes, **access):
+def cli(host, *, arguments, read_only, success_codes, background=False, resume=None, **access):
     if host.check_mode and not read_only:
         return {"changed": True, "rc": 0, "objects": [], "error": {}, "skipped": True, "msg": "not run in check mode"}
-    return {"changed": not read_only, **Cluster(host, **access).call(*arguments, success_codes=success_codes)}
+    cluster = Cluster(host, **access, waiter=Waiter(resume))
+    return {"changed": not read_only, **cluster.call(*arguments, success_codes=success_codes, background=background)}
 
 
 if __name__ == "__main__":

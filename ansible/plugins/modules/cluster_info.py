@@ -44,7 +44,13 @@ def cluster_info(host, *, addresses, token, wait_for, timeout):
     if wait_for == "master":
         status = cluster.wait_for_master(timeout)
     else:
-        status = cluster.wait(lambda status: not (wait_for and any(n["reachable"] for n in status.behind)), timeout)
+        # This only checks a precondition, and the voter that is catching up may be the one to remove.
+        status = cluster.wait(
+            "the voters",
+            lambda status: not (wait_for and any(n["reachable"] for n in status.behind)),
+            timeout,
+            follow=lambda _: [],
+        )
     return {"nodes": status.nodes, "master": status.master, "error": status.error}
 
 

@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import fcntl
-import time
 from contextlib import suppress
 
-from ..module_utils.cluster import ACCESS, POLL_S, Cluster
+from ..module_utils.cluster import ACCESS, Cluster
 from ..module_utils.host import CONFIG, RUNNING, UNIT, ModuleError, run_module
 from ..module_utils.reload import reload
+from ..module_utils.waiting import RESUME, Pending, Waiter
 
 DOCUMENTATION = r"""
 module: node
@@ -18,6 +18,7 @@ description:
   - Enables and starts the node, or reloads it. If a change needs a restart, a master first hands over to another voter.
   - Then waits until the node is in sync. If the cluster had no master beforehand, the module does not wait for one,
     because an election may require nodes that have not been started yet.
+  - The timeouts restart whenever a node that the module is waiting for makes progress in catching up.
 options:
   name: {description: Name of the node., type: str, required: true}
   addresses: {description: The HOST:PORT of all nodes., type: list, elements: str, required: true}
@@ -46,7 +47,8 @@ options:
   lead: {description: Whether to make this node the master at the end., type: bool, default: false}
   majority_timeout: {description: Seconds to wait for a majority before a restart., type: int, default: 60}
   ready_timeout: {description: Seconds to wait for a response or for a master., type: int, default: 120}
-  sync_timeout: {description: Seconds to wait until the node has caught up., type: int, default: 600}
+  sync_timeout: {description: Seconds to wait for a stalled catch-up., type: int, default: 600}
+  resume: {description: Set by the action plugin., type: dict}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -80,13 +82,16 @@ OPTIONS = {
     "majority_timeout": {"type": "int", "default": 60},
     "ready_timeout": {"type": "int", "default": 120},
     "sync_timeout": {"type": "int", "default": 600},
+    **RESUME,
 }
 
 
-def node(host, *, name, addresses, token, state, majority, had_master, new_cluster, lead, **timeouts):
+def node(host, *, name, addresses, token, state, majority, had_master, new_cluster, lead, resume, **timeouts):
     if host.check_mode and state not in ("restartable", "drained"):
         return {"changed": state == "restarted" or host.unit()["ActiveState"] not in RUNNING, "master": ""}
-    own, status = _Node(host, Cluster(host, addresses, token), name, **timeouts), None
+    waiter = Waiter(resume)
+    own = _Node(host, Cluster(host, addresses, token, waiter=waiter), waiter, name, **timeouts)
+    status = None
     with host.path("/run/replicad-ansible.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the module may still be running from an interrupted playbook
         if state == "restartable":
@@ -96,7 +101,9 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
         elif state == "drained":
             had_master = own.drain(majority)
         else:
-            had_master = own.apply(majority, restart=state == "restarted") or had_master
+            if "had_master" not in waiter.state:  # a resumed run must not restart the node again
+                waiter.state["had_master"] = own.apply(majority, restart=state == "restarted") or had_master
+            had_master = waiter.state["had_master"]
             status = own.wait_in_sync(needs_master=had_master)
             status = own.initialize_log(status, new_cluster) if new_cluster else status
             status = own.lead(status) if lead else status
@@ -113,8 +120,12 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
 class _Node:
     """The module's individual steps. Each raises ModuleError on failure and records its changes in ``actions``."""
 
-    def __init__(self, host, cluster, name, *, majority_timeout, ready_timeout, sync_timeout):
-        self._host, self._cluster, self._name, self.actions = host, cluster, name, []
+    def __init__(self, host, cluster, waiter, name, *, majority_timeout, ready_timeout, sync_timeout):
+        self._host = host
+        self._cluster = cluster
+        self._waiter = waiter
+        self._name = name
+        self.actions = waiter.state.setdefault("actions", [])
         self._majority_s, self._ready_s, self._sync_s = majority_timeout, ready_timeout, sync_timeout
 
     def wait_until_restartable(self, majority):
@@ -129,7 +140,9 @@ class _Node:
             return majority == "preferred" and status.has_master and not status.behind
 
         timeout_s = 0 if majority == "ignored" else self._majority_s
-        status = self._cluster.wait(lambda status: can_restart(status) or is_fully_synced(status), timeout_s)
+        status = self._cluster.wait(
+            "a majority", lambda status: can_restart(status) or is_fully_synced(status), timeout_s
+        )
         if majority in ("required", "preserved") and not can_restart(status):
             raise ModuleError(
                 f"{self._name} cannot be restarted now, because no majority would remain. {status}. Bring the other"
@@ -184,11 +197,20 @@ class _Node:
 
     def wait_in_sync(self, *, needs_master):
         """Wait until this node is in sync, unless there is no master to catch up with, and return the status."""
-        status = self._cluster.wait(lambda status: status.has_master if needs_master else status.nodes, self._ready_s)
+        status = self._cluster.wait(
+            "the cluster", lambda status: status.has_master if needs_master else status.nodes, self._ready_s
+        )
         if not (status.has_master if needs_master else status.nodes):
             raise self._not_ready(f"there is no active master ({status})" if status.nodes else status, timed_out=True)
-        if status.master.get("node", self._name) != self._name:
-            status = self._cluster.wait(lambda status: status.of(self._name).get("in_sync"), self._sync_s, status)
+        # Losing the master must not end a resumed wait with success.
+        if status.master.get("node", self._name) != self._name or "catch-up" in self._waiter.state:
+            status = self._cluster.wait(
+                "catch-up",
+                lambda status: status.of(self._name).get("in_sync"),
+                self._sync_s,
+                status,
+                follow=lambda status: [status.of(self._name)],
+            )
             if not (row := status.of(self._name)).get("in_sync"):
                 raise self._not_ready(f"it is not in sync ({row.get('note') or status})", timed_out=True)
         return status
@@ -198,7 +220,9 @@ class _Node:
 
         Every node must report an empty log, because any of them could hold the only copy of an existing one.
         """
-        status = self._cluster.wait(lambda status: status.has_master or status.is_new(names), self._ready_s, status)
+        status = self._cluster.wait(
+            "a log", lambda status: status.has_master or status.is_new(names), self._ready_s, status
+        )
         if not status.is_new(names):
             return self._cluster.wait_for_master(0, status)
         self._host.output("systemctl", "stop", UNIT)
@@ -208,18 +232,23 @@ class _Node:
 
     def lead(self, status):
         """Make this node the master, waiting for it to catch up if necessary, and return the status."""
-        status, deadline = self._cluster.wait_for_master(self._ready_s, status), time.monotonic() + self._sync_s
-        while status.master.get("node") != self._name:
+        status = self._cluster.wait_for_master(self._ready_s, status)
+        if status.master["node"] == self._name:
+            return status
+        if not status.of(self._name).get("in_sync"):
+            self.wait_in_sync(needs_master=True)
+
+        def switch_over():
             try:
                 self._cluster.call("switchover", "--to", self._name, "--timeout", "30s")
             except ModuleError as error:
-                if time.monotonic() > deadline:
-                    raise ModuleError(f"{self._name} cannot become the master. {error}", timed_out=True) from error
-                time.sleep(POLL_S)
-            else:
-                self.actions.append("became the master")
-                return self._cluster.wait_for_master(self._ready_s)
-        return status
+                return Pending(str(error), {})
+            return None
+
+        if pending := self._waiter.wait("a switchover", switch_over, self._sync_s):
+            raise ModuleError(f"{self._name} cannot become the master. {pending.text}", timed_out=True)
+        self.actions.append("became the master")
+        return self._cluster.wait_for_master(self._ready_s)
 
     def _not_ready(self, reason, **result):
         unit = self._host.unit()

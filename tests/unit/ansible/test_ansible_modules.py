@@ -60,7 +60,7 @@ class Played(hosts.Host):  # type: ignore[name-defined, misc]
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plugin("module_utils.cluster"), "POLL_S", 0)
+    monkeypatch.setattr(plugin("module_utils.waiting"), "POLL_S", 0)
 
 
 def node(host: Played, name: str, **given: Any) -> dict[str, Any]:

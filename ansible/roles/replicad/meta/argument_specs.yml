@@ -297,7 +297,7 @@ argument_specs:
         type: int
         default: 120
       replicad_sync_timeout:
-        description: Seconds to wait for a worker to catch up before moving on to the next node.
+        description: Seconds that a worker's catch-up or an erasure may go without progress. The total time is unlimited.
         type: int
         default: 600
       replicad_downgrade:

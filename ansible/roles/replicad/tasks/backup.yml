@@ -1,5 +1,5 @@
 ---
-# Copy this host's log to the controller. The file is renamed to its final name only after its checksum is verified.
+# Copy this host's log to the controller. The file is renamed to its final name only after it is complete and verified.
 - name: Report the backup in check mode
   ansible.builtin.debug:
     msg: would copy the log of {{ replicad_node }} to {{ replicad_backup_path }}
@@ -22,30 +22,8 @@
     - name: Copy and verify the log
       replicad.cluster.cli:
         arguments: [backup, --out, "{{ replicad_backup_temp_dir.path }}"]
+        background: true
       register: replicad_backup_result
-
-    - name: Read the login user's UID
-      ansible.builtin.command: id --user
-      become: false
-      vars: &login
-        ansible_become: false # an inventory variable would override the keyword
-      changed_when: false
-      register: replicad_backup_login
-
-    # With become, Ansible loads the whole file into memory. As the login user, it transfers the file in chunks.
-    - name: Make the login user the owner of the copy
-      ansible.builtin.file:
-        path: "{{ replicad_backup_temp_dir.path }}"
-        state: directory
-        owner: "{{ replicad_backup_login.stdout }}"
-        recurse: true
-      changed_when: false
-
-    - name: Compute the checksum of the copy
-      ansible.builtin.stat:
-        path: "{{ replicad_backup_file }}"
-        checksum_algorithm: sha256
-      register: replicad_backup_sent
 
     - name: Create the backup directory on the controller
       ansible.builtin.file:
@@ -59,29 +37,10 @@
         ansible_become: false # an inventory variable would override the keyword
 
     - name: Fetch the copy
-      ansible.builtin.fetch:
-        src: "{{ replicad_backup_file }}"
-        dest: "{{ replicad_backup_part }}"
-        flat: true
-      become: false
-      vars: *login
-
-    - name: Compute the checksum of the received file
-      ansible.builtin.stat:
-        path: "{{ replicad_backup_part }}"
-        checksum_algorithm: sha256
-      register: replicad_backup_received
-      delegate_to: localhost
-      become: false
-      vars: *controller
-
-    - name: Check that the file is complete
-      ansible.builtin.assert:
-        that: replicad_backup_received.stat.checksum == replicad_backup_sent.stat.checksum
-        quiet: true
-        fail_msg: >-
-          {{ replicad_backup_part }} differs from the copy on {{ inventory_hostname }}. Run
-          replicad.cluster.backup again
+      replicad.cluster.transfer:
+        direction: download
+        remote: "{{ replicad_backup_file }}"
+        local: "{{ replicad_backup_part }}"
 
     - name: Create the checkpoint directory on the controller
       ansible.builtin.file:

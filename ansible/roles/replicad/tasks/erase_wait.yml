@@ -1,22 +1,41 @@
 ---
-- name: Wait until all nodes and archives have finished
-  replicad.cluster.cluster_info:
+- name: Wait until all nodes have finished
+  replicad.cluster.wait_erased:
     addresses: "{{ replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
+    orders: "{{ replicad_orders | length }}"
+    timeout: "{{ replicad_sync_timeout }}"
+    scope: nodes
   run_once: true
-  register: replicad_status
-  until: replicad_status.nodes | default([]) | replicad.cluster.unfinished_erasures(replicad_orders | length) == []
-  retries: 200
-  delay: 3
-  ignore_errors: true # the next task explains the failure
+
+- name: Follow the archivers' progress
+  replicad.cluster.wait_erased:
+    addresses: "{{ replicad_addresses }}"
+    token: "{{ replicad_operator_token }}"
+    orders: "{{ replicad_orders | length }}"
+    timeout: "{{ replicad_sync_timeout }}"
+    scope: archiver
+  run_once: true
+  delegate_to: "{{ replicad_wait_host }}"
+  loop: "{{ groups['replicad_archivers'] | default([]) }}"
+  loop_control:
+    loop_var: replicad_wait_host
+
+- name: Wait until all archives are reported as finished
+  replicad.cluster.wait_erased:
+    addresses: "{{ replicad_addresses }}"
+    token: "{{ replicad_operator_token }}"
+    orders: "{{ replicad_orders | length }}"
+    timeout: "{{ replicad_sync_timeout }}"
+    scope: all
+  run_once: true
+
+- name: Read the cluster status
+  ansible.builtin.import_tasks: status.yml
 
 - name: Report the result and the remaining copies
-  ansible.builtin.assert:
-    that: replicad_unfinished == []
-    fail_msg: >-
-      The erasure continues in the background, but is not finished on: {{ replicad_unfinished | join(', ') }}.
-      Run this playbook again to keep waiting
-    success_msg: |
+  ansible.builtin.debug:
+    msg: |
       Erasure orders finished on all nodes and archives: {{ replicad_orders | length }}. Copies may remain in:
       {% for row in replicad_status.nodes if 'erasure_copies' in (row.problems or []) %}
       - {{ row.node }}: {{ row.note }}
@@ -29,5 +48,3 @@
       {% endif %}
       - other backups, snapshots, exports, consumers and senders; see docs/operate/erasure.md
   run_once: true
-  vars:
-    replicad_unfinished: "{{ replicad_status.nodes | default([]) | replicad.cluster.unfinished_erasures(replicad_orders | length) }}"

@@ -24,10 +24,10 @@
       register: replicad_restore_temp_dir
 
     - name: Copy the backup to the host
-      ansible.builtin.copy:
-        src: "{{ replicad_restore_path }}"
-        dest: "{{ replicad_restore_temp_dir.path }}/backup"
-        mode: "0600"
+      replicad.cluster.transfer:
+        direction: upload
+        local: "{{ replicad_restore_path }}"
+        remote: "{{ replicad_restore_temp_dir.path }}/backup"
 
     - name: Copy the checkpoint and policy that were saved for this backup
       ansible.builtin.copy:
@@ -54,6 +54,7 @@
              + (['--checkpoint', replicad_directory ~ '/checkpoint', '--policy', replicad_directory ~ '/policy']
                 if replicad_restore_evidence else [])
              + (['--unproved'] if replicad_restore_unproved | bool else []) }}
+        background: true
       vars:
         replicad_directory: "{{ replicad_restore_temp_dir.path }}"
       register: replicad_restore_result
@@ -79,6 +80,7 @@
       replicad.cluster.cli:
         arguments: [verify, --config, "{{ replicad_config_file }}"]
         read_only: true
+        background: true
       register: replicad_restore_verified
       when: replicad_restore_result is skipped
 

@@ -1,0 +1,65 @@
+"""Run a long command that outlives the module and its SSH session."""
+
+from __future__ import annotations
+
+import fcntl
+import math
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+from .host import ModuleError
+from .waiting import Pending
+
+
+def run_in_background(host, waiter, argv, env):
+    """Start the command unless resuming, and return its CompletedProcess. Raises StillWaiting or ModuleError.
+
+    There is no timeout, because some phases, such as SQLite's integrity check, cannot report progress.
+    """
+    if "job" not in waiter.state:
+        waiter.state["job"] = _start(host, argv, env)
+    job = Path(waiter.state["job"])
+    if not job.exists():
+        raise ModuleError(
+            f"the result of {argv[0]} is lost, probably because the host rebooted; run the playbook again"
+        )
+
+    def text(name):
+        return (job / name).read_text(encoding="utf-8", errors="replace")
+
+    def poll():
+        with (job / "stdout").open() as stdout:
+            try:
+                fcntl.flock(stdout, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                lines = [line for line in text("stderr").splitlines() if not line.startswith("{")]
+                return Pending(lines[-1] if lines else f"{argv[0]} is running", {})
+        return None
+
+    waiter.wait("command", poll, math.inf)
+    try:
+        if not (job / "exit_code").exists():
+            raise ModuleError(f"{argv[0]} was killed; run the playbook again")
+        return subprocess.CompletedProcess(argv, int(text("exit_code")), text("stdout"), text("stderr"))
+    finally:
+        shutil.rmtree(job)
+
+
+def _start(host, argv, env):
+    """Start the command and return the directory that receives its output."""
+    job = Path(tempfile.mkdtemp(prefix="replicad-ansible-", dir=host.path("/run")))  # writable even if a disk is full
+    with (job / "stdout").open("w") as stdout, (job / "stderr").open("w") as stderr:
+        fcntl.flock(stdout, fcntl.LOCK_EX)  # the command inherits the lock and holds it until it exits
+        subprocess.run(
+            ["/bin/sh", "-c", '{ "$@"; echo $? >"$0"; } &', job / "exit_code", *argv],
+            env={**os.environ, "LC_ALL": "C.UTF-8", **env},
+            stdin=subprocess.DEVNULL,
+            stdout=stdout,
+            stderr=stderr,
+            start_new_session=True,
+            check=True,
+        )
+    return str(job)

@@ -1,0 +1,128 @@
+"""Tests for long waits, which are resumed as the action plugin resumes them."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from replicad.progress import Progress, progress_text
+from tests.unit.ansible.collection import plugin
+from tests.unit.ansible.test_ansible_modules import HEALTHY, ModuleError, Played, hosts, node, row
+
+waiting = plugin("module_utils.waiting")
+
+
+class Controller:
+    """Resumes a module until it ends. Each pause takes a simulated minute."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.lines: list[str] = []
+
+    def sleep(self, _seconds: float) -> None:
+        self.now += 60
+
+    def run(self, module: Callable[..., Any]) -> Any:
+        resume = None
+        while True:
+            try:
+                return module(resume=resume)
+            except hosts.StillWaiting as still:
+                self.lines.append(str(still))
+                resume = json.loads(json.dumps(still.state))
+
+
+@pytest.fixture
+def controller(monkeypatch: pytest.MonkeyPatch) -> Controller:
+    controller = Controller()
+    waiter = partial(waiting.Waiter, clock=lambda: controller.now, sleep=controller.sleep)
+    for name in ("modules.node", "modules.wait_erased"):
+        monkeypatch.setattr(plugin(name), "Waiter", waiter)
+    return controller
+
+
+def behind(size: int, lag: int) -> list[Any]:
+    return [row(1), row(2, in_sync=False, size=size, lag=lag), row(3)]
+
+
+@pytest.mark.parametrize(("state", "command"), [("restarted", "restart"), ("master", "switchover")])
+def test_long_catch_up_succeeds_and_acts_once(tmp_path: Path, controller: Controller, state: str, command: str) -> None:
+    host = Played(tmp_path, *(behind(size, 500 - size) for size in range(500)), HEALTHY)
+    assert controller.run(partial(node, host, "n2", state=state))["changed"]
+    assert host.changes == [command]
+    assert controller.now > 2 * 3600
+    assert controller.lines[0] == "waiting for catch-up: n2 is 498 records behind"
+
+
+@pytest.mark.parametrize(
+    "statuses",
+    [
+        pytest.param([behind(5, 5)] * 100, id="stalled"),
+        pytest.param([behind(5, 5), behind(1, 9)] * 50, id="starting over"),
+        pytest.param([behind(size, 5 + size) for size in range(100)], id="slower than the posts"),
+        pytest.param([behind(5, 5)] * 2 + [[row(2, in_sync=False)]] * 100, id="master lost"),
+    ],
+)
+def test_catch_up_without_progress_times_out(tmp_path: Path, controller: Controller, statuses: list[Any]) -> None:
+    with pytest.raises(ModuleError, match="not in sync"):
+        controller.run(partial(node, Played(tmp_path, *statuses, HEALTHY), "n2"))
+    assert 600 <= controller.now < 900
+
+
+def test_restart_waits_for_a_voter_that_is_catching_up(tmp_path: Path, controller: Controller) -> None:
+    statuses = ([*behind(size, 100 - size)[:2], row(3, can_restart=False)] for size in range(100))
+    host = Played(tmp_path, *statuses, HEALTHY)
+    controller.run(partial(node, host, "n3", state="restarted", majority="required"))
+    assert host.changes == ["restart"]
+    assert host.statuses == [HEALTHY]
+
+
+def test_erasure_times_out_only_after_it_stalls(tmp_path: Path, controller: Controller) -> None:
+    def erasing(done: int) -> list[Any]:
+        progress = Progress("erasure", done, 100, remaining_ms=3_900_000)._asdict()
+        return [row(1, lag=0, note="pending", erasures=1, erasures_finished=0, progress=[progress])]
+
+    archiver = {"name": "a", "released": 0, "erasures_finished": 0}
+    host = Played(tmp_path, *map(erasing, range(100)), [row(1, erasures_finished=1, consumers=[archiver])])
+    wait = partial(plugin("modules.wait_erased").wait_erased, host, addresses=["a:1"], token="t", orders=1, timeout=600)
+    controller.run(partial(wait, scope="nodes"))
+    assert controller.lines[0] == "n1 (pending; 1 of 100 records, about 1h 5m left)"
+    with pytest.raises(ModuleError, match="not finished on: the archive of consumer a"):
+        controller.run(partial(wait, scope="all"))
+
+
+def test_archiver_status_line_is_understood() -> None:
+    pending = plugin("modules.wait_erased").pending_on_archiver
+    assert pending(progress_text(Progress("erasing", 1200, 2000, "files")), 2).counters == {"erasing": 1200}
+    assert pending("position 9, lag 0, erasures finished: 1", 2).counters == {}
+    assert pending("position 9, lag 0, erasures finished: 2", 2) is None
+
+
+def test_background_command_outlives_the_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "run").mkdir()
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+    argv = ["sh", "-c", 'echo halfway >&2; cat "$GATE"; exit 3']
+    run = partial(
+        plugin("module_utils.background").run_in_background,
+        hosts.Host(root=tmp_path),
+        argv=argv,
+        env={"GATE": str(gate)},
+    )
+    monkeypatch.setattr(waiting, "SLICE_S", 0)
+    monkeypatch.setattr(waiting, "RESUMED_POLL_S", 0.01)
+    with pytest.raises(hosts.StillWaiting) as first:
+        run(waiting.Waiter())
+    with gate.open("w") as writer:
+        with pytest.raises(hosts.StillWaiting, match="halfway"):
+            run(waiting.Waiter(first.value.state))
+        writer.write("result")
+    result = run(waiting.Waiter(first.value.state, can_resume=False))
+    assert (result.returncode, result.stdout) == (3, "result")
+    assert not list((tmp_path / "run").iterdir())
