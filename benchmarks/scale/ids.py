@@ -21,10 +21,12 @@ from time import perf_counter
 from benchmarks.others.system import BenchmarkError
 from benchmarks.rig import MIB
 from benchmarks.scale import dataset
-from benchmarks.scale.operations import bulk_rate, client_of, evict
+from benchmarks.scale.operations import bulk_rate, client_of, evict, wait_until
 from benchmarks.search.usage import tree_usage
-from replicad.dev import DevCluster
+from benchmarks.workloads import one_at_a_time
+from replicad.dev import DevCluster, DevNode
 from replicad.dev.layout import FIRST_NODE
+from replicad.dev.status import status_of
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.record import Messages
 from replicad.log.seal import Part
@@ -36,6 +38,7 @@ from replicad.storage.sqlite.ids.schedule import SCHEDULE
 from replicad.storage.sqlite.rows import store_rows
 from replicad.storage.sqlite.state import write_base
 
+EARLY_POSTS = 2000  # more would time out without filters
 SAMPLE_POSTS = 50_000
 NODE_COMMAND = [sys.executable, "-m", "benchmarks.scale.node"]
 
@@ -103,6 +106,10 @@ def _read_bytes(pid: int) -> int:
     return int(counters["read_bytes"])
 
 
+def _is_building(cluster: DevCluster, node: DevNode) -> bool:
+    return any(progress.work == "id_filters" for progress in status_of(cluster.layout, node).progress)
+
+
 async def measure(cluster: DevCluster, *, posts: int) -> None:
     pid = cluster.pid(FIRST_NODE)
     assert pid is not None
@@ -110,6 +117,14 @@ async def measure(cluster: DevCluster, *, posts: int) -> None:
     async with client_of(cluster) as client:
         if (await client.status()).master != FIRST_NODE:
             await client.switchover(to=FIRST_NODE)
+        started_at = perf_counter()
+        single = await one_at_a_time(lambda: client.post(next(source), id=dataset.random_id()), seconds=2)
+        rate = await bulk_rate(client, islice(source, EARLY_POSTS))
+        print(f"while building filters: {single.per_s:.0f} single or {rate:.0f} bulk posts per second", flush=True)
+        await wait_until(lambda: not any(_is_building(cluster, node) for node in cluster.nodes))
+        print(f"all nodes have built their filters after {perf_counter() - started_at:.0f} s")
+        single = await one_at_a_time(lambda: client.post(next(source), id=dataset.random_id()), seconds=5)
+        print(f"{single.per_s:.0f} single posts per second")
         print("   POSTED  SECONDS  PER SECOND  KIB READ PER ID  MASTER'S MIB")
         started_at = perf_counter()
         for posted in range(SAMPLE_POSTS, posts + 1, SAMPLE_POSTS):
@@ -127,7 +142,7 @@ def main(argv: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks ids", description=__doc__.split("\n\n")[1])
     parser.add_argument("dir", type=Path, help="directory in which the synthesized log is kept for later runs")
     parser.add_argument("--records", type=int, default=400_000_000, help="log size (default: %(default)s)")
-    parser.add_argument("--posts", type=int, default=800_000, help="number of new IDs (default: %(default)s)")
+    parser.add_argument("--posts", type=int, default=400_000, help="number of new IDs (default: %(default)s)")
     parser.add_argument("--memory", type=int, default=1024, help="the master's limit in MiB (default: half of 2 GiB)")
     options = parser.parse_args(argv)
     directory = options.dir / f"ids-{options.records}"

@@ -31,7 +31,7 @@ from tests.support.tuned_node import set_tuning
 
 Results = AsyncIterator[tuple[str, float]]
 
-BULK_POSTS = {"small": 100_000, "mixed": 20_000}
+BULK_POSTS = {"small": 200_000, "mixed": 20_000}
 SINGLE_POSTS_S = 5.0
 RECEIPTS = 21
 ERASED_RECORDS = 100
@@ -89,7 +89,7 @@ class Operations:
         self._cache = cache
 
     async def posts(self) -> Results:
-        """Post with random IDs to a newly started master, which has yet to build its Bloom filters."""
+        """Post with random IDs, each of which the master has to look up."""
         await self._start()
         source = payloads(self._events)
         async with client_of(self._cluster) as client:
@@ -100,8 +100,7 @@ class Operations:
             yield "Single posts per second", single.per_s
             self._set_cache()
             with Meter(self._pid(self._master())) as meter:
-                for name in ("Bulk posts per second, first run", "Bulk posts per second, second run"):
-                    yield name, await bulk_rate(client, islice(source, BULK_POSTS[self._events]))
+                yield "Bulk posts per second", await bulk_rate(client, islice(source, BULK_POSTS[self._events]))
             yield "Master's peak memory, MiB", meter.peak_bytes / MIB
 
     async def receipts(self) -> Results:
@@ -237,6 +236,7 @@ class Operations:
         """Start the cluster, and wait until no background work would disturb the measurement."""
         self._cluster.start()
         await wait_until(lambda: all(map(self._is_indexed, self._cluster.nodes)))
+        await wait_until(lambda: not any(self._status(node).progress for node in self._cluster.nodes))
 
     def _set_cache(self) -> None:
         (evict if self._cache == "cold" else preload)(self._cluster.layout.directory)

@@ -19,6 +19,7 @@ from replicad.services.control import ControlService
 from replicad.services.disk import DiskService
 from replicad.services.erasure.service import ErasureService
 from replicad.services.health import HealthService
+from replicad.services.id_filters import IdFilterService
 from replicad.services.keys import KeyService
 from replicad.services.outcome import OutcomeService
 from replicad.services.post.service import PostService
@@ -71,6 +72,7 @@ class Services:
             reloader,
             self.keys,
             self.audit,
+            IdFilterService(node, store),
             DiskService(node, space_changed=space_changed),
             self.monitoring,
             CallerService(node, gate, forwarder),

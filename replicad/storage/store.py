@@ -25,6 +25,7 @@ from replicad.log.record import StoredRecord
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.log.tree import Hashes, Tree
+from replicad.progress import Progress
 
 T = TypeVar("T")
 
@@ -261,6 +262,22 @@ class Gap:
     last_epoch: int  # epoch of the preceding batch, or 0 if there is none
     after: Batch | None  # the intact batch that starts at ``end``
     root: bytes | None = None  # the signed root at size ``end``, if it is still readable
+
+
+class FilteringStore(Protocol):
+    """A store that speeds up ``find_ids`` with in-memory Bloom filters. Results never depend on the filters."""
+
+    memory_limit_bytes: int  # of the process; the filters use a fixed share of it
+
+    @property
+    def filter_capacity(self) -> int:
+        """The number of retained records up to which all filters fit in memory."""
+
+    def filter_progress(self) -> Progress | None:
+        """Return how many filters have been built, or None if no work remains. Does not access the disk."""
+
+    def build_filters(self) -> None:
+        """Build filters for a few milliseconds. Call this from one thread at a time. Raises StorageError."""
 
 
 class IdRepair(Protocol):

@@ -260,6 +260,8 @@ class TwoStores(RuleBasedStateMachine):
     def states_are_alike(self) -> None:
         if not hasattr(self, "sqlite"):
             return
+        self.sqlite.memory_limit_bytes = 1 << 30
+        self.sqlite.build_filters()  # one step, so that lookups see both complete and missing filters
         sqlite, memory = self.sqlite.load(), self.memory.load()
         for name in ("size", "last_epoch", "promised_epoch", "promised_to", "greatest_id", "commit_size", "membership"):
             assert getattr(sqlite, name) == getattr(memory, name), name

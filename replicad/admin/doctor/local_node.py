@@ -23,6 +23,7 @@ from replicad.core.monitor import skew_text
 from replicad.security.keyring import keys_of
 
 SEE_DOCS = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"
+CAPACITY_WARNING = 0.9  # the fraction of the ID filters' capacity at which to warn
 
 #: Problems that prevent a node from working. All others are warnings.
 _FAILURES = (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALLABLE, Reason.DAMAGED)
@@ -36,6 +37,7 @@ def check_local_node(site: Site, results: ProbeResults) -> Iterator[Finding]:
     if status := results.local_status:
         yield from _reported_state(site, status, _local_row(results, status))
         yield from _unapplied_changes(site, results.config, status)
+        yield from _memory(status)
         return
     if results.is_stopped:
         remedy = f"start it: {site.start_command(name)}; if it does not start, {site.read_log}"
@@ -76,6 +78,18 @@ def _reported_state(site: Site, status: Status, row: Row) -> list[Finding]:
     if status.state == "following":
         return [ok("node", f"{runs_as}, following {status.master}")]
     return [ok("node", runs_as)]
+
+
+def _memory(status: Status) -> Iterator[Finding]:
+    """Warn before the log outgrows the memory for the ID index's Bloom filters."""
+    retained = status.size - status.begin
+    if status.id_filter_capacity and retained > CAPACITY_WARNING * status.id_filter_capacity:
+        yield warning(
+            "node",
+            f"{status.node} retains {retained:,} records; with its memory limit, deduplication slows down above "
+            f"{status.id_filter_capacity:,}",
+            "add memory or raise the unit's MemoryMax and restart the node, or shorten retention.keep",
+        )
 
 
 def _unapplied_changes(site: Site, config: Config, status: Status) -> Iterator[Finding]:

@@ -26,6 +26,7 @@ from replicad.log.erasure import NO_ORDERS, apply_orders, erased_leaves
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.tree import Tree
+from replicad.progress import Progress
 from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
 from replicad.storage.reserve import Reserve
@@ -36,7 +37,7 @@ from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.sqlite.ids.duplicates import DuplicateCheck, check_steps
-from replicad.storage.sqlite.ids.filters import FilterStep, supported_records
+from replicad.storage.sqlite.ids.filters import FilterStep, capacity, selected_generations
 from replicad.storage.sqlite.ids.lookup import IndexCheck, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.repair import BucketRepair
 from replicad.storage.sqlite.ids.waiting import WaitingEntries, forget_journal
@@ -101,6 +102,7 @@ class SqliteStore(LogReader):
         """
         super().__init__(database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
+        self.memory_limit_bytes = 0
         self.committed_orders = NO_ORDERS
         self.applied_orders = NO_ORDERS
         with creating_files(data_dir):
@@ -449,19 +451,29 @@ class SqliteStore(LogReader):
                 duplicates = tuple(check.duplicates(connection, unique_from=reserved.complete_from(connection)))
             yield DuplicateStep(check.read_bytes, duplicates)
 
-    def filtered_records(self, *, memory_limit_bytes: int) -> int:
-        return supported_records(memory_limit_bytes)
+    @property
+    def filter_capacity(self) -> int:
+        return capacity(self.memory_limit_bytes)
 
-    def build_filters(self, *, memory_limit_bytes: int) -> bool:
+    def filter_progress(self) -> Progress | None:
+        waiting = self._waiting
+        if waiting is None:
+            return None
+        selected = selected_generations(
+            begin=self._begin, size=waiting.size, memory_limit_bytes=self.memory_limit_bytes
+        )
+        done = sum(filters.unbuilt.start for filters in map(waiting.filters.get, selected) if filters)
+        total = len(selected) * waiting.buckets.schedule.buckets
+        return Progress("id_filters", done, total, "buckets") if done < total else None
+
+    def build_filters(self) -> None:
         def start(waiting: WaitingEntries) -> FilterStep:
             return FilterStep(
-                waiting.filters, waiting.buckets, size=waiting.size, memory_limit_bytes=memory_limit_bytes
+                waiting.filters, waiting.buckets, size=waiting.size, memory_limit_bytes=self.memory_limit_bytes
             )
 
-        if self._waiting is None:
-            return False
-        with self._looking_up(start) as (_, step):
-            return step.has_built
+        with self._looking_up(start):
+            pass  # fetching the rows builds their filters
 
     def discard_filters(self) -> None:
         """Discard the ID index's Bloom filters after their rows have been rewritten."""

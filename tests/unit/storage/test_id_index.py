@@ -71,8 +71,9 @@ class Log:
         return fault.reason if fault else ""
 
     def build_filters(self) -> None:
-        while self.store.build_filters(memory_limit_bytes=self.memory_limit_bytes):
-            pass
+        self.store.memory_limit_bytes = self.memory_limit_bytes
+        while self.store.filter_progress():
+            self.store.build_filters()
 
     def finds_all(self) -> bool:
         self.build_filters()

@@ -39,14 +39,19 @@ _FILTER_BYTES = _BLOCKS * _BLOCK_BYTES + _CHECKSUM_BYTES
 _CRC_RESIDUE = 0x2144DF1C  # the CRC-32 of any data that ends with its own little-endian CRC-32
 
 
-def supported_generations(memory_limit_bytes: int) -> int:
-    """Return the number of generations whose filters fit on a node with this memory limit."""
+def _max_generations(memory_limit_bytes: int) -> int:
     return int(MEMORY_SHARE * memory_limit_bytes) // (schedule.SCHEDULE.buckets * _FILTER_BYTES)
 
 
-def supported_records(memory_limit_bytes: int) -> int:
+def capacity(memory_limit_bytes: int) -> int:
     """Return the number of retained records up to which all filters fit on a node with this memory limit."""
-    return supported_generations(memory_limit_bytes) * schedule.SCHEDULE.generation_records
+    return _max_generations(memory_limit_bytes) * schedule.SCHEDULE.generation_records
+
+
+def selected_generations(*, begin: int, size: int, memory_limit_bytes: int) -> range:
+    """Return the newest completed generations whose filters fit, newest first."""
+    completed = schedule.SCHEDULE.generations(begin=begin, size=size)[:-1]
+    return completed[::-1][: _max_generations(memory_limit_bytes)]
 
 
 @cache
@@ -102,13 +107,11 @@ class FilterStep:
         self._filters = filters
         self._buckets = buckets
         self._size = size
-        self._max_generations = supported_generations(memory_limit_bytes)
-        self.has_built = False
+        self._memory_limit_bytes = memory_limit_bytes
 
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
         """Extend the filters of the newest completed generations that fit, and free all others."""
-        completed = self._buckets.schedule.generations(begin=begin, size=self._size)[:-1]
-        selected = completed[::-1][: self._max_generations]
+        selected = selected_generations(begin=begin, size=self._size, memory_limit_bytes=self._memory_limit_bytes)
         for generation in self._filters.keys() - selected:
             del self._filters[generation]
         for generation in selected:
@@ -116,7 +119,6 @@ class FilterStep:
                 self._filters[generation] = GenerationFilters(generation)
             if self._filters[generation].unbuilt:
                 self._extend(connection, generation, begin=begin)
-                self.has_built = True
                 return
 
     def _extend(self, connection: sqlite3.Connection, generation: int, *, begin: int) -> None:
