@@ -1,8 +1,12 @@
 """Bloom filters that let ID lookups skip most rows of completed generations. See the package docstring for terms.
 
 Without them, every new ID would cost one random read per generation. Each row has its own filter, which at 8 bits per
-ID rules out about 97% of the reads. All bits for a tag lie in one 256-bit block, so that adding or testing the tag is a
-single integer operation (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007).
+ID rules out about 97% of the reads.
+
+A filter is a partitioned Bloom filter with eight hash functions, each of which maps a tag to one byte. Bit ``i`` of the
+filter's byte ``v`` is set if *no* tag has the value ``v`` under hash ``i``, so zeroed memory rules nothing out. This
+layout lets byte string and integer operations process a whole row at once, since a Python loop over 400 million entries
+would take many minutes.
 
 A filter must never rule out a row that contains the tag:
 
@@ -15,28 +19,28 @@ A filter must never rule out a row that contains the tag:
 
 from __future__ import annotations
 
-import random
 import sqlite3
 import zlib
 from collections.abc import Iterable
-from functools import cache
 
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.sqlite.ids.buckets import Buckets
-from replicad.storage.sqlite.ids.entries import id_tags
+from replicad.storage.sqlite.ids.entries import ENTRY_BYTES, OF_ID, TAG_BYTES
 
 #: The filters may use this fraction of the node's memory limit. Generations that do not fit are read from disk.
 MEMORY_SHARE = 0.45
 
-_STEP_ROWS = 128  # about 10 ms
-_BLOCKS = 8
-_BLOCK_BYTES = 32
-_BLOCK_BITS = 8 * _BLOCK_BYTES
-_FULL_BLOCK = (1 << _BLOCK_BITS) - 1
-_BITS_PER_TAG = 5
+_STEP_ROWS = 256  # about 10 ms
+_BITMAP_BYTES = 256
+_ALL_BITS = (1 << 8 * _BITMAP_BYTES) - 1
 _CHECKSUM_BYTES = 4
-_FILTER_BYTES = _BLOCKS * _BLOCK_BYTES + _CHECKSUM_BYTES
+_FILTER_BYTES = _BITMAP_BYTES + _CHECKSUM_BYTES
 _CRC_RESIDUE = 0x2144DF1C  # the CRC-32 of any data that ends with its own little-endian CRC-32
+
+# Tables for bytes.translate().
+_ID_MASK = bytes(0xFF if value & 1 == OF_ID else 0 for value in range(256))  # by the last byte of an entry
+_PERMUTATION = bytes(pow(3, value, 257) - 1 for value in range(256))  # 3 is a primitive root of 257
+_FLIP_BIT = [bytes(value ^ 1 << bit for value in range(256)) for bit in range(8)]
 
 
 def _max_generations(memory_limit_bytes: int) -> int:
@@ -54,20 +58,32 @@ def selected_generations(*, begin: int, size: int, memory_limit_bytes: int) -> r
     return completed[::-1][: _max_generations(memory_limit_bytes)]
 
 
-@cache
-def _masks() -> list[int]:
-    """Return the bits that represent a tag within its block, indexed by the tag's last two bytes."""
-    rng = random.Random(0)  # noqa: S311 - tags are already keyed hashes
-    return [sum({1 << bit for bit in rng.randbytes(_BITS_PER_TAG)}) for _ in range(1 << 16)]
+def _hash_columns(entries: bytes) -> list[bytes]:
+    """Return a string for each hash function, with one byte per entry. Source keys all count as the tag zero.
+
+    Tags are already random, so combining their three bytes is enough.
+    """
+    count = len(entries) // ENTRY_BYTES
+    id_mask = int.from_bytes(entries[ENTRY_BYTES - 1 :: ENTRY_BYTES].translate(_ID_MASK))
+    a, b, c = (int.from_bytes(entries[at::ENTRY_BYTES]) & id_mask for at in range(TAG_BYTES))
+    permuted = int.from_bytes((b ^ c).to_bytes(count).translate(_PERMUTATION))
+    return [column.to_bytes(count) for column in (a, b, c, a ^ b, a ^ c, b ^ c, a ^ b ^ c, a ^ permuted)]
+
+
+def masks_of(tags: Iterable[bytes]) -> list[int]:
+    """Return the eight filter bits of each record ID's tag, as a little-endian integer."""
+    position = OF_ID.to_bytes(ENTRY_BYTES - TAG_BYTES)
+    columns = _hash_columns(b"".join(tag + position for tag in tags))
+    return [sum(1 << 8 * value + bit for bit, value in enumerate(values)) for values in zip(*columns, strict=True)]
 
 
 def _filter_of(row: int, entries: bytes) -> bytes:
-    masks = _masks()
-    blocks = [0] * _BLOCKS
-    for first, second, third in id_tags(entries):
-        blocks[first % _BLOCKS] |= masks[second << 8 | third]
-    # The bits are inverted so that zeroed memory rules nothing out, regardless of the checksum.
-    unused_bits = b"".join((block ^ _FULL_BLOCK).to_bytes(_BLOCK_BYTES) for block in blocks)
+    bitmap = _ALL_BITS
+    for column, flip_bit in zip(_hash_columns(entries), _FLIP_BIT, strict=True):
+        # maketrans() returns the bytes 0 to 255, with this hash's bit flipped in those that occur in the column. The
+        # number of hashes is even, so the XOR cancels everything but the flipped bits.
+        bitmap ^= int.from_bytes(bytes.maketrans(column, column.translate(flip_bit)))
+    unused_bits = bitmap.to_bytes(_BITMAP_BYTES)
     return unused_bits + zlib.crc32(unused_bits, row).to_bytes(_CHECKSUM_BYTES, "little")
 
 
@@ -80,14 +96,12 @@ class GenerationFilters:
         self._memory = bytearray(buckets * _FILTER_BYTES)
         self.unbuilt = range(buckets)
 
-    def candidates(self, buckets: Iterable[int], tags: Iterable[bytes]) -> set[int]:
-        """Return the buckets whose row may contain an ID with the corresponding tag."""
-        masks = _masks()
+    def candidates(self, buckets: Iterable[int], masks: Iterable[int]) -> set[int]:
+        """Return the buckets whose row may contain the ID with the corresponding mask (see :func:`masks_of`)."""
         candidates = set()
-        for bucket, (first, second, third) in zip(buckets, tags, strict=True):
+        for bucket, mask in zip(buckets, masks, strict=True):
             data = self._memory[bucket * _FILTER_BYTES : (bucket + 1) * _FILTER_BYTES]
-            start = first % _BLOCKS * _BLOCK_BYTES
-            is_absent = int.from_bytes(data[start : start + _BLOCK_BYTES]) & masks[second << 8 | third]
+            is_absent = int.from_bytes(data, "little") & mask
             if not is_absent or zlib.crc32(data, self._first_row + bucket) != _CRC_RESIDUE:
                 candidates.add(bucket)
         return candidates
