@@ -16,7 +16,7 @@ from pathlib import Path
 from time import perf_counter
 
 from benchmarks import workloads
-from benchmarks.indexing import disk_usage
+from benchmarks.indexing import UNINDEXED, disk_usage
 from benchmarks.others.system import BenchmarkError
 from benchmarks.rig import MIB
 from benchmarks.scale.dataset import DAYS, open_store, payloads, random_id
@@ -190,6 +190,8 @@ class Operations:
 
     async def retention(self) -> Results:
         """Shorten the retention period so that the oldest tenth of the log expires."""
+        await self._start()  # indexes the records that earlier operations have posted
+        self._cluster.stop()
         nodes = self._cluster.nodes
         for node in nodes:
             edit_config(node, retention={"keep": f"{DAYS * 9 // 10}d"})
@@ -246,7 +248,7 @@ class Operations:
 
     def _is_indexed(self, node: DevNode) -> bool:
         status = self._status(node)
-        return (status.indexed or 0) >= status.commit_size
+        return (status.indexed or 0) >= status.commit_size - UNINDEXED
 
     def _master(self) -> DevNode:
         return next(node for node in self._cluster.nodes if self._status(node).state == "open")
@@ -278,9 +280,9 @@ OPERATIONS: dict[str, Callable[[Operations], Results]] = {
     "scrub": Operations.scrub,
     "receipts": Operations.receipts,
     "crash": Operations.crash,
-    "posts": Operations.posts,
     "backup": Operations.backup,
     "replace": Operations.replace,
+    "posts": Operations.posts,
     "retention": Operations.retention,
     "erasure": Operations.erasure,
 }

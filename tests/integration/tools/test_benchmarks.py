@@ -12,6 +12,7 @@ import pytest
 from benchmarks import SUBCOMMANDS, compare, wrk
 from benchmarks.others.postgresql import PostgreSql
 from replicad.dev import DevCluster, load
+from tests.support.clocks import LIBRARY
 from tests.support.commandline import CommandLine, read_lines
 from tests.support.waiting import PATIENCE_S
 
@@ -46,6 +47,17 @@ def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
     assert [line["messages"] for line in lines][2:5:2] == [2000, 2000]
     assert lines[3]["messages"] >= 2000
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
+def test_scale_benchmark_keeps_only_the_prepared_log(tmp_path: Path) -> None:
+    options = ("--records", "12000", "--cache", "cold", "--only", "scrub", "backup", "replace", "retention")
+    ran = CommandLine({}, module="benchmarks").run("scale", str(tmp_path), *options)
+    assert ran.code == 0, ran.err
+    for measurement in ("Scrubbed records per second", "Restore, s", "Replace a node, s", "of the log, s"):
+        assert re.search(rf"{measurement} +\d", ran.out)
+    assert [path.name for path in tmp_path.iterdir()] == ["small-12000"]
 
 
 @pytest.mark.slow
