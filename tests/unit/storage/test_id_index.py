@@ -414,13 +414,13 @@ def test_full_filter_rules_out_most_tags_but_no_stored_one_after_any_bit_flip() 
     rng = random.Random(1)
     tags = [rng.randbytes(3) for _ in range(256)]
     generation = filters.GenerationFilters(0)
-    masks = filters.masks_of(tags)
+    probes = filters.probes_of(tags)
     keys = b"".join(rng.randbytes(3) + entries.OF_KEY.to_bytes(4) for _ in tags)  # these must not fill the filter
     generation.add(0, b"".join(tag + entries.OF_ID.to_bytes(4) for tag in tags) + keys)
-    assert all(generation.candidates([0], [mask]) for mask in masks)
-    others = filters.masks_of(rng.randbytes(3) for _ in range(10_000))
-    assert sum(len(generation.candidates([0], [mask])) for mask in others) < 400
+    assert all(generation.candidates([0], [probe]) for probe in probes)
+    others = filters.probes_of(rng.randbytes(3) for _ in range(10_000))
+    assert sum(len(generation.candidates([0], [probe])) for probe in others) < 400
     for at in range(260):
         generation._memory[at] ^= 1 << at % 8
-        assert all(generation.candidates([0], [mask]) for mask in masks)
+        assert all(generation.candidates([0], [probe]) for probe in probes)
         generation._memory[at] ^= 1 << at % 8

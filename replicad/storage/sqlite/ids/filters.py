@@ -70,11 +70,10 @@ def _hash_columns(entries: bytes) -> list[bytes]:
     return [column.to_bytes(count) for column in (a, b, c, a ^ b, a ^ c, b ^ c, a ^ b ^ c, a ^ permuted)]
 
 
-def masks_of(tags: Iterable[bytes]) -> list[int]:
-    """Return the eight filter bits of each record ID's tag, as a little-endian integer."""
+def probes_of(tags: Iterable[bytes]) -> list[tuple[int, ...]]:
+    """Return the eight hash values of each record ID's tag."""
     position = OF_ID.to_bytes(ENTRY_BYTES - TAG_BYTES)
-    columns = _hash_columns(b"".join(tag + position for tag in tags))
-    return [sum(1 << 8 * value + bit for bit, value in enumerate(values)) for values in zip(*columns, strict=True)]
+    return list(zip(*_hash_columns(b"".join(tag + position for tag in tags)), strict=True))
 
 
 def _filter_of(row: int, entries: bytes) -> bytes:
@@ -96,12 +95,23 @@ class GenerationFilters:
         self._memory = bytearray(buckets * _FILTER_BYTES)
         self.unbuilt = range(buckets)
 
-    def candidates(self, buckets: Iterable[int], masks: Iterable[int]) -> set[int]:
-        """Return the buckets whose row may contain the ID with the corresponding mask (see :func:`masks_of`)."""
+    def candidates(self, buckets: Iterable[int], probes: Iterable[tuple[int, ...]]) -> set[int]:
+        """Return the buckets whose row may contain the ID with the corresponding probe (see :func:`probes_of`)."""
         candidates = set()
-        for bucket, mask in zip(buckets, masks, strict=True):
-            data = self._memory[bucket * _FILTER_BYTES : (bucket + 1) * _FILTER_BYTES]
-            is_absent = int.from_bytes(data, "little") & mask
+        for bucket, probe in zip(buckets, probes, strict=True):
+            start = bucket * _FILTER_BYTES
+            data = self._memory[start : start + _FILTER_BYTES]
+            # Unrolled, because this runs once per posted ID and generation.
+            is_absent = (
+                data[probe[0]] & 0x01
+                or data[probe[1]] & 0x02
+                or data[probe[2]] & 0x04
+                or data[probe[3]] & 0x08
+                or data[probe[4]] & 0x10
+                or data[probe[5]] & 0x20
+                or data[probe[6]] & 0x40
+                or data[probe[7]] & 0x80
+            )
             if not is_absent or zlib.crc32(data, self._first_row + bucket) != _CRC_RESIDUE:
                 candidates.add(bucket)
         return candidates

@@ -23,7 +23,7 @@ from replicad.storage.sqlite.ids.entries import (
     locators_of,
     offset_at,
 )
-from replicad.storage.sqlite.ids.filters import masks_of
+from replicad.storage.sqlite.ids.filters import probes_of
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.store import MAX_KEY_OFFSETS, Corruption, parsing_block
 
@@ -120,10 +120,10 @@ class FilteredLookup(Lookup):
     def _rows_to_read(self) -> dict[int, int]:
         schedule = self._buckets.schedule
         flushes: dict[int, int] = {}
-        masks = masks_of(self._tags) if self._filters else []
+        probes = probes_of(self._tags) if self._filters else []
         for generation in schedule.generations(begin=self._begin, size=self._size):
             if filters := self._filters.get(generation):
-                buckets = filters.candidates(self._bucket_numbers, masks)
+                buckets = filters.candidates(self._bucket_numbers, probes)
             else:
                 buckets = set(self._bucket_numbers)
             flushes |= schedule.rows_in(generation, buckets, begin=self._begin, size=self._size)
