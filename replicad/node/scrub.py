@@ -16,9 +16,11 @@ import time
 from collections.abc import Coroutine
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 from replicad.config.live import LiveConfig
 from replicad.errors import CorruptionError, IdIndexCorruptionError, OffsetExpired
+from replicad.files import read_with_stat, replace_atomically
 from replicad.log.base import tree_of
 from replicad.log.tree import Tree
 from replicad.node.corruption import KnownCorruption
@@ -33,6 +35,33 @@ FIRST_DELAY_S = 60.0  # delay between startup and the first scrub
 STEP_BYTES = 64 << 10  # bytes verified per step; occupies a reader thread for a few milliseconds
 RETRY_S = 5.0  # delay before retrying a failed repair
 SCRUB_TO_REPAIR_RATIO = 9  # after failed repairs, scrub for nine times as long as they took before retrying
+POSITION_NAME = "scrub-position"
+SAVE_S = 600.0  # interval at which a running scrub saves its position
+
+
+class ScrubPosition:
+    """The offset of an unfinished scrub. Methods block, and ignore errors because the scrub can always start over.
+
+    Scrubbing a large log takes days. If every restart began a new scrub, the newest records might never be checked.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        self._file = data_dir / POSITION_NAME
+
+    def saved_offset(self) -> int:
+        try:
+            _status, content = read_with_stat(self._file, at_most=32)
+            return int(content)
+        except (OSError, ValueError):
+            return 0
+
+    def save(self, offset: int) -> None:
+        with suppress(OSError):
+            replace_atomically(self._file, b"%d\n" % offset, mode=0o600, follow_link=False)
+
+    def clear(self) -> None:
+        with suppress(OSError):
+            self._file.unlink()
 
 
 class Scrubber:
@@ -63,6 +92,7 @@ class Scrubber:
         self._retry_s = retry_s
         self._read = runtime.disk.read
         self._repairer = Repairer(live, runtime, store, corruption, fetch=fetch, log=log)
+        self._position = ScrubPosition(Path(live.config.data_dir))
         self._retry_at = 0.0  # when to retry failed repairs
         live.on_replaced(corruption.noticed.set)  # the next scrub may be due now
         self.scrubbed_ms = 0  # when the last full scrub finished; 0 if none has since startup
@@ -83,8 +113,11 @@ class Scrubber:
             await self._repair_all()
             is_due = self._corruption.scrubs_needed > 0 or loop.time() >= due_at()
             if self._live.config.limits.scrub_rate and is_due:
+                if self._corruption.scrubs_needed:  # the corruption may lie before the saved position
+                    await self._read(self._position.clear)
                 self._corruption.scrubs_needed = max(0, self._corruption.scrubs_needed - 1)
                 await self._run_and_record_corruption(self._scrub())
+                await self._read(self._position.clear)
                 self.progress = None
                 idle_since = loop.time()
                 first_due = math.inf  # from now on only the interval counts
@@ -138,13 +171,21 @@ class Scrubber:
         tree = await self._read(lambda: tree_of(self._store.base()))
         first = tree.size
         until = await self._runtime.visible_size("committed")
+        resumed_tree = await self._read(partial(self._tree_to_resume, range(first + 1, until)))
+        if resumed_tree is not None:
+            tree = resumed_tree
         started_at = time.monotonic()
+        saved_at = started_at
         corrupt_before = set(self._corruption.offsets)
         faults = 0
         last_fault: Corruption | None = None
         while tree.size < until:
             self.progress = Progress("scrub", tree.size - first, until - first)
             await self._repair_if_due()
+            # Never save a position beyond unrepaired corruption, which the node has to find again after a restart.
+            if time.monotonic() >= saved_at + SAVE_S and not self._corruption.offsets:
+                await self._read(partial(self._position.save, tree.size))
+                saved_at = time.monotonic()
             step = await self._scrub_step(tree, until)
             tree = step.tree
             if (fault := step.fault) is not None:
@@ -165,7 +206,7 @@ class Scrubber:
             await self._report_duplicates()
         self.scrubbed_ms = time.time_ns() // 1_000_000
         # A clean scrub clears earlier reports. Corruption reported during the scrub may lie in a part already checked.
-        if not faults and corrupt_before.issuperset(self._corruption.offsets):
+        if resumed_tree is None and not faults and corrupt_before.issuperset(self._corruption.offsets):
             self._corruption.clear()
         self._log.info(
             "scrubbed",
@@ -173,6 +214,14 @@ class Scrubber:
             faults=faults,
             took_s=round(time.monotonic() - started_at, 1),
         )
+
+    def _tree_to_resume(self, offsets: range) -> Tree | None:
+        """Return the Merkle tree at the saved position, or None unless that position is usable. This blocks."""
+        offset = self._position.saved_offset()
+        with suppress(CorruptionError):
+            if offset in offsets and (batch := self._store.find_batch(offset)):
+                return self._store.tree_at(batch.first_offset)
+        return None
 
     async def _rest_after(self, read_bytes: int) -> bool:
         """Sleep as long as the scrub rate requires. Return False if a reload has turned the scrub off."""

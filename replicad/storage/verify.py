@@ -197,7 +197,7 @@ class _Verification:
         stored.check_surplus_batches(self._batches)
         self._check_state()
         stored.check_surplus_blocks(self.size)
-        stored.check_buckets()
+        stored.check_buckets(progress)
         progress(Progress("checking the file structure"))
         stored.check_structure()
 

@@ -8,6 +8,7 @@ ignored because they may not have been swept yet.
 from __future__ import annotations
 
 import sqlite3
+from array import array
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
@@ -19,6 +20,7 @@ from replicad.log.batch import Append, Batch, Tile
 from replicad.log.block import BLOCK_RECORDS, next_border
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Hashes
+from replicad.progress import Progress, ReportProgress
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.blocks import blocks_from
@@ -84,7 +86,7 @@ class Inspection:
         self._ids_from = 0  # all IDs from this offset onward must be indexed
         self._last_tiles: dict[int, Tile] = {}  # latest tile at each level, computed from the verified batches
         self._leaf_tiles = 0  # number of stored level 0 tiles accounted for so far
-        self._reserved_offsets: list[int] = []  # offsets that the `ids` table must contain
+        self._reserved_offsets = array("q")  # offsets that the `ids` table must contain
         self._older_reserved: set[tuple[str, int]] = set()  # additional rows that it may contain
         self._unchecked: list[Append] = []  # verified batches whose IDs have not been looked up yet
         self._unchecked_bytes = 0
@@ -127,7 +129,7 @@ class Inspection:
             else:
                 self._last_tiles[tile.level] = tile
         if append.batch.first_offset >= self._ids_from:
-            self._reserved_offsets += reserved.reserved_in([append]).values()
+            self._reserved_offsets.extend(reserved.reserved_in([append]).values())
         else:
             self._older_reserved.update(reserved.reserved_in([append]).items())
         # The master skips the duplicate lookup for any ID above greatest_id.
@@ -164,7 +166,7 @@ class Inspection:
         if first := min(check.missing(), key=lambda fault: fault.offset, default=None):
             raise InvalidLogError(first.offset, first.reason)
 
-    def check_buckets(self) -> None:
+    def check_buckets(self, progress: ReportProgress) -> None:
         """Finish checking the ID index after the last batch."""
         if isinstance(self._waiting, CorruptionError):
             raise InvalidLogError(self._waiting.offset, str(self._waiting))
@@ -174,6 +176,7 @@ class Inspection:
         size = self.state.size
         # Reordered entries do not hide any IDs yet, but would cause a later flush to prune the wrong ones.
         for numbers in bucket_ranges(buckets):
+            progress(Progress("checking the indexes", numbers.stop, schedule.buckets, unit=""))
             flushes = schedule.required_rows(numbers, begin=self.begin, size=size)
             for row, entries in buckets.fetch(self._connection, flushes).items():
                 offsets = range(schedule.first_flush(row) - schedule.round_records, flushes[row])
@@ -182,11 +185,12 @@ class Inspection:
         for bucket, waiting in enumerate(self._waiting.by_bucket):
             if waiting and not are_in_order(bytes(waiting), range(schedule.last_flush(bucket, size), size)):
                 raise InvalidLogError(None, "the ID index journal does not match the log")
-        if first := min(self._duplicates(self._waiting), key=lambda fault: fault.offset, default=None):
+        if first := min(self._duplicates(self._waiting, progress), key=lambda fault: fault.offset, default=None):
             raise InvalidLogError(first.offset, first.reason)
 
-    def _duplicates(self, waiting: WaitingEntries) -> Iterator[Corruption]:
+    def _duplicates(self, waiting: WaitingEntries, progress: ReportProgress) -> Iterator[Corruption]:
         for numbers in check_steps(self.state.size - self.begin):
+            progress(Progress("checking for duplicate IDs", numbers.stop, waiting.buckets.schedule.buckets, unit=""))
             check = DuplicateCheck(waiting, numbers)
             check.fetch(self._connection, begin=self.begin)
             yield from check.duplicates(self._connection, unique_from=self._ids_from)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
-from typing import cast
+from typing import Any, cast
+
+import pytest
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
@@ -14,10 +18,11 @@ from replicad.log.tree import Tree
 from replicad.node.corruption import KnownCorruption
 from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
-from replicad.node.scrub import Scrubber
+from replicad.node.scrub import POSITION_NAME, STEP_BYTES, Scrubber
 from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Gap, ScrubStep
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.waiting import eventually
 
 STRUCTURE, GONE = 10, 99  # offsets: in a page that is malformed, and of what was taken off the log
@@ -61,14 +66,15 @@ def scrubbing_of(
     damage: KnownCorruption,
     *,
     records: int,
-    store: Store | None = None,
+    store: Store | SqliteStore | None = None,
+    data_dir: Path = Path("/nonexistent"),
     interval_s: float = 0.2,
 ) -> Scrubber:
     async def size(_: str) -> int:
         return records
 
     limits, timeouts = SimpleNamespace(scrub_rate=1 << 20), SimpleNamespace(scrub_interval_s=interval_s)
-    config = SimpleNamespace(limits=limits, timeouts=timeouts, nodes=(), former_nodes=())
+    config = SimpleNamespace(limits=limits, timeouts=timeouts, nodes=(), former_nodes=(), data_dir=data_dir)
     return Scrubber(
         LiveConfig(cast(Config, config)),
         cast(Runtime, SimpleNamespace(disk=Disk(), visible_size=size)),
@@ -138,3 +144,36 @@ async def test_corrupt_structure_does_not_block_other_scrub_work() -> None:
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
+
+
+@pytest.mark.parametrize(("edit", "resumed_at"), [(None, 4), ("5", 4), ("99", 0), ("-1", 0), ("junk", 0)])
+async def test_interrupted_scrub_resumes_and_the_next_one_starts_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, edit: str | None, resumed_at: int
+) -> None:
+    monkeypatch.setattr("replicad.node.scrub.SAVE_S", 0)
+    data_dir = tmp_path / "data"
+    maker = LogMaker()
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
+        store.append([maker.append(2, payload_bytes=STEP_BYTES // 2) for _ in range(4)], commit_size=8)
+
+        async def offsets_until_crash(steps: int) -> list[int]:
+            offsets = []
+
+            def scrub_step(tree: Tree, **options: Any) -> ScrubStep:
+                offsets.append(tree.size)
+                if len(offsets) == steps:
+                    raise InterruptedError
+                return SqliteStore.scrub_step(store, tree, **options)
+
+            monkeypatch.setattr(store, "scrub_step", scrub_step)
+            corruption = KnownCorruption(log=get_logger("test"), changed=lambda: None)
+            with pytest.raises(InterruptedError):
+                await scrubbing_of(corruption, records=8, store=store, data_dir=data_dir).run()
+            assert not corruption.offsets
+            return offsets
+
+        assert await offsets_until_crash(3) == [0, 2, 4]
+        if edit is not None:
+            (data_dir / POSITION_NAME).write_text(edit)
+        expected = [*range(resumed_at, 8, 2), 0]
+        assert await offsets_until_crash(len(expected)) == expected

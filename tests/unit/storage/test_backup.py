@@ -484,6 +484,7 @@ def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None
         Progress("backing up", size, size),
         Progress("copying", mib, mib, "MiB"),
         Progress("verifying", size, size),
-        Progress("checking the indexes"),
+        Progress("checking the indexes", 65_536, 65_536, ""),
+        Progress("checking for duplicate IDs", 65_536, 65_536, ""),
         Progress("checking the file structure"),
     ]
