@@ -23,14 +23,14 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[Trust
     """
     missing = {key.key_id: key for key in keys}
     with signed_by(database.existing_database(data_dir), node) as signed:
-        ends = dict.fromkeys(missing, signed.begin)
+        ends = {}
         while missing and (batch := next(signed.newest_first, None)):
             statement = signed_bytes(batch, cluster=cluster)
             for key in list(missing.values()):
                 if key.verifier.verify(batch.signature, statement):
                     ends[key.key_id] = batch.end
                     del missing[key.key_id]
-    return ends
+        return {key.key_id: ends.get(key.key_id, signed.begin()) for key in keys}
 
 
 def epoch_boundary_batches(data_dir: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:

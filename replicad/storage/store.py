@@ -349,11 +349,11 @@ class RepairableStore(Store, Protocol):
 
 
 class ErasableStore(RepairableStore, Protocol):
-    """A store that enforces erasure orders. To erase records, pass their batch to :meth:`replace`.
+    """A store that enforces erasure orders.
 
     Attributes:
         accepted_orders: Reads treat an erased record as corrupt unless these orders cover it. None skips the check.
-        committed_orders: :meth:`replace` erases the records that these orders cover.
+        committed_orders: :meth:`erase` and :meth:`replace` erase the records that these orders cover.
         applied_orders: The scrub reports content that these orders cover.
     """
 
@@ -363,6 +363,9 @@ class ErasableStore(RepairableStore, Protocol):
 
     def verified_append(self, offset: int) -> Append:
         """Return the batch containing ``offset``, checked against its root. Raises CorruptionError, OffsetExpired."""
+
+    def erase(self, append: Append) -> None:
+        """Rewrite a committed batch from :meth:`verified_append` without the covered content. Raises StorageError."""
 
     def empty_wal(self) -> bool:
         """Remove overwritten content from the database file and its WAL. Return False if that must be retried."""

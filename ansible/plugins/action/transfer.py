@@ -7,6 +7,7 @@ memory with become, and `copy` stages it in the login user's home directory.
 from __future__ import annotations
 
 import hashlib
+import os
 import shlex
 import tempfile
 import time
@@ -39,14 +40,17 @@ class ActionModule(LongAction):
         self._local = Path(options["local"])
         self._remote = options["remote"]
         self._piece = f"{self._remote}.piece"
-        # SFTP runs as the login user, even with become.
+        # SFTP runs as the login user, even with become. That user must not be able to replace files that root opens.
         login = self._shell("id -u", become=False)[-1]
-        self._shell('touch "$2"; chown "$1" "$2" "$(dirname "$2")"', login, self._piece)
+        self._shell('touch "$2"; chown "$1" "$2"; chmod 711 "$(dirname "$2")"', login, self._piece)
         if options["direction"] == "download":
             size = int(self._shell('stat --format=%s "$1"', self._remote)[-1])
             self._local.unlink(missing_ok=True)
             self._local.touch(mode=0o600)
-            self._copy_pieces(task_vars, self._download, size)
+            with self._local.open("wb") as file:
+                self._copy_pieces(task_vars, partial(self._download, file), size)
+                if not self._local.exists() or not os.path.samestat(os.fstat(file.fileno()), self._local.stat()):
+                    raise AnsibleActionFail(f"another run has replaced {self._local}; run one backup at a time")
             copied = self._local.stat().st_size
         else:
             size = self._local.stat().st_size
@@ -72,13 +76,12 @@ class ActionModule(LongAction):
             with tempfile.NamedTemporaryFile(dir=DEFAULT_LOCAL_TMP) as staged:
                 self.reconnecting(task_vars, partial(copy_piece, done_mib, Path(staged.name)))
 
-    def _download(self, start_mib, staged):
+    def _download(self, file, start_mib, staged):
         self._shell('dd if="$1" of="$2" bs=1M skip="$3" count="$4"', self._remote, self._piece, start_mib, PIECE_MIB)
         self._connection.fetch_file(self._piece, str(staged))
         content = staged.read_bytes()
         self._verify_piece(content)
-        with self._local.open("ab") as file:
-            file.write(content)
+        file.write(content)
 
     def _upload(self, start_mib, staged):
         with self._local.open("rb") as file:

@@ -8,10 +8,13 @@ import os
 import shutil
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 from .host import ModuleError
 from .waiting import Pending
+
+KEEP_RESULT_S = 3600  # the SSH connection may drop before a result is delivered
 
 
 def run_in_background(host, waiter, argv, env):
@@ -40,16 +43,16 @@ def run_in_background(host, waiter, argv, env):
         return None
 
     waiter.wait("command", poll, math.inf)
-    try:
-        if not (job / "exit_code").exists():
-            raise ModuleError(f"{argv[0]} was killed; run the playbook again")
-        return subprocess.CompletedProcess(argv, int(text("exit_code")), text("stdout"), text("stderr"))
-    finally:
-        shutil.rmtree(job)
+    if not (job / "exit_code").exists():
+        raise ModuleError(f"{argv[0]} was killed; run the playbook again")
+    return subprocess.CompletedProcess(argv, int(text("exit_code")), text("stdout"), text("stderr"))
 
 
 def _start(host, argv, env):
     """Start the command and return the directory that receives its output."""
+    for file in list(host.path("/run").glob("replicad-ansible-*/exit_code")):
+        if file.stat().st_mtime < time.time() - KEEP_RESULT_S:
+            shutil.rmtree(file.parent, ignore_errors=True)
     job = Path(tempfile.mkdtemp(prefix="replicad-ansible-", dir=host.path("/run")))  # writable even if a disk is full
     with (job / "stdout").open("w") as stdout, (job / "stderr").open("w") as stderr:
         fcntl.flock(stdout, fcntl.LOCK_EX)  # the command inherits the lock and holds it until it exits

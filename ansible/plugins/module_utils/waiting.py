@@ -41,6 +41,7 @@ class Waiter:
         Returns None on success, or the last Pending after ``timeout_s`` without progress. Raises StillWaiting.
         """
         saved = self.state.setdefault(name, {"highest": {}, "advanced_at": self._clock()})
+        saved["advanced_at"] = min(saved["advanced_at"], self._clock())  # a reboot resets the clock
         highest = saved["highest"]
         while pending := poll():
             now = self._clock()

@@ -79,7 +79,8 @@ def _pending_in_cluster(cluster, orders, *, includes_archives):
     counters = cluster.catch_up_counters(rows)  # a node cannot apply an order before it has received it
     for row in rows:
         name = row["node"]
-        running = [each for each in row["progress"] or [] if each["work"].startswith(("erasure", "catch_up"))]
+        # After a restart, a node verifies its search index before it deletes the affected parts.
+        running = [each for each in row["progress"] or [] if each["work"].startswith(("erasure", "catch_up", "search"))]
         unfinished.append(f"{name} ({'; '.join([row['note'], *map(progress_text, running)])})")
         counters[f"{name} committed"] = row["erasures"] or 0
         counters.update({f"{name} {each['work']}": each["done"] for each in running if each["work"] != "catch_up"})

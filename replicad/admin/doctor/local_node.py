@@ -23,7 +23,7 @@ from replicad.core.monitor import skew_text
 from replicad.security.keyring import keys_of
 
 SEE_DOCS = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"
-CAPACITY_WARNING = 0.9  # the fraction of the ID filters' capacity at which to warn
+CAPACITY_WARNING = 0.95  # the fraction of the ID filters' capacity at which to warn
 
 #: Problems that prevent a node from working. All others are warnings.
 _FAILURES = (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALLABLE, Reason.DAMAGED)

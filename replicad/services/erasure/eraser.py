@@ -29,7 +29,7 @@ from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.progress import Progress
 from replicad.storage.erasure import first_unerased, logged_orders
-from replicad.storage.store import ErasableStore, Gap
+from replicad.storage.store import ErasableStore
 
 REPORTED_ORDERS = 64  # bounds the status response; further pending orders are committed in later rounds
 STEP_RECORDS = 64  # records checked per read, so that other readers are not delayed
@@ -164,9 +164,7 @@ class Eraser:
         """Erase all covered records in the batch that contains ``offset``, in one transaction."""
         # Verify first: erasing a corrupt record would keep the wrong digests, and destroy the means to notice.
         append = await self._runtime.disk.read(partial(self._store.verified_append, offset))
-        batch = append.batch
-        gap = Gap(batch.first_offset, batch.end, batch.epoch, after=None)
-        await self._runtime.disk.repaired(partial(self._store.replace, gap, [append]))
+        await self._runtime.disk.repaired(partial(self._store.erase, append))
 
     async def _finish(self) -> None:
         disk = self._runtime.disk

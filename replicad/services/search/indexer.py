@@ -32,6 +32,7 @@ HURRIED_SHARE = 1 / 2  # the same while the lag is too high
 RETRY_S = 5.0  # the delay after encountering corrupt records, which the scrub repairs
 #: While the log keeps growing, wait for this many records or for IndexLimits.batch_s, because commits are expensive.
 MIN_BACKLOG = 1024
+RECHECK_SLICE_S = 1.0
 IDLE_PROCESS_S = 120.0  # an idle indexing process exits after this time
 #: The indexing process is replaced after this much CPU time, because heap fragmentation makes its memory use grow.
 RECYCLE_CPU_S = 20.0
@@ -61,7 +62,9 @@ class Indexer:
         self._recycle_at_cpu_s = RECYCLE_CPU_S
         self._seen_size = 0  # the commit size at the previous step
         self._idle_state: object = None  # the state in which there was last nothing to index
+        self._unchecked: list[Path] = []  # the rest of the current periodic verification
         # Monotonic times.
+        self._recheck_at = 0.0
         self._checked_at: float | None = None
         self._extended_at = time.monotonic()
         # The start offset when fully and partly expired splits were last deleted, and when the latter happened.
@@ -136,9 +139,17 @@ class Indexer:
         interval_s = config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
         if self._checked_at is None:
             await self._thread.run(self._builder.abort)
-        if self._checked_at is None or time.monotonic() >= self._checked_at + interval_s:
             await self._check(await self._thread.run(self._index.paths))
             self._checked_at = time.monotonic()
+        elif not self._unchecked and time.monotonic() >= self._checked_at + interval_s:
+            self._unchecked = await self._thread.run(self._index.paths)
+        # Rechecking a large index takes many minutes, so it gets half of the time while indexing and erasure continue.
+        started_at = time.monotonic()
+        if self._unchecked and started_at >= self._recheck_at:
+            while self._unchecked and time.monotonic() < started_at + RECHECK_SLICE_S:
+                await self._check([self._unchecked.pop()])
+            self._checked_at = time.monotonic()
+            self._recheck_at = self._checked_at + (self._checked_at - started_at)
         if self._index.suspects:
             await self._check([Path(self._index.suspects.pop().path)])
 

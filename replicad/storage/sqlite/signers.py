@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from replicad.errors import CorruptionError
 from replicad.log.batch import Batch
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import EPOCH_PREFIX
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
@@ -21,7 +23,9 @@ from replicad.storage.sqlite.state import intact_state, stored_start_offset
 
 # X'' stands in for the body, which is not needed to verify a signature.
 _NEWEST_FIRST = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'', checksum FROM batches
-WHERE first_offset >= ? ORDER BY first_offset DESC"""
+WHERE first_offset >= ? AND first_offset < ? ORDER BY first_offset DESC LIMIT ?"""
+# Batches per read transaction. A single long one would make a running node's write-ahead log grow without bound.
+STEP_BATCHES = 20_000
 
 _OFFSETS_OF_IDS = 'SELECT CAST(ifnull("offset", 0) AS INTEGER) FROM {table} WHERE id >= ? AND id < ?'
 _AFTER_EPOCH_IDS = EPOCH_PREFIX.removesuffix(":") + ";"  # ";" follows ":" in ASCII
@@ -30,7 +34,7 @@ _AFTER_EPOCH_IDS = EPOCH_PREFIX.removesuffix(":") + ";"  # ";" follows ":" in AS
 class SignedBatches(NamedTuple):
     """The retained batches signed by one node."""
 
-    begin: int  # the log's start offset
+    begin: Callable[[], int]  # reads the log's start offset, which can advance during the search
     newest_first: Iterator[Batch]  # bodies are omitted
 
 
@@ -38,25 +42,33 @@ class SignedBatches(NamedTuple):
 def signed_by(path: Path, node: str) -> Iterator[SignedBatches]:
     """Open the database and yield the batches signed by ``node``. Raises DataDirectoryError or StorageError."""
     with opening(path), closing(database.connect(path, mode="ro")) as connection:
-        connection.execute("BEGIN")  # read from a consistent snapshot
-        begin = stored_start_offset(connection)
         # Filter in Python, because a WHERE clause would silently skip a batch with a corrupt signer.
-        yield SignedBatches(begin, (head for head in _newest_first(connection, begin) if head.signer == node))
+        heads = (head for head in _newest_first(connection) if head.signer == node)
+        yield SignedBatches(partial(stored_start_offset, connection), heads)
 
 
-def _newest_first(connection: sqlite3.Connection, begin: int) -> Iterator[Batch]:
+def _newest_first(connection: sqlite3.Connection) -> Iterator[Batch]:
     """Yield the metadata of all retained batches, newest first. Raises CorruptionError if any is corrupt or missing."""
-    end = intact_state(connection).size
-    for *values, checksum in connection.execute(_NEWEST_FIRST, (begin,)):
-        head = _batch_of(tuple(values))
-        if checksum != checksum_of(head):
-            raise CorruptionError(f"the batch at offset {head.first_offset} is corrupt: checksum mismatch")
-        if head.end != end:
-            break
-        yield head
-        end = head.first_offset
-    if end != begin:
-        raise CorruptionError(f"the batch containing offset {end - 1} is missing")
+    end = MAX_INT64
+    while True:
+        connection.execute("BEGIN")
+        begin = stored_start_offset(connection)
+        end = min(end, intact_state(connection).size)
+        rows = connection.execute(_NEWEST_FIRST, (begin, end, STEP_BATCHES)).fetchall()
+        connection.execute("COMMIT")
+        if end <= begin:
+            return
+        step_end = end
+        for *values, checksum in rows:
+            head = _batch_of(tuple(values))
+            if checksum != checksum_of(head):
+                raise CorruptionError(f"the batch at offset {head.first_offset} is corrupt: checksum mismatch")
+            if head.end != end:
+                break
+            yield head
+            end = head.first_offset
+        if end == step_end:
+            raise CorruptionError(f"the batch containing offset {end - 1} is missing")
 
 
 def _batch_of(row: tuple[Any, ...]) -> Batch:

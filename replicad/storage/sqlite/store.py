@@ -37,7 +37,7 @@ from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.sqlite.ids.duplicates import DuplicateCheck, check_steps
-from replicad.storage.sqlite.ids.filters import FilterStep, capacity, selected_generations
+from replicad.storage.sqlite.ids.filters import FilterStep, capacity, selected_generations, take_filters
 from replicad.storage.sqlite.ids.lookup import IndexCheck, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.repair import BucketRepair
 from replicad.storage.sqlite.ids.waiting import WaitingEntries, forget_journal
@@ -152,7 +152,9 @@ class SqliteStore(LogReader):
     def _writable_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
         """Return the unflushed ID index entries, reloading them if necessary. Raises CorruptionError."""
         if self._waiting is None or self._waiting.has_uncommitted:  # not loaded yet, or the last append failed
-            self._waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
+            waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
+            waiting.inherit_filters(self._waiting)
+            self._waiting = waiting
         return self._waiting
 
     def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
@@ -352,6 +354,7 @@ class SqliteStore(LogReader):
                 tree = read_tree(connection, size)
                 waiting = WaitingEntries(connection, begin=self._begin, size=size)
                 self._index_reusable_ids(connection, waiting, reserved_ids)  # an older record may share one of the IDs
+            waiting.inherit_filters(self._waiting)
             self._waiting = waiting
         self._loose = None
         self._open_spans = None
@@ -475,10 +478,11 @@ class SqliteStore(LogReader):
         with self._looking_up(start):
             pass  # fetching the rows builds their filters
 
-    def discard_filters(self) -> None:
-        """Discard the ID index's Bloom filters after their rows have been rewritten."""
-        if self._waiting is not None:
-            self._waiting.filters = {}
+    def discard_filters(self, rows: Sequence[int]) -> None:
+        """Discard the Bloom filters of the generations in which these bucket rows have been rewritten."""
+        if waiting := self._waiting:
+            outdated = {row // waiting.buckets.schedule.buckets for row in rows}
+            waiting.filters = take_filters(waiting.filters, set(waiting.filters) - outdated)
 
     def repair_state(self) -> None:
         with self._writer.transaction("repair the state") as connection:
@@ -502,7 +506,7 @@ class SqliteStore(LogReader):
             return read_tree(connection, size)
 
     def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
-        """Overwrite a range with batches that the caller has verified, in order to repair or erase records."""
+        """Overwrite a range with batches that the caller has verified."""
         first = appends[0].batch.first_offset
         end = appends[-1].batch.end
         fills = (first, end) == (gap.start, gap.end)
@@ -517,9 +521,13 @@ class SqliteStore(LogReader):
                 "other nodes may have different records at those offsets",
                 offset=first,
             )
-        appends = [apply_orders(append, self.committed_orders) for append in appends]
-        self._prepare_for_erased(appends)
-        self._replace(gap, appends)
+        self._replace(gap, appends, checks_reserved=True)
+
+    def erase(self, append: Append) -> None:
+        batch = append.batch
+        invariant(batch.end <= self._state.commit_size, "only committed records can be erased")
+        if batch.first_offset >= self._begin:
+            self._replace(Gap(batch.first_offset, batch.end, batch.epoch, after=None), [append], checks_reserved=False)
 
     def _matches_stored_row(self, batch: Batch) -> bool:
         """Return whether ``batch`` has the same root or signature as the corrupt ``batches`` row at its offset."""
@@ -531,21 +539,29 @@ class SqliteStore(LogReader):
         root, signature = row
         return bool(root == batch.root or signature == batch.signature)
 
-    def _replace(self, gap: Gap, appends: Sequence[Append]) -> None:
-        """Replace the rows in a corrupt range with the given batches, their IDs and their tiles, in one transaction."""
+    def _replace(self, gap: Gap, appends: Sequence[Append], *, checks_reserved: bool) -> None:
+        """Replace the rows in a range with the given batches, their IDs and their tiles, in one transaction.
+
+        ``checks_reserved`` also repairs the reserved ID tables, which requires scanning them and can take seconds.
+        """
+        appends = [apply_orders(append, self.committed_orders) for append in appends]
+        self._prepare_for_erased(appends)
         with self._writer.transaction("repair") as connection:
             connection.execute("DELETE FROM batches WHERE first_offset >= ? AND first_offset < ?", (gap.start, gap.end))
             splice(connection, gap.start, gap.end, [block_of(append) for append in appends])
-            reserved.check_separate(connection)
             # IDs below `ids_from` may have been reused by newer records, whose rows must be preserved.
             ids_from = reserved.complete_from(connection)
-            reserved.delete_offsets(connection, max(gap.start, ids_from), gap.end)
+            if checks_reserved:
+                reserved.check_separate(connection)
+                reserved.delete_offsets(connection, max(gap.start, ids_from), gap.end)
             for append in appends:
-                ids = reserved.reserved_in([append]) if append.batch.first_offset >= ids_from else {}
+                ids = (
+                    reserved.reserved_in([append]) if checks_reserved and append.batch.first_offset >= ids_from else {}
+                )
                 insert_batches(connection, [append], changes_of_repair(ids, repaired_tiles(connection, append)))
                 repair_times(connection, append.batch, begin=self._begin)
             waiting = self._repair_entries(connection, appends)
-            if waiting is not None and gap.start < ids_from:
+            if checks_reserved and waiting is not None and gap.start < ids_from:
                 reserved_ids = list(reserved.reserved_in(appends))
                 self._index_reusable_ids(connection, waiting, reserved_ids, replacing=range(gap.start, gap.end))
         self._waiting = waiting
@@ -613,5 +629,5 @@ class _IdRepair:
     def write(self) -> None:
         with self._writer.transaction("repair the ID index") as connection:
             self._repair.write(connection, range(stored_start_offset(connection), intact_state(connection).size))
-        self._store.discard_filters()
+        self._store.discard_filters(self.rows)
         self._writer.checkpoint_if_due()

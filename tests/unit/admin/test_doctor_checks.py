@@ -262,8 +262,8 @@ SETTINGS = Problem("settings_differ", "other settings", "copy them")
 CLOCK = Problem("clock_differs", "wrong clock", "set it")
 ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
     "warning node: node-1 runs 0.3.9; * is installed -> systemctl restart replicad": {"node-1": {"version": "0.3.9"}},
-    "warning node: node-1 retains 910 records; * slows down above 1,000 -> add memory *": {
-        "node-1": {"size": 910, "id_filter_capacity": 1000}
+    "warning node: node-1 retains 960 records; * slows down above 1,000 -> add memory *": {
+        "node-1": {"size": 960, "id_filter_capacity": 1000}
     },
     "warning cluster: the nodes run different versions (*, 9.0): * -> upgrade *": {"node-3": {"version": "9.0"}},
     "failed cluster: *different logs, with IDs a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},

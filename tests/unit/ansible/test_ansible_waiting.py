@@ -125,4 +125,8 @@ def test_background_command_outlives_the_module(tmp_path: Path, monkeypatch: pyt
         writer.write("result")
     result = run(waiting.Waiter(first.value.state, can_resume=False))
     assert (result.returncode, result.stdout) == (3, "result")
-    assert not list((tmp_path / "run").iterdir())
+    assert run(waiting.Waiter(first.value.state)).stdout == "result"  # as after a lost response
+    job = Path(first.value.state["job"])
+    os.utime(job / "exit_code", (0, 0))
+    run(waiting.Waiter(can_resume=False), argv=["true"])
+    assert not job.exists()

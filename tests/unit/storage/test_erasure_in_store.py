@@ -152,3 +152,13 @@ def test_invalid_order_is_reported_with_its_line(old: bytes, new: bytes) -> None
     line = orders_for(1).order(1).line
     with pytest.raises(ValueError, match="line 2: "):
         parse_orders(line + b"\r\n" + line.replace(old, new))
+
+
+def test_erasure_does_not_scan_the_reserved_ids(log: Log) -> None:
+    statements: list[str] = []
+    log.store._writer.connection.set_trace_callback(statements.append)
+    log.store.committed_orders = orders_for(1)
+    log.store.erase(log.first)
+    assert [record.is_erased for record in log.store.records([0, 1])] == [False, True]
+    assert not [text for text in statements if "FROM ids" in text and "LIMIT 1" not in text]
+    assert log.scrub() is None

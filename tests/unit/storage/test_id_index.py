@@ -7,7 +7,7 @@ import sqlite3
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -73,7 +73,8 @@ class Log:
     def build_filters(self) -> None:
         self.store.memory_limit_bytes = self.memory_limit_bytes
         while self.store.filter_progress():
-            self.store.build_filters()
+            with suppress(IdIndexCorruptionError):
+                self.store.build_filters()
 
     def finds_all(self) -> bool:
         self.build_filters()
@@ -391,6 +392,20 @@ def test_filters_do_not_outlive_a_truncated_generation(log: Log) -> None:
     log.truncate(10)
     log.add(2 * GENERATION)
     assert log.failing_lookups() == 0
+
+
+def test_truncation_keeps_older_filters_unless_the_secret_has_changed(log: Log) -> None:
+    log.add(GENERATION)
+    log.add(10, commit=False)
+    log.build_filters()
+    log.truncate(GENERATION)
+    assert log.store.filter_progress() is None
+    log.add(10, commit=False)
+    log.sql("UPDATE meta SET value = 'another' WHERE key = 'id_secret'")
+    log.truncate(GENERATION)
+    with pytest.raises(IdIndexCorruptionError):
+        log.store.build_filters()
+    assert log.failing_lookups() > 0
 
 
 def test_filters_are_not_built_from_a_growing_generation(log: Log) -> None:

@@ -40,7 +40,10 @@ def write(directory: Path) -> SqliteStore:
 
 
 @pytest.fixture
-def directory(tmp_path: Path) -> Iterator[Path]:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.setattr(
+        "replicad.storage.sqlite.signers.STEP_BATCHES", 3
+    )  # so that a search spans several transactions
     store = write(tmp_path)
     yield tmp_path
     store.close()

@@ -6,6 +6,7 @@
     addresses: "{{ replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     read_only: "{{ replicad_rotate_step == 'status' }}"
+    background: "{{ replicad_rotate_step == 'retire' }}" # it may have to read every batch
   register: replicad_rotate
 
 - name: Record the node's public keys

@@ -12,17 +12,19 @@ A filter must never rule out a row that contains the tag:
 
 1. It is built only from a row that has passed validation, and that appends no longer modify.
 2. It exists only in memory, so it cannot become stale through a crash or a restored snapshot.
-3. The store replaces all filters after a truncation or a repair of the index. The builder obtains the filters before
-   its database snapshot, so it cannot add an old row to the new filters.
+3. After a truncation or a repair of the index, the store moves the unaffected generations to a new dict. The builder
+   obtains the dict before its database snapshot, so it cannot add an outdated row to the new one.
 4. It has a checksum, seeded with the row number. If a filter is missing or corrupt, the row is read.
 """
 
 from __future__ import annotations
 
+import mmap
 import sqlite3
 import zlib
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
+from replicad.errors import IdIndexCorruptionError
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.sqlite.ids.entries import ENTRY_BYTES, OF_ID, TAG_BYTES
@@ -92,7 +94,8 @@ class GenerationFilters:
     def __init__(self, generation: int) -> None:
         buckets = schedule.SCHEDULE.buckets
         self._first_row = generation * buckets
-        self._memory = bytearray(buckets * _FILTER_BYTES)
+        # Unlike a bytearray, a mapping is always returned to the system when it is freed.
+        self._memory = mmap.mmap(-1, buckets * _FILTER_BYTES, flags=mmap.MAP_PRIVATE)
         self.unbuilt = range(buckets)
 
     def candidates(self, buckets: Iterable[int], probes: Iterable[tuple[int, ...]]) -> set[int]:
@@ -122,6 +125,13 @@ class GenerationFilters:
         self._memory[start : start + _FILTER_BYTES] = _filter_of(row, entries)
 
 
+def take_filters(filters: dict[int, GenerationFilters], generations: Container[int]) -> dict[int, GenerationFilters]:
+    """Move these generations' filters to a new dict, and free the others even if a traceback refers to the old dict."""
+    taken = {generation: kept for generation, kept in filters.copy().items() if generation in generations}
+    filters.clear()
+    return taken
+
+
 class FilterStep:
     """Builds a few missing filters. Create the object before starting the read transaction, then call :meth:`fetch`."""
 
@@ -134,22 +144,25 @@ class FilterStep:
         self._memory_limit_bytes = memory_limit_bytes
 
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
-        """Extend the filters of the newest completed generations that fit, and free all others."""
+        """Extend the filters of the selected generations, and free all others. Raises CorruptionError."""
         selected = selected_generations(begin=begin, size=self._size, memory_limit_bytes=self._memory_limit_bytes)
-        for generation in self._filters.keys() - selected:
-            del self._filters[generation]
+        # The writer thread may empty the dict at any time.
+        for generation in set(self._filters).difference(selected):
+            self._filters.pop(generation, None)
         for generation in selected:
-            if generation not in self._filters:
-                self._filters[generation] = GenerationFilters(generation)
-            if self._filters[generation].unbuilt:
-                self._extend(connection, generation, begin=begin)
+            filters = self._filters.get(generation) or GenerationFilters(generation)
+            if filters.unbuilt:
+                self._filters[generation] = filters
+                self._extend(connection, generation, filters, begin=begin)
                 return
 
-    def _extend(self, connection: sqlite3.Connection, generation: int, *, begin: int) -> None:
-        filters = self._filters[generation]
+    def _extend(
+        self, connection: sqlite3.Connection, generation: int, filters: GenerationFilters, *, begin: int
+    ) -> None:
         numbers = filters.unbuilt[:_STEP_ROWS]
         filters.unbuilt = filters.unbuilt[_STEP_ROWS:]  # first, so that an unreadable page does not block the rest
         flushes = self._buckets.schedule.rows_in(generation, numbers, begin=begin, size=self._size)
         for row, entries in self._buckets.fetch(connection, flushes).items():
-            if entries is not None:  # a corrupt row gets no filter, so its lookups fail until it is repaired
-                filters.add(row, entries)
+            if entries is None:  # the repair causes this generation's filters to be rebuilt
+                raise IdIndexCorruptionError(row)
+            filters.add(row, entries)

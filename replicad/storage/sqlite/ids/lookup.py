@@ -115,14 +115,15 @@ class FilteredLookup(Lookup):
 
     def __init__(self, waiting: WaitingEntries, ids: Sequence[str]) -> None:
         super().__init__(waiting, hashes_of(waiting.buckets.secret, map(str.encode, ids)))
-        self._filters = waiting.filters.copy()  # the builder modifies the original
+        self._filters = waiting.filters
 
     def _rows_to_read(self) -> dict[int, int]:
         schedule = self._buckets.schedule
         flushes: dict[int, int] = {}
-        probes = probes_of(self._tags) if self._filters else []
+        by_generation = self._filters.copy()  # other threads modify the original
+        probes = probes_of(self._tags) if by_generation else []
         for generation in schedule.generations(begin=self._begin, size=self._size):
-            if filters := self._filters.get(generation):
+            if filters := by_generation.get(generation):
                 buckets = filters.candidates(self._bucket_numbers, probes)
             else:
                 buckets = set(self._bucket_numbers)

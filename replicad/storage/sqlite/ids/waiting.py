@@ -19,7 +19,7 @@ from replicad.log.block import Block, next_border
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids.buckets import INCOMPLETE, Buckets
 from replicad.storage.sqlite.ids.entries import LOCATOR_BYTES, SELECTOR_AND_ENTRY, bytes_below, limit_keys, locators_of
-from replicad.storage.sqlite.ids.filters import GenerationFilters
+from replicad.storage.sqlite.ids.filters import GenerationFilters, take_filters
 from replicad.storage.sqlite.ids.schedule import FLUSH_RECORDS
 from replicad.storage.sqlite.rows import fetch_rows
 from replicad.storage.store import parsing_block
@@ -48,7 +48,7 @@ class WaitingEntries:
     Attributes:
         by_bucket: Each bucket's concatenated entries. Entries at or beyond offset ``size`` must be ignored.
         size: The log size.
-        filters: The Bloom filters by generation. Whatever invalidates the entries also invalidates these.
+        filters: The Bloom filters by generation.
         has_uncommitted: True between :meth:`add` and :meth:`committed`. Remains true if the append fails.
     """
 
@@ -62,6 +62,12 @@ class WaitingEntries:
         self.by_bucket = [bytearray() for _ in range(self._schedule.buckets)]
         self._locators_since_flush = b""  # accumulates the next journal row
         self._replay(connection, begin)
+
+    def inherit_filters(self, previous: WaitingEntries | None) -> None:
+        """After a truncation or a failed append, take over the filters of the generations that are still completed."""
+        # If the stored secret has been corrupted, IDs now hash to other tags, which the filters would rule out.
+        if previous is not None and previous.buckets.secret == self.buckets.secret:
+            self.filters = take_filters(previous.filters, self._schedule.generations(begin=0, size=self.size)[:-1])
 
     def _replay(self, connection: sqlite3.Connection, begin: int) -> None:
         """Rebuild the in-memory entries from the journal, falling back to the records where necessary."""
