@@ -42,9 +42,10 @@ def main(argv: list[str]) -> None:
     parser.add_argument("--records", type=int, nargs="+", default=SIZES, help="log sizes (default: %(default)s)")
     parser.add_argument(
         "--events",
-        choices=("small", "mixed"),
+        choices=("small", "mixed", "unbatched"),
         default="small",
-        help="65-byte events whose payloads are not indexed, or fully indexed 1.3 KB events (default: %(default)s)",
+        help="small: 65 bytes, without word and field indexes; mixed: 1.3 KB, fully indexed; unbatched: like mixed, but "
+        "stored as if posted one at a time (default: %(default)s)",
     )
     parser.add_argument("--cache", choices=CACHES, nargs="+", default=CACHES, help="page cache states (default: both)")
     parser.add_argument("--only", choices=OPERATIONS, nargs="+", default=OPERATIONS, help="operations (default: all)")

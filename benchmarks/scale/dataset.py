@@ -35,8 +35,8 @@ _POLL_S = 5.0
 
 
 def payloads(events: str) -> Iterator[bytes]:
-    """Yield "small" events of about 65 bytes, or the search benchmark's "mixed" events of about 1.3 KB."""
-    if events == "mixed":
+    """Yield events of about 65 bytes if ``events`` is "small", and otherwise the search benchmark's 1.3 KB events."""
+    if events != "small":
         return (json_text(event).encode() for event in mixed_events())
     template = b'{"actor":"user%d","action":"update","object":"order/%d"}'
     return (template % (number % 50_021, number) for number in count())
@@ -74,12 +74,13 @@ def fill(directory: Path, events: str, *, size: int) -> None:
     """Append events with random IDs to the first node's log until it has ``size`` records."""
     sealer = sealer_of(directory)
     source = payloads(events)
+    batch_events = 1 if events == "unbatched" else BATCH_EVENTS
     now_s = time.time()
     with closing(open_store(directory)) as store:
         state = store.load()
         tree = state.tree
         while tree.size < size:
-            batch = list(islice(source, min(BATCH_EVENTS, size - tree.size)))
+            batch = list(islice(source, min(batch_events, size - tree.size)))
             messages = Messages([random_id() for _ in batch], batch, [], size_bytes=sum(map(len, batch)))
             age_s = DAYS * DAY_S * (1 - tree.size / size)
             time_ms = int(1000 * (now_s - age_s))

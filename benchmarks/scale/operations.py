@@ -31,7 +31,7 @@ from tests.support.tuned_node import set_tuning
 
 Results = AsyncIterator[tuple[str, float]]
 
-BULK_POSTS = {"small": 200_000, "mixed": 20_000}
+BULK_POSTS = {"small": 200_000, "mixed": 20_000, "unbatched": 20_000}
 SINGLE_POSTS_S = 5.0
 RECEIPTS = 21
 ERASED_RECORDS = 100

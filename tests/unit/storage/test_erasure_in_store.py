@@ -157,6 +157,7 @@ def test_invalid_order_is_reported_with_its_line(old: bytes, new: bytes) -> None
 def test_erasure_does_not_scan_the_reserved_ids(log: Log) -> None:
     statements: list[str] = []
     log.store._writer.connection.set_trace_callback(statements.append)
+    log.store.accepted_orders = orders_for(1)
     log.store.committed_orders = orders_for(1)
     log.store.erase(log.first)
     assert [record.is_erased for record in log.store.records([0, 1])] == [False, True]
