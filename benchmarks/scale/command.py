@@ -44,8 +44,8 @@ def main(argv: list[str]) -> None:
         "--events",
         choices=("small", "mixed", "unbatched"),
         default="small",
-        help="small: 65 bytes, without word and field indexes; mixed: 1.3 KB, fully indexed; unbatched: like mixed, but "
-        "stored as if posted one at a time (default: %(default)s)",
+        help="small: 65 bytes, without word and field indexes; mixed: 1.3 KB, fully indexed; unbatched: like mixed, "
+        "but stored as if posted one at a time (default: %(default)s)",
     )
     parser.add_argument("--cache", choices=CACHES, nargs="+", default=CACHES, help="page cache states (default: both)")
     parser.add_argument("--only", choices=OPERATIONS, nargs="+", default=OPERATIONS, help="operations (default: all)")
