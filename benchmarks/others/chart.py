@@ -41,23 +41,29 @@ def svg(rows: Sequence[Row]) -> str:
     height = ROWS_TOP + rows_height + MARGIN
     most_doublings = max(1, *(abs(log2(row.advantage)) for row in rows))
     elements = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">',
-        f"<title>{TITLE}</title>",
-        f"<style>{_STYLE}</style>",
-        _rectangle("page", x=0, y=0, width=WIDTH, height=height),
-        f'<text class="title" x="{MARGIN}" y="28">{TITLE}</text>',
-        _text("Ratios, on a logarithmic scale", x=MARGIN, y=48),
-        _text("← replicad is worse", x=AXIS_X - GAP, y=ROWS_TOP - GAP, anchor="end"),
-        _text("replicad is better →", x=AXIS_X + GAP, y=ROWS_TOP - GAP),
+        label("Ratios, on a logarithmic scale", x=MARGIN, y=48),
+        label("← replicad is worse", x=AXIS_X - GAP, y=ROWS_TOP - GAP, anchor="end"),
+        label("replicad is better →", x=AXIS_X + GAP, y=ROWS_TOP - GAP),
     ]
     for number, row in enumerate(rows):
         top = ROWS_TOP + number * ROW_HEIGHT
         if number % 2 == 0:
-            elements.append(_rectangle("stripe", x=0, y=top, width=WIDTH, height=ROW_HEIGHT))
+            elements.append(rectangle("stripe", x=0, y=top, width=WIDTH, height=ROW_HEIGHT))
         elements += _row_elements(row, top=top, length=LONGEST_BAR * abs(log2(row.advantage)) / most_doublings)
-    elements.append(_rectangle("axis", x=AXIS_X, y=ROWS_TOP, width=1, height=rows_height))
-    elements.append("</svg>\n")
-    return "\n".join(elements)
+    elements.append(rectangle("axis", x=AXIS_X, y=ROWS_TOP, width=1, height=rows_height))
+    return document(TITLE, elements, height=height)
+
+
+def document(title: str, elements: Sequence[str], *, height: int) -> str:
+    """Return an SVG document with a background, a title and the given elements."""
+    head = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">',
+        f"<title>{title}</title>",
+        f"<style>{_STYLE}</style>",
+        rectangle("page", x=0, y=0, width=WIDTH, height=height),
+        f'<text class="title" x="{MARGIN}" y="28">{title}</text>',
+    ]
+    return "\n".join([*head, *elements, "</svg>\n"])
 
 
 def _row_elements(row: Row, *, top: int, length: float) -> Iterator[str]:
@@ -66,18 +72,18 @@ def _row_elements(row: Row, *, top: int, length: float) -> Iterator[str]:
     baseline = bar_top + BAR_HEIGHT - 3
     preposition = "with" if row.is_on_par else "than"
     verdict = f"{row.verdict} {preposition} {row.rival}"
-    yield _text(row.title, x=MARGIN, y=baseline)
+    yield label(row.title, x=MARGIN, y=baseline)
     if row.advantage > 1:
-        yield _rectangle("better", x=AXIS_X, y=bar_top, width=length, height=BAR_HEIGHT)
-        yield _text(verdict, x=AXIS_X - GAP, y=baseline, anchor="end")
+        yield rectangle("better", x=AXIS_X, y=bar_top, width=length, height=BAR_HEIGHT)
+        yield label(verdict, x=AXIS_X - GAP, y=baseline, anchor="end")
     else:
-        yield _rectangle("worse", x=AXIS_X - length, y=bar_top, width=length, height=BAR_HEIGHT)
-        yield _text(verdict, x=AXIS_X + GAP, y=baseline)
+        yield rectangle("worse", x=AXIS_X - length, y=bar_top, width=length, height=BAR_HEIGHT)
+        yield label(verdict, x=AXIS_X + GAP, y=baseline)
 
 
-def _rectangle(style: str, *, x: float, y: int, width: float, height: int) -> str:
+def rectangle(style: str, *, x: float, y: int, width: float, height: int) -> str:
     return f'<rect class="{style}" x="{x:.0f}" y="{y}" width="{width:.0f}" height="{height}"/>'
 
 
-def _text(text: str, *, x: int, y: int, anchor: str = "start") -> str:
+def label(text: str, *, x: int, y: int, anchor: str = "start") -> str:
     return f'<text x="{x}" y="{y}" text-anchor="{anchor}">{escape(text)}</text>'
