@@ -58,6 +58,7 @@ class StoreBatch:
 
     append: Append
     commit_size: int
+    is_backlog: bool = False  # later batches are already committed, so this write may wait to be grouped with them
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,7 +122,7 @@ class Replica:
         self._agreed_epoch = session.epoch  # the signed root covers all earlier records, too
         self.advance_commit(frame.commit_size)
         log.appended(append, tree)
-        return [StoreBatch(append, log.commit_size)]
+        return [StoreBatch(append, log.commit_size, is_backlog=batch.end < frame.commit_size)]
 
     def _check_epoch(self, batch: Batch) -> None:
         """Check a batch's epoch and signer. Raises PeerError.

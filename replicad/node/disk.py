@@ -29,6 +29,11 @@ from replicad.storage.store import READ_THREADS, Store
 
 GROUP_BYTES = 8 << 20  # batch bytes per transaction; beyond this, the cost of an extra sync is negligible
 
+#: The group commit delay during catch-up. A fast disk finishes each write before the next batch has been verified, so
+#: without a delay, every small batch would cost a transaction, an acknowledgment and a disk read on the master.
+BACKLOG_DELAY_S = 0.05
+SMALL_BATCH_BYTES = 32 << 10  # larger batches are not delayed, because they would fill the master's window meanwhile
+
 T = TypeVar("T")
 
 COMPUTE_THREADS = 4  # how many principals can search concurrently; each thread drives one search process
@@ -39,6 +44,7 @@ class _Append:
     generation: int
     append: Append
     commit_size: int
+    is_backlog: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,9 +133,13 @@ class Disk:
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 
-    def append(self, append: Append, *, commit_size: int) -> None:
-        """Queue a batch and the commit size to store with it. Completes by calling ``stored`` or ``failed``."""
-        self._queue.put(_Append(self._generation, append, commit_size))
+    def append(self, append: Append, *, commit_size: int, is_backlog: bool = False) -> None:
+        """Queue a batch and the commit size to store with it. Completes by calling ``stored`` or ``failed``.
+
+        Set ``is_backlog`` if more batches are about to follow and no commit depends on this one. The write then waits
+        briefly, so that they can share its transaction.
+        """
+        self._queue.put(_Append(self._generation, append, commit_size, is_backlog))
 
     def write(self, function: Callable[[], T], on_result: Callable[[T | DiskFullError], None]) -> None:
         """Queue ``function`` for the writer thread.
@@ -241,6 +251,8 @@ class Disk:
         """
         group = [first]
         size = len(first.append.batch.body)
+        if first.is_backlog and size < SMALL_BATCH_BYTES:
+            time.sleep(BACKLOG_DELAY_S)
         while size < GROUP_BYTES:
             try:
                 write = self._queue.get_nowait()

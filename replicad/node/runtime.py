@@ -638,7 +638,7 @@ class Runtime:
     def _store_batch(self, effect: StoreBatch) -> None:
         if not all(record_id.startswith(RESERVED_ID_PREFIX) for record_id in effect.append.ids):
             self.client_records_end = effect.append.batch.end
-        self.disk.append(effect.append, commit_size=effect.commit_size)
+        self.disk.append(effect.append, commit_size=effect.commit_size, is_backlog=effect.is_backlog)
 
     def _disk_stored(self, size: int, commit_size: int) -> None:
         self._commit.size = max(self._commit.size, commit_size)

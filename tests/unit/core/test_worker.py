@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from replicad.core.effects import Reconfigured, Send, State
+from replicad.core.effects import FrameArrived, Reconfigured, Send, State, StoreBatch
 from replicad.core.messages import (
     AppendBatch,
     Fetch,
@@ -416,3 +416,13 @@ def test_a_worker_reports_a_promise_to_itself_without_a_master_name() -> None:
     assert script.outbox[-2].frame == Refused("epoch", "epoch 6 is already promised to n2", 6, "")
     script.up("n1#2")
     assert script.prepare("n1#2", 7) == ["disk: promise 7 to n1"]
+
+
+@pytest.mark.parametrize(("commit_size", "is_backlog"), [(1, False), (3, False), (6, True)])
+def test_a_write_is_delayed_only_if_later_batches_are_committed(commit_size: int, is_backlog: bool) -> None:
+    log = master_log()
+    script = following(log)
+    log.add(2)
+    frame = FrameArrived("n1#1", AppendBatch(log.appends[-1].batch, commit_size))
+    effects = script.machine.step(frame, now=script.now, wall_ms=0)
+    assert [effect.is_backlog for effect in effects if isinstance(effect, StoreBatch)] == [is_backlog]

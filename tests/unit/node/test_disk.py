@@ -60,6 +60,27 @@ async def test_writes_happen_in_request_order() -> None:
     disk.close()
 
 
+async def test_only_a_backlog_waits_for_more_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    store, log = Recording(), LogBuilder()
+    for _ in range(3):
+        log.add()
+    disk, stored, _ = disk_of(store)
+
+    def deliver_last_batch(_delay_s: float) -> None:
+        disk.append(log.appends[2], commit_size=1)
+
+    async def has_stored_all() -> bool:
+        return (3, 1) in stored
+
+    monkeypatch.setattr(time, "sleep", deliver_last_batch)
+    disk.append(log.appends[0], commit_size=0)
+    await disk.written(lambda: None)
+    disk.append(log.appends[1], commit_size=1, is_backlog=True)
+    await eventually(has_stored_all, what="the last batch is stored")
+    disk.close()
+    assert store.written == [[1], [2, 3]]
+
+
 async def test_close_performs_the_pending_writes() -> None:
     store, log = Recording(), LogBuilder()
     log.add()
