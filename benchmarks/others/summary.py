@@ -76,7 +76,7 @@ def rate_rows(results: Results) -> Iterator[Row]:
             if workload == row_workload and (system != Replicad.name or client == our_client):
                 rate = median(result.msg_per_s for result in rounds)
                 rates[system] = max(rate, rates.get(system, 0))
-        if len(rates) > 1:
+        if Replicad.name in rates and len(rates) > 1:
             yield Row(title, RATE, rates)
 
 
