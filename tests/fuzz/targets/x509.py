@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from functools import cache
 
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.utils import CryptographyDeprecationWarning
@@ -26,8 +27,9 @@ _FILES = ("certificate", "key", "ca")
 
 @cache
 def _good() -> dict[str, bytes]:
-    """Return valid PEM contents for each file. Ed25519 is used because its signatures are deterministic."""
-    ca_key, key = (Ed25519PrivateKey.from_private_bytes(bytes((byte,)) * 32) for byte in (1, 2))
+    """Return valid PEM contents for each file. The CA uses Ed25519 because its signatures are deterministic."""
+    ca_key = Ed25519PrivateKey.from_private_bytes(b"\x01" * 32)
+    key = ec.derive_private_key(2, ec.SECP256R1())  # a node's own key cannot be Ed25519
     ca = _certificate("ca", ca_key, "ca", ca_key, ca=True)
     own = _certificate("n1", key, "ca", ca_key, ca=False)
     return {
@@ -38,7 +40,12 @@ def _good() -> dict[str, bytes]:
 
 
 def _certificate(
-    subject: str, key: Ed25519PrivateKey, issuer: str, issuer_key: Ed25519PrivateKey, *, ca: bool
+    subject: str,
+    key: Ed25519PrivateKey | ec.EllipticCurvePrivateKey,
+    issuer: str,
+    issuer_key: Ed25519PrivateKey,
+    *,
+    ca: bool,
 ) -> x509.Certificate:
     builder = x509.CertificateBuilder(
         subject_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject)]),
