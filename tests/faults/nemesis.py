@@ -292,7 +292,12 @@ def syncs_changed(cluster: FaultCluster, name: str, change: str) -> Iterator[Non
         yield
     finally:
         tracer.terminate()
-        tracer.wait()
+        try:
+            tracer.wait(timeout=5)
+        except subprocess.TimeoutExpired:
+            # strace hangs while detaching from a search process that was killed during an injected delay.
+            tracer.kill()
+            tracer.wait()
 
 
 async def flipped_bit(nemesis: Nemesis) -> str:
