@@ -5,7 +5,6 @@ Command modules are imported lazily to keep ``--help`` and shell completion fast
 
 from __future__ import annotations
 
-import contextlib
 import gc
 import importlib
 import os
@@ -33,6 +32,7 @@ from replicad.cli.output import Output, OutputClosed, discard_output, escape_une
 from replicad.errors import ExitCode
 from replicad.files import fill_standard_streams
 from replicad.net import grpc_tuning
+from replicad.process.streams import print_error
 
 PROGRAM = "replicad-cli"
 
@@ -245,6 +245,5 @@ def _report(exc: Exception, session: Session) -> int:
         failure = unexpected_failure(exc)
         if not session.json:
             traceback.print_exception(exc)
-    with contextlib.suppress(OSError):  # standard error may be a closed pipe
-        print(failure.as_json() if session.json else failure.as_text(), file=sys.stderr, flush=True)
+    print_error(failure.as_json() if session.json else failure.as_text())
     return failure.exit_code

@@ -22,6 +22,7 @@ from replicad.cli.errors import Failure, output_failure
 from replicad.cli.options import Session, wants_color
 from replicad.cli.progress_line import ProgressLine
 from replicad.cli.tables import columns_text
+from replicad.process.streams import print_error
 from replicad.wire.hints import Hint, hint_json
 from replicad.wire.output.json_text import record_json, time_text, to_json
 from replicad.wire.output.text import count_text, escape_payload, escape_text
@@ -104,9 +105,8 @@ class Output:
     def note(self, text: str, **json_fields: object) -> None:
         """Print a notice to standard error."""
         self._progress.close()
-        with contextlib.suppress(OSError):  # standard error may be closed
-            # Avoid click.echo, which would garble an active progress bar.
-            print(to_json({"note": text, **json_fields}) if self.json else f"note: {text}", file=sys.stderr, flush=True)
+        # Avoid click.echo, which would garble an active progress bar.
+        print_error(to_json({"note": text, **json_fields}) if self.json else f"note: {text}")
 
     def search_hint(self, hint: Hint) -> None:
         """Print a search hint to standard error. JSON output includes its code and values."""

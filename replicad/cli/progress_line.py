@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TextIO
 
+from replicad.process.streams import say
 from replicad.progress import Estimator, Progress, progress_text
 
 # The interval between updates, which is also the delay before the first one, so that short runs print nothing.
@@ -68,6 +69,4 @@ class ProgressLine:
 
     def _write(self, text: str) -> None:
         if self._stream is not None:
-            with suppress(OSError):
-                self._stream.write(text)
-                self._stream.flush()
+            say(text, self._stream, end="")

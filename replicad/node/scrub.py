@@ -47,19 +47,24 @@ class ScrubPosition:
 
     def __init__(self, data_dir: Path) -> None:
         self._file = data_dir / POSITION_NAME
+        self.offset = 0
 
-    def saved_offset(self) -> int:
-        try:
+    def recover(self) -> None:
+        """Adopt the offset saved by the previous process.
+
+        The file is not authenticated, so it is read only at startup. Editing it therefore shortens at most one scrub.
+        """
+        with suppress(OSError, ValueError):
             _status, content = read_with_stat(self._file, at_most=32)
-            return int(content)
-        except (OSError, ValueError):
-            return 0
+            self.offset = int(content)
 
     def save(self, offset: int) -> None:
+        self.offset = offset
         with suppress(OSError):
             replace_atomically(self._file, b"%d\n" % offset, mode=0o600, follow_link=False)
 
     def clear(self) -> None:
+        self.offset = 0
         with suppress(OSError):
             self._file.unlink()
 
@@ -108,6 +113,7 @@ class Scrubber:
             # Computed each time, because a reload may change the interval.
             return min(first_due, idle_since + self._live.config.timeouts.scrub_interval_s)
 
+        await self._read(self._position.recover)
         while True:
             await self._sleep_until(due_at())
             await self._repair_all()
@@ -117,7 +123,8 @@ class Scrubber:
                     await self._read(self._position.clear)
                 self._corruption.scrubs_needed = max(0, self._corruption.scrubs_needed - 1)
                 await self._run_and_record_corruption(self._scrub())
-                await self._read(self._position.clear)
+                if self._live.config.limits.scrub_rate:  # otherwise the operator has paused the scrub
+                    await self._read(self._position.clear)
                 self.progress = None
                 idle_since = loop.time()
                 first_due = math.inf  # from now on only the interval counts
@@ -174,6 +181,7 @@ class Scrubber:
         resumed_tree = await self._read(partial(self._tree_to_resume, range(first + 1, until)))
         if resumed_tree is not None:
             tree = resumed_tree
+        from_offset = tree.size
         started_at = time.monotonic()
         saved_at = started_at
         corrupt_before = set(self._corruption.offsets)
@@ -210,14 +218,15 @@ class Scrubber:
             self._corruption.clear()
         self._log.info(
             "scrubbed",
-            f"{until - first} records verified",
+            f"{until - from_offset} records verified",
+            from_offset=from_offset,
             faults=faults,
             took_s=round(time.monotonic() - started_at, 1),
         )
 
     def _tree_to_resume(self, offsets: range) -> Tree | None:
         """Return the Merkle tree at the saved position, or None unless that position is usable. This blocks."""
-        offset = self._position.saved_offset()
+        offset = self._position.offset
         with suppress(CorruptionError):
             if offset in offsets and (batch := self._store.find_batch(offset)):
                 return self._store.tree_at(batch.first_offset)

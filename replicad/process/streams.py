@@ -1,4 +1,4 @@
-"""Write to a daemon's standard streams. This module avoids slow imports."""
+"""Write to the standard streams. This module avoids slow imports."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from typing import TextIO
 from replicad.errors import ExitCode
 
 
-def say(text: str, stream: TextIO | None = None) -> int:
+def say(text: str, stream: TextIO | None = None, *, end: str = "\n") -> int:
     """Print and flush text to ``stream``, or to standard output by default, and return an exit code.
 
     Unlike ``print``, this does not raise if the disk is full or the pipe is closed.
     """
     stream = stream or sys.stdout
     try:
-        print(text, file=stream, flush=True)
+        print(text, end=end, file=stream, flush=True)
     except OSError as exc:
         # Redirect the stream to /dev/null so that the interpreter's final flush does not fail too.
         descriptor = os.open(os.devnull, os.O_WRONLY)

@@ -237,6 +237,8 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.expired_size = 0
     status.overdue = 0
 
+    status.id_filter_capacity = 0  # it reveals the node's memory limit
+
     # A digest could confirm a guess of an order.
     status.erasures_digest = ""
     del status.pending_orders[:]

@@ -187,7 +187,7 @@ class Eraser:
         """On the master, append the erasure records of the orders that all nodes have."""
         machine = self._runtime.machine
         if not (isinstance(machine, Master) and machine.state is State.OPEN):
-            self.progress = f"order {self.logged.length + 1} is committed once all nodes have it"
+            self.progress = f"waiting for order {self.logged.length + 1} to appear in this node's log"
             return
         config = self._live.config
         peers = [node.name for node in config.nodes if node.name != config.node]

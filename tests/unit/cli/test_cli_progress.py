@@ -1,6 +1,9 @@
 """Tests for progress lines and their estimates."""
 
+import subprocess
+import sys
 from io import StringIO
+from pathlib import Path
 
 import pytest
 
@@ -83,3 +86,14 @@ def test_progress_never_goes_to_standard_output(
     monkeypatch.setattr(progress_line, "PLAIN_INTERVAL_S", 0)
     Output(Session(json=json)).progress_line().fraction("searching")(0.5)
     assert tuple(capsys.readouterr()) == ("", "searching: 50%\n" if is_shown else "")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["ProgressLine(sys.stderr, clock=iter([0, 60]).__next__).fraction('scrub')(0.5)", "Output(Session()).note('text')"],
+)
+def test_unwritable_standard_error_does_not_change_the_exit_code(statement: str) -> None:
+    program = f"import sys; from replicad.cli.output import Output, ProgressLine, Session; {statement}"
+    with Path("/dev/full").open("w") as full:
+        result = subprocess.run([sys.executable, "-E", "-c", program], stderr=full, check=False)
+    assert result.returncode == 0

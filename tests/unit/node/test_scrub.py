@@ -177,3 +177,22 @@ async def test_interrupted_scrub_resumes_and_the_next_one_starts_over(
             (data_dir / POSITION_NAME).write_text(edit)
         expected = [*range(resumed_at, 8, 2), 0]
         assert await offsets_until_crash(len(expected)) == expected
+
+
+async def test_position_file_is_ignored_after_startup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    data_dir = tmp_path / "data"
+    maker = LogMaker()
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
+        store.append([maker.append(2) for _ in range(4)], commit_size=8)
+
+        def forge_position() -> None:
+            (data_dir / POSITION_NAME).write_text("6")
+
+        def scrub_step(tree: Tree, **_options: Any) -> ScrubStep:
+            raise InterruptedError(f"started at {tree.size}")
+
+        monkeypatch.setattr(store, "base", forge_position)  # the first call of every scrub
+        monkeypatch.setattr(store, "scrub_step", scrub_step)
+        corruption = KnownCorruption(log=get_logger("test"), changed=lambda: None)
+        with pytest.raises(InterruptedError, match="started at 0"):
+            await scrubbing_of(corruption, records=8, store=store, data_dir=data_dir).run()
