@@ -173,7 +173,7 @@ def test_an_archiver_that_retention_has_overtaken_reports_the_gap(tmp_path: Path
         edit_config(node, retention={"keep": "1d"})
         asyncio.run(reload(clocks.cluster, node.name))
         clocks.wait_for_start_offset(begin)
-        assert archiver.fails(5, "run", "--once", "archive")["remedy"].endswith("consumers reset archive --to start")
+        assert archiver.fails(5, "run", "--once", "archive")["remedy"].endswith("consumers reset archive --to start`")
         assert "the consumer archive has missed records" in CommandLine.of(clocks.cluster).succeeds("status").out
         client.reset_consumer("archive", "start")
         assert f"to offset {begin - 1} have already been deleted" in archiver.run("run", "--once", "archive").err
