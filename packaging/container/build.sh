@@ -34,13 +34,15 @@ build() { # build NAME TARGET OUT
         --tag "$1" --file "$work/source/packaging/container/Dockerfile" "$work/source" >&2
     buildah push --quiet "$1" "docker-archive:$work/$1.tar:docker.io/library/$1:latest" >&2
 
-    # Repack the archive to remove the build containers' random names.
+    # Repack the archive to remove the build containers' random names, and the IDs of intermediate images, which depend
+    # on those names. Buildah also records such an ID in a history comment when one stage is based on another.
     mkdir "$work/$1"
     cd "$work/$1"
     tar --extract --file "$work/$1.tar"
     config=$(jq --raw-output '.[0].Config' manifest.json)
     mapfile -t layers < <(jq --raw-output '.[0].Layers[]' manifest.json)
-    jq --compact-output 'del(.container, .container_config, .config.Hostname, .parent)' "$config" >config.json
+    jq --compact-output 'del(.container, .container_config, .config.Hostname, .parent, .history[].comment)' \
+        "$config" >config.json
     jq --compact-output --arg tag "$1:latest" '.[0].Config = "config.json" | .[0].RepoTags = [$tag]' manifest.json >new.json
     mv new.json manifest.json
     tar --create --owner 0 --group 0 --numeric-owner --mode 644 --mtime "@$date" manifest.json config.json "${layers[@]}" |
