@@ -113,6 +113,11 @@ async def test_a_limited_token_sees_only_its_consumers(admin: AsyncClient, anna:
     assert len((await admin.status()).consumers) == 2
 
 
+async def test_status_hides_the_memory_limit_from_a_limited_token(admin: AsyncClient, anna: AsyncClient) -> None:
+    assert (await admin.status()).id_filter_capacity > 0
+    assert (await anna.status()).id_filter_capacity == 0
+
+
 async def test_retention_does_not_follow_a_limited_consumer(
     cluster: DevCluster, admin: AsyncClient, anna: AsyncClient, tmp_path: Path
 ) -> None:

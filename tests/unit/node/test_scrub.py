@@ -62,21 +62,24 @@ class Disk:
         return call()
 
 
+def config_of(data_dir: Path = Path("/nonexistent"), *, rate: int = 1 << 20, interval_s: float = 0.2) -> Config:
+    limits = SimpleNamespace(scrub_rate=rate)
+    timeouts = SimpleNamespace(scrub_interval_s=interval_s)
+    return cast(Config, SimpleNamespace(limits=limits, timeouts=timeouts, nodes=(), former_nodes=(), data_dir=data_dir))
+
+
 def scrubbing_of(
     damage: KnownCorruption,
     *,
     records: int,
     store: Store | SqliteStore | None = None,
-    data_dir: Path = Path("/nonexistent"),
-    interval_s: float = 0.2,
+    live: LiveConfig | None = None,
 ) -> Scrubber:
     async def size(_: str) -> int:
         return records
 
-    limits, timeouts = SimpleNamespace(scrub_rate=1 << 20), SimpleNamespace(scrub_interval_s=interval_s)
-    config = SimpleNamespace(limits=limits, timeouts=timeouts, nodes=(), former_nodes=(), data_dir=data_dir)
     return Scrubber(
-        LiveConfig(cast(Config, config)),
+        live or LiveConfig(config_of()),
         cast(Runtime, SimpleNamespace(disk=Disk(), visible_size=size)),
         cast(SqliteStore, store or Store()),
         damage,
@@ -110,7 +113,7 @@ async def test_corruption_found_by_a_reader_is_repaired_during_a_long_scrub() ->
 async def test_finishing_a_scrub_does_not_clear_corruption_found_meanwhile() -> None:
     damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
     store = Store(lambda: damage.found(CorruptionError("damaged", offset=STRUCTURE)))
-    scrub = scrubbing_of(damage, records=3, store=store, interval_s=60.0)
+    scrub = scrubbing_of(damage, records=3, store=store, live=LiveConfig(config_of(interval_s=60.0)))
     task = asyncio.get_running_loop().create_task(scrub.run())
 
     async def scrubbed() -> bool:
@@ -168,7 +171,7 @@ async def test_interrupted_scrub_resumes_and_the_next_one_starts_over(
             monkeypatch.setattr(store, "scrub_step", scrub_step)
             corruption = KnownCorruption(log=get_logger("test"), changed=lambda: None)
             with pytest.raises(InterruptedError):
-                await scrubbing_of(corruption, records=8, store=store, data_dir=data_dir).run()
+                await scrubbing_of(corruption, records=8, store=store, live=LiveConfig(config_of(data_dir))).run()
             assert not corruption.offsets
             return offsets
 
@@ -195,4 +198,30 @@ async def test_position_file_is_ignored_after_startup(tmp_path: Path, monkeypatc
         monkeypatch.setattr(store, "scrub_step", scrub_step)
         corruption = KnownCorruption(log=get_logger("test"), changed=lambda: None)
         with pytest.raises(InterruptedError, match="started at 0"):
-            await scrubbing_of(corruption, records=8, store=store, data_dir=data_dir).run()
+            await scrubbing_of(corruption, records=8, store=store, live=LiveConfig(config_of(data_dir))).run()
+
+
+async def test_paused_scrub_resumes_at_its_saved_position(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("replicad.node.scrub.SAVE_S", 0)
+    data_dir = tmp_path / "data"
+    live = LiveConfig(config_of(data_dir))
+    maker = LogMaker()
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
+        store.append([maker.append(2, payload_bytes=STEP_BYTES // 2) for _ in range(4)], commit_size=8)
+        offsets = []
+
+        def scrub_step(tree: Tree, **options: Any) -> ScrubStep:
+            offsets.append(tree.size)
+            if len(offsets) == 2:
+                live.replace(config_of(data_dir, rate=0))
+                # The fake disk never yields to the event loop, so this runs only after the scrub has stopped.
+                asyncio.get_running_loop().call_soon(live.replace, config_of(data_dir))
+            if len(offsets) == 4:
+                raise InterruptedError
+            return SqliteStore.scrub_step(store, tree, **options)
+
+        monkeypatch.setattr(store, "scrub_step", scrub_step)
+        corruption = KnownCorruption(log=get_logger("test"), changed=lambda: None)
+        with pytest.raises(InterruptedError):
+            await scrubbing_of(corruption, records=8, store=store, live=live).run()
+    assert offsets == [0, 2, 2, 4]
