@@ -12,6 +12,8 @@ from tests.support.programs import ROOT
 
 pytest.importorskip("duckdb", reason="only in the environment for development")
 
+pytestmark = pytest.mark.timeout(1800)  # a test runs up to 40 seeds, which take about 30 s each on a busy machine
+
 
 def lives(*options: str) -> str:
     command = [sys.executable, "-m", "tests.integration.retention.lifecycle", *options]
