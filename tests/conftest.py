@@ -43,6 +43,8 @@ QUICK_TIMEOUT_S = 60
 #: These tests use up to 15 s of CPU time, which can take more than a minute on a slow or busy machine.
 CPU_BOUND_SUITES = ("simulation", "property")
 CPU_BOUND_TIMEOUT_S = 240
+#: The thorough profile runs 13 times as many examples.
+THOROUGH_TIMEOUT_S = 13 * CPU_BOUND_TIMEOUT_S
 
 
 @pytest.fixture
@@ -69,9 +71,13 @@ def _rank(item: pytest.Item) -> int:
     return len(RUN_FIRST) + 1 if directory in CLUSTER_SUITES else len(RUN_FIRST)
 
 
+def _is_thorough(config: pytest.Config) -> bool:
+    return bool(config.getoption("hypothesis_profile", None) == "thorough")
+
+
 def _is_quick(item: pytest.Item) -> bool:
     """Return whether the test is part of `make test` or `make test-simulation` and runs with their settings."""
-    if item.get_closest_marker("slow") or item.config.getoption("hypothesis_profile", None) == "thorough":
+    if item.get_closest_marker("slow") or _is_thorough(item.config):
         return False
     paths = [*item.config.getini("testpaths"), "tests/simulation"]
     return any(item.path.is_relative_to(HERE.parent / path) for path in paths)
@@ -90,7 +96,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items.sort(key=_rank)  # the sort is stable, so the order within a directory is preserved
     if config.getoption("timeout") is None:
         for item in items:
-            if _is_quick(item) and not item.get_closest_marker("timeout"):
+            if item.get_closest_marker("timeout"):
+                continue
+            if _is_thorough(config) and item.path.is_relative_to(HERE / "property"):
+                item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
+            elif _is_quick(item):
                 is_cpu_bound = item.path.relative_to(HERE).parts[0] in CPU_BOUND_SUITES
                 item.add_marker(pytest.mark.timeout(CPU_BOUND_TIMEOUT_S if is_cpu_bound else QUICK_TIMEOUT_S))
 
