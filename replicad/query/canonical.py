@@ -108,6 +108,8 @@ def _field_condition(leaf: HasValue | HasField | HasId | During) -> str:
     match leaf:
         case HasValue(field, InNetwork(text)) if _IPV6_GROUP.fullmatch(field):
             return f"{quote_field(field)}:({text})"  # otherwise the name could be parsed as part of the address
+        case HasValue(field, MatchesRegex(text)) if text.startswith((":", "//")):
+            return f"{quote_field(field)}:({text})"  # the parser rejects f::a? and f://a? as ambiguous
         case HasValue(field, test):
             return f"{quote_field(field)}:{_exact_operator(field, test)}{_value(test)}"
         case HasField(field):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from replicad.errors import BadRequest
@@ -41,6 +41,8 @@ def test_the_options_of_any_filter_come_back(key: str, value: str, since_ms: int
 
 
 @given(texts)
+@example("::?")
+@example("//a?")
 def test_any_query_round_trips_or_is_rejected(text: str) -> None:
     for template in ("{}", '"{}"', "x:{}", "f:({})", "{}:x", "x:>{}", "@time:[{} TO *]"):
         with suppress(BadRequest):
