@@ -55,7 +55,10 @@ class HasField:
 
     def covers(self, name: str) -> bool:
         """Return whether ``name`` is this condition's field or a field nested under it."""
-        return name == self.field or (name.startswith(f"{self.field}.") and not is_builtin_field(name))
+        if name == self.field:
+            return True
+        # Built-in fields have no nested fields. Otherwise, the payload {"@stream": {"a": 1}} would match @stream:*.
+        return name.startswith(f"{self.field}.") and not is_builtin_field(self.field) and not is_builtin_field(name)
 
 
 @dataclass(frozen=True, slots=True)

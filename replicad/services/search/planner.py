@@ -21,7 +21,7 @@ from tantivy import Query
 from replicad.config.model import SearchSettings
 from replicad.log.streams import Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasText, HasValue, Leaf, Not, Or, flag
-from replicad.query.event import ARRAYS, FLAGS, ID, TIME, shared_parents
+from replicad.query.event import ARRAYS, FLAGS, ID, TIME, is_builtin_field, shared_parents
 from replicad.query.extract import group_names
 from replicad.query.preconditions import need_of_value
 from replicad.query.regexes import escape
@@ -162,6 +162,8 @@ class Planner:
 
     def _exists(self, field: str) -> Bounds:
         has_value = self._terms.marked(Kind.HAS_VALUE, field)
+        if is_builtin_field(field):  # see HasField.covers
+            return exactly(has_value)
         parent = ".".join(field.split(".")[:MAX_PARENT_DEPTH])
         has_child = self._terms.marked(Kind.HAS_CHILD, parent)
         return exactly(union(has_value, has_child)) if parent == field else exactly(has_value).or_maybe(has_child)

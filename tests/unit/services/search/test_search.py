@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import os
 import random
@@ -368,3 +369,16 @@ def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(tmp_path:
         assert log.search(match, range(7)) == []
         assert log.search(match, scan=True) == [0, 1, 2, 3, 7]
         assert log.search(Filter.of(query="@id:(ev-1 OR ev-10)")) == [0, 1, 2, 3, 4, 7]  # a query hides none
+
+
+def test_nested_fields_cannot_forge_a_builtin_field(log: SearchedLog) -> None:
+    fields = ["@stream", "@arrays", "@assumed_year"]
+    payload = json.dumps({field: {"a": 1} for field in fields}).encode()
+    offsets = range(len(log.records), len(log.records) + 100)
+    log.add([(payload, {f"{field}.b": "1" for field in fields})] * len(offsets))
+    log.build()
+    assert log.index.records > offsets.start
+    for field in fields:
+        for scan in (False, True):
+            assert log.search(Filter(query=f"{field}:*"), offsets, scan=scan) == [], field
+            assert log.search(Filter(query=f"{field}.a:*"), scan=scan) == list(offsets), field
