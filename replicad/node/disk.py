@@ -29,6 +29,10 @@ from replicad.storage.store import READ_THREADS, Store
 
 GROUP_BYTES = 8 << 20  # batch bytes per transaction; beyond this, the cost of an extra sync is negligible
 
+#: Records per transaction. In a large log, every four records rewrite an ID index row of up to 2 KB, so GROUP_BYTES of
+#: small records would require hundreds of MiB of memory.
+GROUP_RECORDS = 8192
+
 #: The group commit delay during catch-up. A fast disk finishes each write before the next batch has been verified, so
 #: without a delay, every small batch would cost a transaction, an acknowledgment and a disk read on the master.
 BACKLOG_DELAY_S = 0.05
@@ -251,9 +255,10 @@ class Disk:
         """
         group = [first]
         size = len(first.append.batch.body)
+        records = len(first.append.ids)
         if first.is_backlog and size < SMALL_BATCH_BYTES:
             time.sleep(BACKLOG_DELAY_S)
-        while size < GROUP_BYTES:
+        while size < GROUP_BYTES and records < GROUP_RECORDS:
             try:
                 write = self._queue.get_nowait()
             except Empty:
@@ -262,6 +267,7 @@ class Disk:
                 return group, write
             group.append(write)
             size += len(write.append.batch.body)
+            records += len(write.append.ids)
         return group, None
 
     def _append(self, group: list[_Append]) -> None:

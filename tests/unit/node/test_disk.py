@@ -81,6 +81,21 @@ async def test_only_a_backlog_waits_for_more_batches(monkeypatch: pytest.MonkeyP
     assert store.written == [[1], [2, 3]]
 
 
+async def test_group_commit_is_limited_by_record_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("replicad.node.disk.GROUP_RECORDS", 4)
+    store, log = Recording(), LogBuilder()
+    for _ in range(5):
+        log.add(2)
+    disk, _, faults = disk_of(store)
+    all_queued = threading.Event()
+    disk.write(all_queued.wait, lambda _: None)
+    for append in log.appends:
+        disk.append(append, commit_size=0)
+    all_queued.set()
+    disk.close()
+    assert (store.written, faults) == ([[2, 4], [6, 8], [10]], [])
+
+
 async def test_close_performs_the_pending_writes() -> None:
     store, log = Recording(), LogBuilder()
     log.add()
