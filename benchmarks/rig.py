@@ -177,6 +177,8 @@ def signals_interrupt() -> Iterator[None]:
     """Handle SIGTERM and SIGHUP like Ctrl-C, so that the nodes are stopped."""
     numbers = (signal.SIGTERM, signal.SIGHUP)
     before = {number: signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT)) for number in numbers}
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell script's background job
+        before[signal.SIGINT] = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         yield
     finally:
