@@ -232,7 +232,8 @@ async def test_cli_explains_its_results(cluster: DevCluster, client: AsyncClient
 
 
 async def test_a_count_is_exact_although_its_node_is_killed(cluster: DevCluster, client: AsyncClient) -> None:
-    tickets = [str(number).zfill(1000) for number in range(400)]  # too many bytes for one response
+    # Exceed MAX_TALLY_BYTES, so that the count takes several responses even if the records are already indexed.
+    tickets = [str(number).zfill(1000) for number in range(2000)]
     events = [{"ticket": ticket} for ticket in tickets * 2]
     posted = all_posted([results async for results in client.post_many(events)])
     parts_done: list[float] = []
