@@ -82,7 +82,7 @@ def _read_known_keys(path: Path) -> list[Verifier]:
     """Return the valid keys in the file, or an empty list if it is unreadable."""
     keys = []
     with suppress(OSError, UnicodeDecodeError):
-        for line in path.read_text(encoding="ascii").splitlines():
+        for line in path.read_text(encoding="utf-8").splitlines():
             with suppress(KeyFileError):
                 keys.append(parse_vkey(line))
     return keys

@@ -122,7 +122,11 @@ def set_owner(owner: Owner | None, *paths: Path) -> None:
 
 @contextlib.contextmanager
 def as_owner_of(directory: Path) -> Iterator[None]:
-    """When running as root, temporarily switch to the directory's owner so that new files belong to that user."""
+    """When running as root, temporarily switch to the directory's owner so that new files belong to that user.
+
+    The block must not trigger an import, because that user may be unable to read the Python installation. This includes
+    opening a file with an encoding other than UTF-8, since Python imports codecs on first use.
+    """
     owner = owner_for(directory)
     with contextlib.ExitStack() as stack:
         if owner is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import shlex
 import time
@@ -90,8 +89,6 @@ def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STO
     yield _skip_if_denied("key", config.key_file, must_read=can_read_keys) or _key(config)
     if config.tls is not None:
         yield from _certificate(site, config, config.tls, can_read_keys=can_read_keys)
-    # Python imports codecs lazily. Load this one now, because the directory's owner may be unable to read the module.
-    codecs.lookup("ascii")
     with lock.as_owner_of(data_dir):  # test with the daemon's permissions and preserve SQLite file ownership
         yield from _daemon_files(config, has_daemon_rights=has_daemon_rights)
 

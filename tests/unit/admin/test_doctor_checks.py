@@ -10,6 +10,7 @@ import os
 import shutil
 import socket
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
@@ -34,6 +35,7 @@ from replicad.config.role import Role
 from replicad.core.health import Problem
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
+from replicad.node.missing_keys import record_and_check_keys
 from replicad.security import signing_key, tokens_file
 from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
@@ -138,6 +140,35 @@ def test_root_sees_the_data_directory_as_its_owner_does(node: DevNode) -> None:
     assert "user nobody cannot write to " in line
     assert "-> chown -R nobody: " in line
     assert os.geteuid() == 0
+
+
+REPORT_UNPRIVILEGED_IMPORTS = """
+import os, runpy, sys
+
+def report(event, arguments):
+    if event == "import" and os.geteuid() != 0:
+        print("unprivileged import of", arguments[0])
+
+sys.addaudithook(report)
+runpy.run_module(sys.argv.pop(1), run_name="__main__")
+"""
+
+
+@root_only
+@pytest.mark.parametrize("command", ["replicad.cli doctor", "replicad --check-config"])
+def test_nothing_is_imported_as_the_owner_of_the_data_directory(node: DevNode, command: str) -> None:
+    """That user cannot read a Python under /root. A new process is needed because this one has cached its imports."""
+    SqliteStore(node.data_dir, cluster="dev", node=node.name).close()
+    record_and_check_keys(load_config(node.config_file, env={}))
+    expired_token(node)
+    edit_config(node, retention={"keep": "30d"})
+    give_to_nobody(node)
+    os.chown(node.directory / "t", 0, NOBODY)
+    (node.directory / "t").chmod(0o640)
+    arguments = [sys.executable, "-c", REPORT_UNPRIVILEGED_IMPORTS, *command.split(), f"--config={node.config_file}"]
+    result = subprocess.run(arguments, capture_output=True, text=True, check=False)
+    assert "unprivileged import" not in result.stdout
+    assert "this node can delete" in result.stdout + result.stderr  # the last check that runs as the owner
 
 
 @root_only
