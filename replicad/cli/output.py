@@ -118,8 +118,14 @@ class Output:
             self.note(text)
 
     def progress_line(self) -> ProgressLine:
-        """Return a new progress display on standard error. The caller must close it."""
-        setting = os.environ.get(PROGRESS_VARIABLE)
+        """Return a new progress display on standard error. The caller must close it.
+
+        Raises:
+            click.UsageError: REPLICAD_PROGRESS is invalid.
+        """
+        setting = os.environ.get(PROGRESS_VARIABLE, "")
+        if setting not in ("", "always", "never"):
+            raise click.UsageError(f"{PROGRESS_VARIABLE} must be `always`, `never` or unset, not {setting!r}")
         is_enabled = setting == "always" or (setting != "never" and not self.json)
         self._progress = ProgressLine(sys.stderr if is_enabled else None)
         return self._progress

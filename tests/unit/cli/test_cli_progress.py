@@ -8,9 +8,11 @@ from pathlib import Path
 import pytest
 
 from replicad.cli import progress_line
+from replicad.cli.main import main
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.cli.progress_line import ProgressLine
+from replicad.errors import ExitCode
 from replicad.progress import Estimator, Progress
 
 
@@ -86,6 +88,14 @@ def test_progress_never_goes_to_standard_output(
     monkeypatch.setattr(progress_line, "PLAIN_INTERVAL_S", 0)
     Output(Session(json=json)).progress_line().fraction("searching")(0.5)
     assert tuple(capsys.readouterr()) == ("", "searching: 50%\n" if is_shown else "")
+
+
+def test_an_invalid_setting_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("REPLICAD_PROGRESS", "off")
+    assert main(["doctor", "--config", str(tmp_path / "replicad.yaml")]) == ExitCode.USAGE
+    assert "REPLICAD_PROGRESS must be `always`, `never` or unset, not 'off'" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
