@@ -101,7 +101,10 @@ class ArchiveReader:
             if not claimed <= orders:  # after a key change, only a later file's checkpoint can verify them
                 orders.update(self.read_from(cluster, name.first).proofs.orders)
             if not claimed <= orders:
-                warn(f"the erasure orders in {name.path} were not applied, because no policy verifies them")
+                warn(
+                    f"the erasure orders in {name.path} were not applied, because no policy verifies them; "
+                    "the output may contain erased content unless you add the newest --policy"
+                )
         return Orders(orders)
 
     def remnants(self, cluster: str, archive: Archive) -> Iterator[Remnant]:

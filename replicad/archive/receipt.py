@@ -70,8 +70,8 @@ def receipt_of(
             failures.append(VerificationError(error.check, f"{file.name.path}: {error}"))
         except UnreadableFileError as error:
             failures.append(TargetError(f"{file.name.path}: {error}"))
-    for failure in failures:
-        warn(f"skipped: {failure}")
+    for message in dict.fromkeys(map(str, failures)):  # several versions of a file can fail in the same way
+        warn(f"skipped: {message}")
     if failures and not verified:
         raise failures[0]
     if not verified:

@@ -162,6 +162,12 @@ def _hidden_versions(archive: Archive) -> Iterator[ArchiveProblem]:
     for file in archive.files:
         entry = archive.entries[file.name]
         remedy = f"copy version {file.version} over it"
+        if any(version.audit.erased_records > file.audit.erased_records for version in entry.files):
+            # The order may be genuine but invisible to this policy, for example if it was committed after a restore.
+            remedy = (
+                "another version has erased records, so first verify the whole archive with the newest --policy added; "
+                f"only if that erasure was not authorized, {remedy}"
+            )
         if entry.stored.current is None:
             yield ArchiveProblem("version", file.name.path, f"file was deleted, so queries miss its records; {remedy}")
         elif not any(version.is_current and _is_equivalent(archive, version, file) for version in entry.files):
