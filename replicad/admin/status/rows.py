@@ -32,7 +32,7 @@ class Condition(StrEnum):
 
     OK = "ok"
     WARNING = "warning"  # posts commit, but something needs attention
-    CRITICAL = "critical"  # for the cluster: posts cannot commit at the default write concern, or the log forked
+    CRITICAL = "critical"  # for the cluster: posts or reads fail, or the nodes disagree about the log
 
 
 @dataclass(frozen=True, slots=True)

@@ -111,7 +111,8 @@ class ErasureService(Service):
             text = f"{eraser.finished} of {len(config.orders)} erasures are finished"
             details = [eraser.progress, "reads are rejected" if eraser.blocks_reads else ""]
             remedy = "ensure that all nodes are running release 0.6 or later and have reloaded the same erasures_file"
-            yield Problem(Reason.ERASURE_PENDING.value, "; ".join(filter(None, [text, *details])), remedy)
+            problem = Problem(Reason.ERASURE_PENDING.value, "; ".join(filter(None, [text, *details])), remedy)
+            yield problem.with_values(reads="rejected") if eraser.blocks_reads else problem
         if self._copies:
             more = " and other files" if len(self._copies) > SHOWN_COPIES else ""
             text = f"erased content may remain in {', '.join(self._copies[:SHOWN_COPIES])}{more}"

@@ -151,6 +151,27 @@ def test_order_needs_all_nodes_and_can_be_canceled_until_then(shared: DevCluster
             assert client.get(canary.record.id) == canary.record
 
 
+def test_status_is_critical_while_no_node_serves_reads(shared: DevCluster, tmp_path: Path) -> None:
+    cli = CommandLine(shared.client_env(), cwd=tmp_path)
+    canary = post_canary(shared)
+    *running, stopped = shared.nodes
+    orders = current_orders(shared) + order_line([canary.record])
+    shared.kill()
+    distribute(shared, orders)
+    shared.start(*(node.name for node in running))
+
+    def verdict() -> dict[str, str]:
+        return dict(cli.run("status", "--output=json").objects[0]["verdict"])
+
+    eventually_true(lambda: verdict()["reason"] == "reads_rejected", what="status reports the outage")
+    assert verdict()["remedy"] == f"start {stopped.name}"
+    assert cli.run("status").code == 12
+
+    shared.start(stopped.name)
+    wait_finished(shared)
+    assert_erased(shared, canary)
+
+
 def test_malformed_or_changed_file_is_rejected(shared: DevCluster) -> None:
     erased = post_canary(shared)
     kept = post_canary(shared)
