@@ -53,7 +53,7 @@ class ExitCode(IntEnum):
     UNKNOWN_OUTCOME = 9  # the message may or may not be in the log
     VERIFY_FAILED = 10  # verification of a log, backup, receipt or checkpoint failed
     STORAGE = 11  # disk failure or corrupt data
-    NO_POSTS = 12  # nodes respond, but posts with the default write concern cannot commit, or the log has forked
+    NO_POSTS = 12  # nodes respond, but the verdict is critical, usually because posts cannot commit
     CHECK_FAILED = 13  # a `replicad-cli doctor` check failed
     POLICY_OUTDATED = 14  # the proof is consistent, but was signed by keys that are not in the policy
     DROPPED = 15  # an auditor found deleted records but has no retention period to check them against

@@ -66,7 +66,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.UNKNOWN_OUTCOME: "no response; the message may have been applied",
     Exit.VERIFY_FAILED: "verification of a log, backup, receipt or checkpoint failed",
     Exit.STORAGE: "disk error, full disk or corrupt data",
-    Exit.NO_POSTS: "status: the cluster cannot accept posts, or its log has forked",
+    Exit.NO_POSTS: "status: posts or reads are blocked, or the log has forked",
     Exit.CHECK_FAILED: "doctor: at least one check failed",
     Exit.POLICY_OUTDATED: "keys or voters have changed, so a different policy is needed",
     Exit.DROPPED: "records were deleted; use --keep or a newer --checkpoint",
