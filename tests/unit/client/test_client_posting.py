@@ -494,6 +494,8 @@ async def test_client_moves_on_from_a_node_that_never_responds(
     """This also holds if the greeting and the first frame have the same loop time."""
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() // clock_step_s * clock_step_s)
     async with AsyncClient([a.address, b.address], token="") as client:
+        # Opening the stream uses up part of the post's timeout. The remainder must still count as sustained silence.
+        client._start_poster(PostTiming(silence_s=0.05))
         await client.status(a.address)  # connect first: otherwise b may be connected sooner
         [post] = posting(client, "x", timeout_s=SHORT_S)
         await (await a.call()).frame()
