@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-import replicad.net.os_fork  # noqa: F401 - must be imported before gRPC
+import replicad.client  # noqa: F401 - must be imported before gRPC
 from benchmarks.events import new_events
 from replicad.client import Client, NewMessage, Posted
 from replicad.dev import DevCluster, create, free_ports

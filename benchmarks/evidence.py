@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-import replicad.net.os_fork  # noqa: F401 - must be imported before gRPC
+import replicad.client  # noqa: F401 - must be imported before gRPC
 from benchmarks.archive import MEASURED, post
 from benchmarks.command import DEFAULT_DIR
 from replicad.client import Client

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import click
 
 from replicad.config.sections import KeyInfo, Path, Section, path_text
-from replicad.config.units import DURATION_UNITS, SIZE_UNITS
+from replicad.text.units import DURATION_UNITS, SIZE_UNITS
 
 CONFIG_ENVIRONMENT = {
     "PORT": "The port to listen on. Overrides the port in the listen key.",

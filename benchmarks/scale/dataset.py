@@ -19,7 +19,6 @@ from tempfile import TemporaryDirectory
 from benchmarks.events import BATCH_EVENTS
 from benchmarks.mixed_events import json_text, mixed_events
 from benchmarks.rig import NODES, signals_interrupt
-from replicad.config.units import DAY_S
 from replicad.dev import DevCluster, create, free_ports
 from replicad.dev.layout import CLUSTER, FIRST_NODE, load
 from replicad.dev.status import status_of
@@ -27,6 +26,7 @@ from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.security.signing_key import load_signer
 from replicad.storage.sqlite import SqliteStore, offline
+from replicad.text.units import DAY_S
 from tests.support.clocks import Clocks, with_clock
 from tests.support.tuned_node import NODE_PROGRAM
 

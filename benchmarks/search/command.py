@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import replicad.net.os_fork  # noqa: F401 - must be imported before gRPC, whose fork handlers would crash psql
+import replicad.client  # noqa: F401 - must be imported before gRPC, whose fork handlers would crash psql
 from benchmarks.command import DEFAULT_DIR
 from benchmarks.compare import ROOT, CompareError, checkout
 from benchmarks.others.replicad import Replicad

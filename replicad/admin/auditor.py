@@ -26,7 +26,6 @@ from typing import NamedTuple, Protocol
 
 from replicad.admin.observations import Drop, Observation, Observations, observations_of
 from replicad.admin.proof_files import read_checkpoint
-from replicad.config.units import period_text
 from replicad.errors import (
     CommandRejected,
     ExitCode,
@@ -39,6 +38,7 @@ from replicad.errors import (
 from replicad.files import replace_atomically, take_lock
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy
+from replicad.text.units import period_text
 
 _MODE = 0o644  # checkpoints contain no secrets
 

@@ -19,7 +19,7 @@ from random import Random
 from replicad.client import AsyncSubscription, Record
 from replicad.errors import CommandRejected, NotMaster, StorageFull, Unavailable
 from replicad.net.backoff import backoff_s
-from replicad.wire.output.json_text import record_json
+from replicad.wire.record_text import record_json
 
 RETRY_S = 1.0  # initial retry delay; doubles after each failure
 RETRY_MAX_S = 60.0

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
-from replicad.config.units import DAY_S
 from replicad.errors import OperatorError
 from replicad.security.pki import CA, Authority, StoredCertificate
+from replicad.text.units import DAY_S
 
 
 def renew_certificates(

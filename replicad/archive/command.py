@@ -39,12 +39,12 @@ from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
-from replicad.config.units import DAY_S, period_text
 from replicad.errors import ExitCode
 from replicad.log.checkpoint import cluster_of
 from replicad.log.policy import OUTDATED, Policy
 from replicad.security.keyring import keyring_of
-from replicad.wire.output.text import escape_text
+from replicad.text.human import escape_text
+from replicad.text.units import DAY_S, period_text
 
 PROGRAM = "replicad-archive"
 

@@ -23,8 +23,7 @@ from replicad.archive.verify import (
     is_needless,
 )
 from replicad.log.erasure import Erasure
-from replicad.wire.output.json_text import time_text
-from replicad.wire.output.text import (
+from replicad.text.human import (
     cosigners_fields,
     cosigners_text,
     count_text,
@@ -33,6 +32,7 @@ from replicad.wire.output.text import (
     escape_text,
     second_text,
 )
+from replicad.text.json_text import time_text
 
 SHOWN_PROBLEMS = 20
 

@@ -48,7 +48,7 @@ from replicad.log.tree import Tree, tree_from_edge
 from replicad.progress import Progress, ReportProgress
 from replicad.storage.backup import new_backup
 from replicad.storage.copying import LogCopy
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 
 # --- read no more than is needed --------------------------------------------------------------------------------------
 

@@ -15,14 +15,14 @@ from replicad.archive.writing import FILE_RECORDS
 from replicad.client import Client, Consumer
 from replicad.client.retry import may_retry
 from replicad.client.streams import require_all_streams
-from replicad.config.units import period_text
 from replicad.errors import ConfigError, OffsetExpired, PeerError, ServiceError, TargetError
 from replicad.log.erasure import NO_ORDERS, Orders
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import STATUS_S, Notifier
 from replicad.progress import Estimator, Progress, progress_text
 from replicad.security import erasures_file
-from replicad.wire.output.text import escape_text
+from replicad.text.human import escape_text
+from replicad.text.units import period_text
 
 POLL_S = 10.0  # consumer polling interval
 ROUND_S = 3600.0  # maximum time between rounds, so that lost files are detected even on an idle log

@@ -16,9 +16,9 @@ from replicad.cli.options import FilePath, Session, common_options, epilog, peri
 from replicad.cli.output import Output
 from replicad.cli.proofs import cosigners_option, policy_option
 from replicad.client import AsyncClient, Checkpoint, Status
-from replicad.config.units import DAY_S
 from replicad.errors import ExitCode
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
+from replicad.text.units import DAY_S
 
 _STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after the first response
 

@@ -13,9 +13,9 @@ from replicad.cli.errors import service_failure
 from replicad.cli.options import CommandGroup, Session, common_options, epilog, offset, period, timeout_option
 from replicad.cli.output import Output
 from replicad.client import AsyncClient, Consumer, Principal
-from replicad.config.units import period_text
 from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired
-from replicad.wire.output.text import count_text, escape_text
+from replicad.text.human import count_text, escape_text
+from replicad.text.units import period_text
 
 T = TypeVar("T")
 

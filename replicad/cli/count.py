@@ -15,12 +15,12 @@ from replicad.cli.options import FORMATS, Session, common_options, epilog, offse
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
-from replicad.client.counting import COUNT_LEVELS, CountRow, Counts, counts_json
-from replicad.config.units import DAY_S
-from replicad.wire.output.csv_text import csv_head, csv_line
-from replicad.wire.output.json_text import time_text
-from replicad.wire.output.text import escape_text
-from replicad.wire.periods import Periods
+from replicad.client.read.counting import COUNT_LEVELS, CountRow, Counts, counts_json
+from replicad.text.csv_text import csv_head, csv_line
+from replicad.text.human import escape_text
+from replicad.text.json_text import time_text
+from replicad.text.periods import Periods
+from replicad.text.units import DAY_S
 
 MAX_EMPTY_ROWS = 6  # longer runs of empty periods are collapsed into one row
 MAX_BAR_WIDTH = 40

@@ -13,7 +13,7 @@ from replicad.admin.doctor.finding import Finding, Result
 from replicad.cli.options import Session, config_option, epilog, output_option, timeout_option
 from replicad.cli.output import Output
 from replicad.errors import ExitCode
-from replicad.wire.output.text import count_text, escape_text
+from replicad.text.human import count_text, escape_text
 
 _RESULT_WIDTH = 8
 _CHECK_WIDTH = 12

@@ -18,7 +18,7 @@ from replicad.client import AsyncClient, Record, Status
 from replicad.client.streams import filter_of
 from replicad.errors import Forbidden, ServiceError
 from replicad.log.erasure import make_order
-from replicad.wire.output.text import count_text, escape_text
+from replicad.text.human import count_text, escape_text
 
 _SELECTORS = ("query", "stream", "id", "author", "headers", "text", "since", "until")
 _CAVEATS = {

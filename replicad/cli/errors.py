@@ -43,7 +43,7 @@ from replicad.errors import (
 from replicad.errors import ExitCode as Exit
 from replicad.log.streams import STREAM_VARIABLE, stream_of
 from replicad.net import tls_errors
-from replicad.wire.output.json_text import to_json
+from replicad.text.json_text import to_json
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Posted

@@ -20,7 +20,7 @@ from replicad.errors import ExitCode
 from replicad.log.policy import OUTDATED
 from replicad.storage.evidence import TRUNCATED, Evidence
 from replicad.storage.verify import VerificationReport
-from replicad.wire.output.text import cosigners_fields, cosigners_text, count_text, second_text
+from replicad.text.human import cosigners_fields, cosigners_text, count_text, second_text
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 

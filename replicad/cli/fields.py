@@ -12,9 +12,9 @@ from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_o
 from replicad.cli.options import FORMATS, Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.tables import Columns, value_in_pipe, value_on_terminal
-from replicad.client.counting import RecentFields, fields_json
-from replicad.wire.output.csv_text import csv_head, csv_line
-from replicad.wire.output.text import count_text
+from replicad.client.read.counting import RecentFields, fields_json
+from replicad.text.csv_text import csv_head, csv_line
+from replicad.text.human import count_text
 from replicad.wire.public import PAGE_RECORDS
 
 

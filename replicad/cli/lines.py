@@ -31,7 +31,7 @@ from replicad.client.lines.posting import LineCounts, LinePoster
 from replicad.client.lines.reading import UnreadableInput
 from replicad.errors import Applied, BadRequest, Erased, IdConflict, ServiceError, TooLarge
 from replicad.log.streams import stream_of
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
 
 DELAY_NOTE_S = DEFAULT_TIMEOUT_S  # notify the user when lines have been pending this long
 CHECK_INTERVAL_S = 1.0  # how often to check for pending lines

@@ -14,10 +14,10 @@ from typing import Any, TypeVar
 import click
 
 from replicad.address import DEFAULT_ADDRESS
-from replicad.config.units import DAY_S, parse_duration, parse_filter_time, parse_period, parse_size
 from replicad.files import DEFAULT_CONFIG
 from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 from replicad.log.streams import STREAM_VARIABLE, Streams, stream_fault, stream_in_environment
+from replicad.text.units import DAY_S, parse_duration, parse_filter_time, parse_period, parse_size
 
 FORMATS = ("text", "json")
 # These options may be repeated, and the last value wins, so that users can override a value preset in a shell alias.
@@ -199,7 +199,7 @@ class CommandGroup(StrictGroup):
 
 
 def duration(text: str) -> float:
-    """Parse a duration between 1 ms and 24 h into seconds. See :func:`replicad.config.units.parse_duration`."""
+    """Parse a duration between 1 ms and 24 h into seconds. See :func:`replicad.text.units.parse_duration`."""
     try:
         seconds = parse_duration(text)
     except ValueError as exc:
@@ -210,7 +210,7 @@ def duration(text: str) -> float:
 
 
 def period(text: str) -> float:
-    """Parse a period into seconds. See :func:`replicad.config.units.parse_period`."""
+    """Parse a period into seconds. See :func:`replicad.text.units.parse_period`."""
     try:
         return parse_period(text)
     except ValueError as exc:
@@ -218,7 +218,7 @@ def period(text: str) -> float:
 
 
 def size(text: str) -> int:
-    """Parse a size into bytes, up to the maximum payload size. See :func:`replicad.config.units.parse_size`."""
+    """Parse a size into bytes, up to the maximum payload size. See :func:`replicad.text.units.parse_size`."""
     try:
         size_bytes = parse_size(text)
     except ValueError as exc:
@@ -242,7 +242,7 @@ def count(text: str) -> int:
 
 
 def timestamp(text: str) -> datetime:
-    """Parse a timestamp. See :func:`replicad.config.units.parse_filter_time`."""
+    """Parse a timestamp. See :func:`replicad.text.units.parse_filter_time`."""
     try:
         return parse_filter_time(text, now=datetime.now(UTC))
     except ValueError as exc:

@@ -7,8 +7,8 @@ import click
 from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.options import Session, common_options, epilog, stream_option, timeout_option
 from replicad.cli.output import Output
-from replicad.wire.output.json_text import time_text
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
+from replicad.text.json_text import time_text
 
 
 @click.command(

@@ -30,7 +30,7 @@ from replicad.cli.resubmit import post_again
 from replicad.config.file import load_for_tool
 from replicad.errors import CorruptionError, ExitCode
 from replicad.storage.quarantine import QuarantineEntry
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 
 COLUMNS = ("ENTRY", "STATE", "OFFSETS", "RECORDS", "EPOCH", "TIME", "REASON")
 

@@ -14,7 +14,7 @@ from replicad.config.file import load_config
 from replicad.node.missing_keys import require_keys
 from replicad.security import erasures_file
 from replicad.security.keyring import keyring_of
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
 
 
 @click.command(

@@ -9,9 +9,10 @@ import click
 
 from replicad.cli.output import COMMA, Output
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
-from replicad.wire.output.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
-from replicad.wire.output.json_text import to_json
-from replicad.wire.output.text import escape_text
+from replicad.text.csv_text import csv_head, fields_csv
+from replicad.text.human import escape_text
+from replicad.text.json_text import to_json
+from replicad.wire.record_text import CSV_HEAD, record_csv
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Explanation, Record

@@ -12,7 +12,7 @@ from replicad.cli.options import FilePath, Session, config_option, epilog, outpu
 from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.security import signing_key
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
 
 
 @click.command(

@@ -14,7 +14,7 @@ from replicad.client import Record
 from replicad.config.model import Config
 from replicad.errors import ErrorVariant, ExitCode, ServiceError
 from replicad.security.erasures_file import with_orders
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
 
 TIMEOUT_S = 30.0  # per message; long enough to ride out a failover
 

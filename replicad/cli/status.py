@@ -33,10 +33,10 @@ from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.tables import columns_text
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
-from replicad.config.units import period_text
 from replicad.errors import ExitCode
 from replicad.progress import Progress, progress_text
-from replicad.wire.output.text import count_text, escape_text
+from replicad.text.human import count_text, escape_text
+from replicad.text.units import period_text
 
 MIB = 1 << 20
 UNINDEXED_RECORDS = 200_000  # twice the normal indexing backlog under steady load

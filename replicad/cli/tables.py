@@ -10,7 +10,7 @@ import unicodedata
 from collections.abc import Callable, Sequence
 from itertools import zip_longest
 
-from replicad.wire.output.text import escape_text
+from replicad.text.human import escape_text
 
 NONE_IN_PIPE = "-"
 NONE_ON_TERMINAL = "(none)"

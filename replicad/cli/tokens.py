@@ -16,11 +16,11 @@ from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output
 from replicad.cli.output import Output
 from replicad.config.principals import RESERVED_NAMES, Principal, Roles, time_text
 from replicad.config.role import Role
-from replicad.config.units import YEAR_S, parse_period
 from replicad.config.values import is_name
 from replicad.log.streams import ALL_STREAMS, SYSTEM_STREAM, Streams, streams_text
 from replicad.security import tokens_file
-from replicad.wire.output.text import count_text
+from replicad.text.human import count_text
+from replicad.text.units import YEAR_S, parse_period
 
 MAX_LIFETIME_S = 100 * YEAR_S  # omit --expires for a token that does not expire
 _SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to distinguish tokens with the same name
@@ -31,7 +31,7 @@ _INVENTORY = (
 
 
 def lifetime(text: str) -> int:
-    """Parse a lifetime, rounded up to whole seconds. See :func:`replicad.config.units.parse_period`."""
+    """Parse a lifetime, rounded up to whole seconds. See :func:`replicad.text.units.parse_period`."""
     try:
         return math.ceil(parse_period(text, max_s=MAX_LIFETIME_S))
     except ValueError as exc:

@@ -37,7 +37,7 @@ from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import TRUNCATED
 from replicad.storage.verify import VerificationReport
-from replicad.wire.output.text import erasure_fields, erasure_text, escape_text
+from replicad.text.human import erasure_fields, erasure_text, escape_text
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log, run `replicad-cli rebuild`"

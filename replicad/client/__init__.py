@@ -12,12 +12,12 @@ Example:
     hello
 """
 
-import replicad.net.os_fork  # noqa: F401 - must precede any import of gRPC
+import replicad.client.os_fork  # noqa: F401 - must precede any import of gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
-from replicad.client.counting import CountRow, Counts, Field, RecentFields
 from replicad.client.encryption import Encryption
 from replicad.client.hints import Explanation
+from replicad.client.read.counting import CountRow, Counts, Field, RecentFields
 from replicad.client.sync import Client, Subscription
 from replicad.client.types import (
     NewMaster,

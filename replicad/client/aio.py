@@ -1,6 +1,6 @@
 """The asyncio client's public methods and argument validation.
 
-The methods delegate to :mod:`replicad.client.post.poster` for posts, :mod:`replicad.client.reading` for reads and
+The methods delegate to :mod:`replicad.client.post.poster` for posts, :mod:`replicad.client.read.reading` for reads and
 :mod:`replicad.client.nodes` for all other requests. When you add a method, also wrap it in :mod:`replicad.client.sync`.
 
 tests/integration/docs/test_docstring_examples.py runs the examples with ``client`` bound to an :class:`AsyncClient`.
@@ -17,11 +17,10 @@ from pathlib import Path
 from random import Random
 from typing import Self, Unpack
 
-from replicad.client import consumers, control, counting, evidence, proofs
+from replicad.client import consumers, control, evidence, os_fork, proofs
 from replicad.client.availability import Availability
 from replicad.client.consumers import AsyncSubscription
-from replicad.client.counting import Counts, RecentFields
-from replicad.client.cursors import Range
+from replicad.client.cursor import Range
 from replicad.client.encryption import Encryption
 from replicad.client.fork.relay import RelayedConnections
 from replicad.client.ids import PROCESS_IDS
@@ -39,7 +38,9 @@ from replicad.client.post.messages import (
     reject_single_message,
 )
 from replicad.client.post.poster import Poster, PostTiming
-from replicad.client.reading import OnDeleted, OnExplained, list_or_tail, record_at, record_with_id
+from replicad.client.read import counting
+from replicad.client.read.counting import Counts, RecentFields
+from replicad.client.read.reading import OnDeleted, OnExplained, list_or_tail, record_at, record_with_id
 from replicad.client.retry import Route
 from replicad.client.settings import (
     checked_address,
@@ -76,7 +77,6 @@ from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
 from replicad.log.streams import id_in_stream
-from replicad.net import os_fork
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of

@@ -22,6 +22,7 @@ import grpc.aio
 
 from replicad.address import is_local
 from replicad.client import grpc_poller
+from replicad.client.os_fork import never_free
 from replicad.client.tls import ClientTls
 from replicad.errors import (
     BadRequest,
@@ -37,7 +38,6 @@ from replicad.errors import (
 from replicad.log.parsing import parse_peer
 from replicad.net.calls import StreamingCall, is_cancelled, next_message
 from replicad.net.dial import Dial, first_success, plain
-from replicad.net.os_fork import never_free
 from replicad.wire.errors import error_of_call
 from replicad.wire.rpcs import RequestT, ResponseT, Rpc
 
@@ -129,6 +129,7 @@ class Connection:
             credentials=tls.credentials if tls else None,
             shows_certificate=tls is not None and tls.shows_certificate,
             options=self._options,
+            on_created=never_free,
         )
         self._dial = dial
         with suppress(ConnectionError):  # the reason is in dial.obstacle

@@ -15,9 +15,10 @@ import math
 from collections.abc import Callable
 from typing import Any, Self
 
-from replicad.client.cursors import Range, Search
+from replicad.client.cursor import Range
 from replicad.client.nodes import Nodes, OnOutage
-from replicad.client.reading import Explainer, OnExplained
+from replicad.client.read.cursors import Search
+from replicad.client.read.reading import Explainer, OnExplained
 from replicad.client.types import Record, RecordBatches
 from replicad.errors import BadRequest, NotMaster, RateLimited, ServiceError
 from replicad.log.limits import MAX_INT64

@@ -12,16 +12,16 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 from replicad.client import proofs
-from replicad.client.cursors import Range
+from replicad.client.cursor import Range
 from replicad.client.nodes import Nodes
 from replicad.client.types import Receipt, Record, RecordBatches
 from replicad.errors import BadRequest, Unavailable, VerificationError
 from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
+from replicad.text.json_text import time_text, to_json
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.evidence import closing_line, entry_line, header_line
-from replicad.wire.output.json_text import time_text, to_json
 
 CONCURRENT_RECEIPTS = 32  # hides network latency while using little of the principal's request limit
 

@@ -10,7 +10,7 @@ import secrets
 import time
 from collections.abc import Callable
 
-from replicad.net import threads
+from replicad.client import threads
 
 _LOW_BITS = 48  # the last group of the UUID, used as a counter
 _SEED_BITS = 47  # the counter starts below 2**47, leaving at least 2**47 IDs per millisecond

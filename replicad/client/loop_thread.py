@@ -4,7 +4,7 @@ A caller wraps a coroutine in a :class:`Call`, queues it, wakes the loop and wai
 
 ``asyncio.run_coroutine_threadsafe`` is unsuitable for this because it uses locks: a signal handler or ``__del__``
 method that re-entered the client could deadlock on a lock that its own thread already holds. This module never blocks
-on a lock, so its thread safety depends on the order of assignments. See :mod:`replicad.net.threads` for the rules.
+on a lock, so its thread safety depends on the order of assignments. See :mod:`replicad.client.threads` for the rules.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
+from replicad.client import os_fork, threads
 from replicad.errors import Applied, Unavailable
-from replicad.net import os_fork, threads
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from replicad.client.availability import Availability
 from replicad.client.connection import Connection, Connections, ResponseStream, first_ready, read_response
-from replicad.client.cursors import Cursor
+from replicad.client.cursor import Cursor
 from replicad.client.hints import check_explained, old_release_error
 from replicad.client.principal import KnownPrincipal
 from replicad.client.results import outcomes_of

@@ -15,6 +15,7 @@ from functools import wraps
 from pathlib import Path
 from typing import Concatenate, Generic, ParamSpec, Self, TypeVar
 
+from replicad.client import os_fork
 from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
@@ -24,7 +25,6 @@ from replicad.client.post.bulk import Submit, UnreadWarning, check_results, subm
 from replicad.client.post.messages import BulkMessage, Part, reject_single_message
 from replicad.client.types import NewMessage, PostResult, Record, RecordBatches, StreamChoice
 from replicad.errors import Unavailable
-from replicad.net import os_fork
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -15,9 +15,9 @@ from typing import Annotated, Any
 from replicad.config.limits import MAX_RATE
 from replicad.config.role import Role
 from replicad.config.sections import Draft, Fault, InvalidError, Path, SectionReader, Sections, build, path_text
-from replicad.config.units import parse_time
 from replicad.config.values import BadValue, Complaint, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
 from replicad.log.streams import ALL_STREAMS, MAX_PATTERNS, SYSTEM_STREAM, Streams
+from replicad.text.units import parse_time
 
 TOKEN_PREFIX = "rpcd_"  # noqa: S105 - makes tokens recognizable to people and secret scanners
 MAX_PRINCIPALS = 4096  # a file with this many entries is about 600 KiB
@@ -117,7 +117,7 @@ _MAX_TIME_S = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC).timestamp()  # the 
 
 
 class Time(Key):
-    """A Unix time in seconds, or 0 if unset. See :func:`replicad.config.units.parse_time`."""
+    """A Unix time in seconds, or 0 if unset. See :func:`replicad.text.units.parse_time`."""
 
     suffix = "_at"
 

@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
 from replicad.address import split_address
-from replicad.config.units import DAY_S, SIZE_UNITS, YEAR_S, parse_duration, parse_period, parse_size
 from replicad.errors import KeyFileError
 from replicad.log.limits import MAX_INT64
 from replicad.log.public_key import parse_vkey
+from replicad.text.units import DAY_S, SIZE_UNITS, YEAR_S, parse_duration, parse_period, parse_size
 
 NAME_CHARS = 64  # names are part of every signed statement, log line and status table
 TEXT_CHARS = 4096  # PATH_MAX
@@ -311,7 +311,7 @@ class Offset(Count):
 
 
 class Size(BoundedNumber):
-    """A number of bytes: see :func:`replicad.config.units.parse_size`."""
+    """A number of bytes: see :func:`replicad.text.units.parse_size`."""
 
     what = "size"
     suffix = "_bytes"
@@ -330,7 +330,7 @@ class Size(BoundedNumber):
 
 
 class Duration(BoundedNumber):
-    """A number of seconds: see :func:`replicad.config.units.parse_duration`."""
+    """A number of seconds: see :func:`replicad.text.units.parse_duration`."""
 
     what = "duration"
     suffix = "_s"
@@ -343,7 +343,7 @@ class Duration(BoundedNumber):
 
 
 class Period(Duration):
-    """A long duration with a mandatory unit; see :func:`replicad.config.units.parse_period`."""
+    """A long duration with a mandatory unit; see :func:`replicad.text.units.parse_period`."""
 
     what = "period"
 

@@ -130,7 +130,7 @@ class Posts:
             return []
         self.ids.hold(submit.ticket, stored_size=stored_size)
         self._held_bytes += submit.messages.size_bytes
-        self.backlog.take(post.author, post.messages)
+        self.backlog.acquire(post.author, post.messages)
         return self._resolve(post, stored_size)
 
     def _admit_all(self, post: Post) -> None:
@@ -146,7 +146,7 @@ class Posts:
         self.next_offset += len(messages)
         self._queue.append(Part(messages, author))
         self._queued_bytes += messages.size_bytes
-        self.backlog.take(author, messages)
+        self.backlog.acquire(author, messages)
 
     def _await_concern(self, post: Post) -> None:
         """Start waiting for a post's write concern, and free the data that was needed only for admission."""
@@ -197,7 +197,7 @@ class Posts:
         """Release the resources held for a post's duplicate check."""
         self.ids.release(post.ticket)
         self._held_bytes -= post.messages.size_bytes
-        self.backlog.give(post.author, post.messages)
+        self.backlog.release(post.author, post.messages)
 
     def _known_offsets(self, post: Post) -> dict[str, int]:
         """Return the offsets of the post's IDs that are already in use.
@@ -416,7 +416,7 @@ class Posts:
         """
         for part in self._queue:
             self.ids.remove(part.messages.ids)
-            self.backlog.give(part.author, part.messages)
+            self.backlog.release(part.author, part.messages)
         self._queue.clear()
         self._queued_bytes = 0
         self.next_offset = tip

@@ -2,13 +2,13 @@
 
 An author may keep posting while it is within two limits:
 
-1. Its share (:mod:`replicad.core.shares`) of a fixed *cost* budget. Cost is measured in bytes, with a surcharge per
+1. Its share (:mod:`replicad.limits.shares`) of a fixed *cost* budget. Cost is measured in bytes, with a surcharge per
    message and per post because even small ones consume CPU time.
 2. The *pace*: roughly the number of bytes that the cluster committed in the last PACE_S. With slow disks or links, the
    fixed budget alone would allow long delays for other authors.
 
-A post is charged by ``take``. The charge is released by ``appended`` followed by ``committed``, or by ``give`` if the
-post is never batched.
+A post is charged by ``acquire``. The charge is released by ``appended`` followed by ``committed``, or by ``release``
+if the post is never batched.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 from collections import deque
 
-from replicad.core.shares import Shares
+from replicad.limits.shares import Shares
 from replicad.log.record import Messages
 
 # The fixed overhead per message and per post, expressed as an equivalent number of payload bytes.
@@ -43,15 +43,15 @@ class Backlog:
         """
         return self.cost.has_room(author, limit_bytes) and self._bytes.of(author) <= START_BYTES + self._pace_bytes
 
-    def take(self, author: str, messages: Messages) -> None:
+    def acquire(self, author: str, messages: Messages) -> None:
         """Charge a post's messages to their author."""
-        self.cost.take(author, _cost_bytes(messages))
-        self._bytes.take(author, messages.size_bytes)
+        self.cost.acquire(author, _cost_bytes(messages))
+        self._bytes.acquire(author, messages.size_bytes)
 
-    def give(self, author: str, messages: Messages) -> None:
+    def release(self, author: str, messages: Messages) -> None:
         """Remove messages from the author's backlog because they will never be added to a batch."""
-        self.cost.give(author, _cost_bytes(messages))
-        self._bytes.give(author, messages.size_bytes)
+        self.cost.release(author, _cost_bytes(messages))
+        self._bytes.release(author, messages.size_bytes)
 
     def appended(self, author: str, messages: Messages, *, end: int) -> None:
         """Record that these messages were added to a batch and end at offset ``end``."""
@@ -68,8 +68,8 @@ class Backlog:
             if end > size:
                 break
             self._appended.popleft()
-            self.cost.give(author, cost_bytes)
-            self._bytes.give(author, size_bytes)
+            self.cost.release(author, cost_bytes)
+            self._bytes.release(author, size_bytes)
             self._pace_bytes += size_bytes
 
 

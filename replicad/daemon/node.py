@@ -115,7 +115,7 @@ class Node:
         self._tls = tls.NodeTls(self._live, setup.identity, log=_log) if setup.identity else None
         if self._tls is not None:
             self._tls.on_ca_removed = self._on_ca_removed
-        self._gate = Gate(self._live, self._runtime.turns, tls=self._tls, logger=_log)
+        self._gate = Gate(self._live, self._runtime.cpu_scheduler, tls=self._tls, logger=_log)
         self._forwarder = Forwarder(self._runtime, self._live, self._tls)
         self._peers = Peers(self._live, self._runtime, tls=self._tls, logger=_log)
 

@@ -2,7 +2,7 @@
 
 Most endpoints follow the same steps: requests.py parses the request, ``TokenLimits.admitted`` verifies the token and
 reserves memory, cluster.py calls a node, and responses.py sends the response. CPU-intensive work runs in the token's
-time slice (net/fair_scheduling.py), which throttles tokens that exceed their share.
+time slice (limits/fair_scheduling.py), which throttles tokens that exceed their share.
 
 Throughout the package, ``peer`` is the client address in gRPC peer format.
 """
@@ -22,9 +22,9 @@ import yaml
 from aiohttp import web
 
 from replicad import __version__
-from replicad.client.cursors import Search
 from replicad.client.hints import Explanation, explanation_json
-from replicad.client.reading import Explainer, record_with_id
+from replicad.client.read.cursors import Search
+from replicad.client.read.reading import Explainer, record_with_id
 from replicad.config.role import Role
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
@@ -74,10 +74,11 @@ from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.streams import Streams, id_in_stream
 from replicad.process import exposition
+from replicad.text.csv_text import csv_head, fields_csv
+from replicad.text.json_text import to_json
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.output.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
-from replicad.wire.output.json_text import record_parts, to_json
 from replicad.wire.public import record_of
+from replicad.wire.record_text import CSV_HEAD, record_csv, record_parts
 from replicad.wire.records import Record
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 

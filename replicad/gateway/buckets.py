@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from copy import copy
 from dataclasses import replace
 
-from replicad.client.counting import CountRow, Counts, count_all
+from replicad.client.read.counting import CountRow, Counts, count_all
 from replicad.v1 import log_pb2 as pb
 
 MIN_BUCKETS = 2  # two nearby timestamps can straddle a bucket boundary even at very large widths

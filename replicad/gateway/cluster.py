@@ -14,8 +14,8 @@ from replicad.address import is_local
 from replicad.admin.status import StatusResult, survey
 from replicad.client import availability, consumers, evidence, proofs
 from replicad.client.connection import Connection, Connections, first_ready
-from replicad.client.cursors import Search
 from replicad.client.nodes import Nodes
+from replicad.client.read.cursors import Search
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import PostResult, RecordBatches, Status

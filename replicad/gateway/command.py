@@ -14,7 +14,6 @@ import click
 
 from replicad import __version__
 from replicad.address import DEFAULT_ADDRESS, is_local, is_loopback, split_address
-from replicad.config.units import parse_size
 from replicad.errors import OperatorError, ReplicadError
 from replicad.files import fill_standard_streams
 from replicad.gateway.settings import Settings
@@ -27,6 +26,7 @@ from replicad.process.hangup import EarlySighup
 from replicad.process.libraries import missing_gateway_library
 from replicad.process.logger import set_up_logging
 from replicad.process.systemd import Notifier
+from replicad.text.units import parse_size
 
 
 def main(argv: Sequence[str] | None = None, tuning: GatewayTuning | None = None) -> int:

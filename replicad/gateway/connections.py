@@ -28,8 +28,8 @@ from replicad.errors import BadRequest, InternalError
 from replicad.gateway.problems import RequestTimeout, problem
 from replicad.gateway.settings import Network
 from replicad.gateway.tuning import BUFFER_BYTES, CONNECTIONS, GatewayTuning
-from replicad.net.guard import host_of
 from replicad.process.logger import get_logger
+from replicad.security.guard import host_of
 
 #: Maximum request line length. A 4,096-character query can expand to 48 KiB when percent-encoded.
 LINE_BYTES = 52 << 10
@@ -66,7 +66,7 @@ def _address(text: str) -> Address:
 
 
 def _peer_name(address: Address) -> str:
-    """Format an IP address as the gRPC peer string that net/guard.py expects, using a placeholder port."""
+    """Format an IP address as the gRPC peer string that security/guard.py expects, using a placeholder port."""
     return f"ipv{address.version}:{join_address(str(address), 0)}"
 
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from copy import copy
 from hashlib import sha256
 
-from replicad.client.counting import Counts, ResultTooLarge, count_all
+from replicad.client.read.counting import Counts, ResultTooLarge, count_all
 from replicad.errors import Unavailable
 from replicad.gateway.requests import CountOptions
 from replicad.gateway.search_results import MAX_VALUE_CHARS

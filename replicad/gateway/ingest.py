@@ -51,7 +51,7 @@ from replicad.gateway.sources.otlp import FORMATS
 from replicad.gateway.sources.routing import Routing
 from replicad.gateway.sources.stream import Parser, Stream
 from replicad.log.streams import Streams
-from replicad.wire.output.json_text import to_json
+from replicad.text.json_text import to_json
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 READ_TIMEOUT_S = 60.0  # maximum wait for the next part of a body

@@ -11,15 +11,15 @@ from contextlib import AbstractContextManager, asynccontextmanager, closing, con
 
 from aiohttp import web
 
-from replicad.core.shares import Shares
 from replicad.errors import RateLimited
 from replicad.gateway.connections import while_connected
 from replicad.gateway.logins import Logins
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
-from replicad.net.fair_scheduling import FairScheduler, TimeSlice
-from replicad.net.guard import host_of
-from replicad.net.quota import Quota, Share
+from replicad.limits.fair_scheduling import FairScheduler, TimeSlice
+from replicad.limits.quota import Quota, Share
+from replicad.limits.shares import Shares
 from replicad.process.logger import get_logger
+from replicad.security.guard import host_of
 from replicad.security.roles import hash_of
 
 FULL_TOKENS = 4  # the global quota accommodates this many tokens at their limit
@@ -48,7 +48,7 @@ class Reservation:
         """
         if self._shares and size_bytes <= self._shares[-1].held_bytes:
             for share in self._shares:
-                share.give(share.held_bytes - size_bytes)
+                share.release(share.held_bytes - size_bytes)
             return
         self.close()
         if size_bytes <= self._uncounted_bytes:
@@ -58,7 +58,7 @@ class Reservation:
         try:
             async with asyncio.timeout(timeout_s):
                 for share in self._shares:
-                    await share.take(size_bytes)
+                    await share.acquire(size_bytes)
         except TimeoutError as exc:
             text = "too many large requests are in flight; try again"
             raise _limit_exceeded("memory", text, self._token_hash, self._peer) from exc
@@ -121,8 +121,8 @@ class TokenLimits:
         with closing(self._token_counts.share(token_hash)) as of_token, closing(self._counts.share("")) as of_all:
             try:
                 async with asyncio.timeout_at(deadline):
-                    await of_token.take(1)
-                    await of_all.take(1)
+                    await of_token.acquire(1)
+                    await of_all.acquire(1)
             except TimeoutError as exc:
                 raise _limit_exceeded(
                     "memory", "too many count queries are running; try again", token_hash, peer
@@ -159,11 +159,11 @@ class TokenLimits:
 @contextmanager
 def _held(shares: Shares, token_hash: str) -> Iterator[None]:
     """Hold one of the token's request, stream or export slots for the duration of the block."""
-    shares.take(token_hash)
+    shares.acquire(token_hash)
     try:
         yield
     finally:
-        shares.give(token_hash)
+        shares.release(token_hash)
 
 
 def _limit_exceeded(limit: str, text: str, token_hash: str, peer: str) -> RateLimited:

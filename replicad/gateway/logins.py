@@ -22,8 +22,8 @@ from replicad.config.role import Role
 from replicad.errors import ErrorVariant, Forbidden, RateLimited, Unauthorized, Unavailable
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.tuning import ADDRESS_CONNECTIONS, TIMEOUT_S, GatewayTuning
-from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.process.logger import get_logger
+from replicad.security.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.security.roles import LoginRejected, hash_of
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 

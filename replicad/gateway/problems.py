@@ -10,7 +10,7 @@ from aiohttp import web
 from replicad.errors import Applied, BadRequest, ErrorVariant, InternalError, ServiceError, Unauthorized, Unavailable
 from replicad.gateway.compression import Coding
 from replicad.process.logger import get_logger
-from replicad.wire.output.json_text import to_json
+from replicad.text.json_text import to_json
 
 #: Sent with every response. Records are private, and browsers must not interpret them as HTML or scripts.
 HEADERS = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", "Server": "replicad-gateway"}

@@ -25,11 +25,10 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from replicad.client import counting
-from replicad.client.cursors import Range
+from replicad.client.cursor import Range
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.read import counting
 from replicad.client.settings import checked_concern, checked_level
-from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
 from replicad.gateway.logins import LOGIN_REQUIRED
@@ -46,6 +45,7 @@ from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.streams import MAX_STREAM_CHARS, SYSTEM_STREAM, id_in_stream, stream_fault
 from replicad.log.voters import MAX_VOTERS
 from replicad.query.words import check_texts
+from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Request, checked_name, place_of
 from replicad.wire.filters import Filter

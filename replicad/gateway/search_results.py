@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from urllib.parse import quote
 
-from replicad.client import counting
 from replicad.client.hints import (
     Explanation,
     ReadPage,
@@ -22,16 +21,18 @@ from replicad.client.hints import (
     with_hints,
     with_stale_hint,
 )
+from replicad.client.read import counting
 from replicad.gateway.buckets import count_in_buckets
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.requests import CountOptions
 from replicad.log.limits import MAX_INT64
 from replicad.query.event import EVENT_TIME, UNDATED, Event, time_fields_with
+from replicad.text.csv_text import CUT
+from replicad.text.json_text import time_text
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
-from replicad.wire.output.csv_text import CUT
-from replicad.wire.output.json_text import record_parts, time_text
 from replicad.wire.public import record_of
+from replicad.wire.record_text import record_parts
 from replicad.wire.records import Record
 
 MAX_VALUE_CHARS = 4_000_000  # total for all rows; below the client library's limit, as queries run concurrently

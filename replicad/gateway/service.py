@@ -10,7 +10,6 @@ import time
 from pathlib import Path
 
 from replicad.address import join_address
-from replicad.config.units import DAY_S
 from replicad.errors import OperatorError
 from replicad.gateway.api import Api
 from replicad.gateway.cluster import ClusterClient
@@ -23,6 +22,7 @@ from replicad.process.hangup import EarlySighup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
 from replicad.security import certificates
+from replicad.text.units import DAY_S
 
 # Certificate expiry warnings follow the same schedule as a node's defaults.
 WARN_BEFORE_S = 7 * DAY_S

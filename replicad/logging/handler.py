@@ -28,13 +28,12 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
-from replicad.client import Client, Encryption, availability
+from replicad.client import Client, Encryption, availability, os_fork, threads
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
 from replicad.client.settings import client_stream
 from replicad.client.sync import post_within
 from replicad.client.types import StreamChoice
-from replicad.config.units import DAY_S
 from replicad.errors import SpoolError, TooLarge
 from replicad.files import is_dir, sync_directory
 from replicad.log.streams import id_in_stream
@@ -42,7 +41,7 @@ from replicad.logging.extras import deliver, message_of
 from replicad.logging.jobs import Jobs
 from replicad.logging.sender import Sender
 from replicad.logging.spool import LogMessage, Spool
-from replicad.net import os_fork, threads
+from replicad.text.units import DAY_S
 
 LOGGER_NAME = "replicad.logging"
 EXCERPT_LENGTH = 200  # how much of a lost record to include in the error report

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from replicad.net import threads
+from replicad.client import threads
 
 #: The thread exits after being idle this long. Starting a thread per job would take several times as long as the job.
 IDLE_S = 1.0
@@ -17,7 +17,7 @@ class Jobs:
     """Runs jobs one at a time in a background thread that is started on demand.
 
     Jobs must not raise. ``waiting`` is the queue of jobs that have not started. This class follows the threading rules
-    in :mod:`replicad.net.threads`.
+    in :mod:`replicad.client.threads`.
     """
 
     def __init__(self) -> None:

@@ -8,14 +8,13 @@ from contextlib import closing
 from itertools import chain
 from pathlib import Path
 
-from replicad.client import Client
+from replicad.client import Client, threads
 from replicad.client.retry import may_retry
 from replicad.client.substitutes import substitute_id
 from replicad.errors import Erased, ErrorVariant, Forbidden, IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.log.streams import id_in_stream, stream_of
 from replicad.logging.extras import with_fewer_extras
 from replicad.logging.spool import SUFFIX, LogMessage, Spool, SpoolFile, decode_entry
-from replicad.net import threads
 
 RETRY_S = 1.0  # delay after a failure; the client has already retried until its timeout
 

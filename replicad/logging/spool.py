@@ -19,11 +19,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from replicad.client import NewMessage
+from replicad.client import NewMessage, os_fork, threads
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import SpoolError
 from replicad.files import sync_directory
-from replicad.net import os_fork, threads
 
 SUFFIX = ".spool"
 READ_BYTES = 256 << 10  # approximate total size of the entries that are read and posted together

@@ -27,7 +27,6 @@ import grpc
 from grpc import aio
 
 from replicad.address import canonical_host, join_address, split_address
-from replicad.net.os_fork import never_free
 from replicad.net.tls_errors import explain
 from replicad.wire import rpcs
 
@@ -84,6 +83,7 @@ class Dial:
         credentials: grpc.ChannelCredentials | None = None,
         shows_certificate: bool = False,
         options: Sequence[tuple[str, int | str]] = (),
+        on_created: Callable[[object], object] = lambda _: None,
     ) -> None:
         """Prepare the attempt. Call :meth:`connect` to run it.
 
@@ -93,7 +93,9 @@ class Dial:
             credentials: The TLS credentials, or None for a plaintext connection.
             shows_certificate: Whether the credentials include a client certificate. Used to diagnose failures.
             options: Additional gRPC channel options.
+            on_created: Called with each gRPC channel and call. A client uses this to protect them in forked children.
         """
+        self._on_created = on_created
         self._address = address
         self._credentials = credentials
         self._shows_certificate = shows_certificate
@@ -141,8 +143,7 @@ class Dial:
             channel = aio.insecure_channel(target, options=self._options)
         else:
             channel = aio.secure_channel(target, self._credentials, options=self._options)
-        # This only affects a forked child, which shares the channel's socket. This process frees it as usual.
-        never_free(channel)
+        self._on_created(channel)
         try:
             while (state := channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
                 if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
@@ -160,8 +161,10 @@ class Dial:
         If the channel has connected in the meantime, return normally.
         """
         probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.HEALTH_CHECK.path)
+        call = probe(b"", timeout=_PROBE_S)  # gRPC exposes the reason only through a failed RPC
+        self._on_created(call)
         try:
-            await never_free(probe(b"", timeout=_PROBE_S))  # gRPC exposes the reason only through a failed RPC
+            await call
         except aio.AioRpcError as exc:
             if exc.code() is not grpc.StatusCode.UNAVAILABLE:
                 return

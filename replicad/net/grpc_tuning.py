@@ -1,7 +1,7 @@
 """Settings for gRPC's C core, which reads them from the environment at import time.
 
 :func:`tune` has no effect once gRPC has been imported. Only replicad's own programs call it; the client library does
-not modify the application's environment. See also :mod:`replicad.net.os_fork`.
+not modify the application's environment. See also :mod:`replicad.client.os_fork`.
 """
 
 from __future__ import annotations

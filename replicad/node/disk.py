@@ -21,9 +21,9 @@ from queue import Empty, SimpleQueue
 from typing import Any, TypeVar, cast
 
 from replicad.errors import CorruptionError, DiskFullError
+from replicad.limits.fair_scheduling import FairScheduler, FairThreads
 from replicad.log.batch import Append
 from replicad.log.state import StoreState
-from replicad.net.fair_scheduling import FairScheduler, FairThreads
 from replicad.process.histogram import Histogram
 from replicad.storage.store import READ_THREADS, Store
 
@@ -104,6 +104,7 @@ class Disk:
         stored: Callable[[int, int], None],
         failed: Callable[[str, StoreState], None],
         fatal: Callable[[BaseException], None],
+        cpu_scheduler: FairScheduler,
     ) -> None:
         """Start the writer thread.
 
@@ -114,6 +115,7 @@ class Disk:
             failed: Called with the error message and the stored state when an append fails on a full disk. The appends
                 queued behind it are discarded.
             fatal: Called with an error that requires the node to stop.
+            cpu_scheduler: Charges each principal for the CPU time of its reads and computations.
         """
         self._store = store
         self._loop = loop
@@ -133,7 +135,7 @@ class Disk:
         self._fair_readers = FairThreads(self._readers)
         self._compute_pool = ThreadPoolExecutor(COMPUTE_THREADS, thread_name_prefix="replicad-compute")
         self._fair_compute_pool = FairThreads(self._compute_pool)
-        self.turns = FairScheduler()  # shares CPU time fairly among principals
+        self._cpu_scheduler = cpu_scheduler
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 
@@ -184,7 +186,7 @@ class Disk:
     def read(self, function: Callable[[], T], principal: str = "") -> asyncio.Future[T]:
         """Run ``function`` in a reader thread. Each principal is limited to one thread at a time."""
         if principal:
-            return self._fair_readers.run(principal, partial(self.turns.of(principal).in_thread, function))
+            return self._fair_readers.run(principal, partial(self._cpu_scheduler.of(principal).in_thread, function))
         return self._loop.run_in_executor(self._readers, function)
 
     def compute(self, function: Callable[[], T], principal: str) -> asyncio.Future[T]:
@@ -192,7 +194,7 @@ class Disk:
 
         A separate pool keeps the reader threads available for posts and replication.
         """
-        return self._fair_compute_pool.run(principal, partial(self.turns.of(principal).in_thread, function))
+        return self._fair_compute_pool.run(principal, partial(self._cpu_scheduler.of(principal).in_thread, function))
 
     def probe(self, function: Callable[[], T], on_result: Callable[[T], None]) -> None:
         """Run ``function`` in a dedicated thread, so that its duration reflects disk latency rather than queuing."""

@@ -11,6 +11,7 @@ from replicad.core.effects import (
 from replicad.core.master import Master
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.worker import Worker
+from replicad.limits.fair_scheduling import FairScheduler
 from replicad.node.disk import Disk
 from replicad.storage.store import Store
 
@@ -32,6 +33,7 @@ class Host(Protocol):
     machine: Machine  # replaced on every role change
     store: Store
     disk: Disk
+    cpu_scheduler: FairScheduler
     links: dict[str, Link]  # the open streams, by peer
 
     def feed(self, event: Event) -> None:

@@ -90,9 +90,9 @@ class MachineReads:
                     self._catch_up.take(sum(len(batch.body) for batch in event.batches))
             if author:
                 # Comparing each message with the log is expensive, so do it in the author's time slice.
-                await host.disk.turns.of(author).wait()
+                await host.cpu_scheduler.of(author).wait()
                 if host.is_current(machine):
-                    with host.disk.turns.of(author):
+                    with host.cpu_scheduler.of(author):
                         host.feed(event)
             elif host.is_current(machine):
                 host.feed(event)

@@ -73,6 +73,7 @@ from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.monitor import Monitor
 from replicad.core.worker import Worker
 from replicad.errors import CorruptionError, DiskFullError, ExcludedError, Unavailable
+from replicad.limits.fair_scheduling import FairScheduler
 from replicad.log.checkpoint import origin_of
 from replicad.log.record import RESERVED_ID_PREFIX, Messages
 from replicad.log.results import FrameResult
@@ -217,12 +218,17 @@ class Runtime:
         self.monitor = Monitor(
             machine.settings, store.stamps(), now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000
         )
+        self.cpu_scheduler = FairScheduler()  # shares CPU time fairly among principals
         self.disk = Disk(
-            store, loop=self._loop, stored=self._disk_stored, failed=self._disk_failed, fatal=self.stop_with_error
+            store,
+            loop=self._loop,
+            stored=self._disk_stored,
+            failed=self._disk_failed,
+            fatal=self.stop_with_error,
+            cpu_scheduler=self.cpu_scheduler,
         )
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
-        self.turns = self.disk.turns
         self.no_space = ""  # the disk-full message from the latest check, if any
         self.client_records_end = machine.log.stored_size  # only system records follow this offset
         self.campaigns = 0  # number of campaigns started by this process

@@ -20,7 +20,7 @@ from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Laye
 from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, TEXT, Fields, ObjectArray, Values
 from replicad.query.text import Payload
 from replicad.query.times import event_time_ms, yearless_time
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 from replicad.wire.records import Record
 
 AUTHOR = "@author"

@@ -20,8 +20,8 @@ from replicad.query.times import is_date, time_ns
 from replicad.query.tokens import ESCAPE, Token, excerpt, invalid_query
 from replicad.query.values import Equals, EqualsAddress, EqualsIgnoringCase, InNetwork, MatchesRegex, Pattern, ValueTest
 from replicad.query.words import fold_text
+from replicad.text.visible import printable
 from replicad.wire.hints import Hint, HintCode
-from replicad.wire.visible import printable
 
 _ONLY_A_WILDCARD = ("", "")
 _WILDCARDS = {"*": ".*", "?": "."}

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from replicad.errors import BadRequest, ErrorVariant
-from replicad.wire.visible import printable
+from replicad.text.visible import printable
 
 KEYWORDS = ("AND", "OR", "NOT")
 #: Operators from other query languages. If treated as search words, they would silently match nothing.

@@ -9,7 +9,7 @@ from grpc import aio
 
 from replicad.config.role import Role
 from replicad.errors import Forbidden
-from replicad.net.quota import Quota, Share
+from replicad.limits.quota import Quota, Share
 from replicad.transport.access import Access, Caller, Context
 from replicad.transport.trace import Trace, Traces
 from replicad.wire.rpcs import Rpc

@@ -21,9 +21,9 @@ from typing import Any, NamedTuple
 
 from replicad.config.live import LiveConfig
 from replicad.config.role import Role
-from replicad.core.shares import Shares
-from replicad.net.fair_scheduling import FairScheduler
-from replicad.net.guard import host_of
+from replicad.limits.fair_scheduling import FairScheduler
+from replicad.limits.shares import Shares
+from replicad.security.guard import host_of
 from replicad.transport.call import Call
 from replicad.transport.limit_log import Limit, LimitLog
 
@@ -113,7 +113,7 @@ class CallLimits:
         """
         if peer not in self._client_calls_by_peer:
             self._connection_owners[peer] = principal
-            self._connections.take(principal)
+            self._connections.acquire(principal)
         self._client_calls_by_peer[peer] += 1
         self._client_calls_by_principal[principal] += 1
         try:
@@ -122,7 +122,7 @@ class CallLimits:
             _count_down(self._client_calls_by_peer, peer)
             _count_down(self._client_calls_by_principal, principal)
             if peer not in self._client_calls_by_peer:
-                self._connections.give(self._connection_owners.pop(peer))
+                self._connections.release(self._connection_owners.pop(peer))
 
     @contextmanager
     def _counting_admin(self, peer: str, *, principal: str) -> Iterator[None]:

@@ -27,10 +27,10 @@ from typing import Any, TypeVar
 from replicad.config.live import LiveConfig
 from replicad.config.role import Role
 from replicad.errors import BadRequest, Forbidden, InternalError, ServiceError, TooLarge
-from replicad.net.fair_scheduling import FairScheduler
-from replicad.net.guard import Guard, host_of
-from replicad.net.quota import Quota
+from replicad.limits.fair_scheduling import FairScheduler
+from replicad.limits.quota import Quota
 from replicad.process.logger import Logger
+from replicad.security.guard import Guard, host_of
 from replicad.security.roles import ANONYMOUS, NODES, LoginRejected, authorize, outside_of_streams
 from replicad.transport.access import Access, Caller, Context, peer_pem
 from replicad.transport.call import Call, StreamHandler, UnaryHandler

@@ -19,8 +19,8 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.address import join_address
-from replicad.core.shares import SHARE
-from replicad.net.guard import TRUSTED, host_of
+from replicad.limits.shares import SHARE
+from replicad.security.guard import TRUSTED, host_of
 from replicad.transport.limit_log import LimitLog
 
 CHECK_INTERVAL_S = 1.0  # also the minimum grace period for a new connection's first RPC

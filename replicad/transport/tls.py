@@ -22,12 +22,12 @@ import grpc
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.model import Tls as TlsConfig
-from replicad.config.units import DAY_S
 from replicad.core.health import Problem, Reason, rejected_files
 from replicad.errors import CertificateDateError, ConfigError, Unauthorized
 from replicad.process.logger import Logger
 from replicad.security import certificates
 from replicad.security.certificates import Files, Identity
+from replicad.text.units import DAY_S
 from replicad.transport.access import Context, peer_pem
 from replicad.transport.addresses import by_mutual_port
 from replicad.wire.problems import certificate_expiry

@@ -9,10 +9,10 @@ import re
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import NAME
+from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 

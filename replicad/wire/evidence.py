@@ -22,7 +22,7 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
 from replicad.log.record import ENCRYPTION_HEADER, decode_headers, erased_headers
-from replicad.wire.output.json_text import time_text, to_json
+from replicad.text.json_text import time_text, to_json
 from replicad.wire.records import Record
 
 FORMAT = "replicad-evidence/1"

@@ -14,11 +14,11 @@ from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADERS
 from replicad.log.streams import ALL_STREAMS, Streams, id_in_stream
+from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
 
 CLOCK_NUMBERS = {"arrival": pb.CLOCK_ARRIVAL, "event": pb.CLOCK_EVENT}

@@ -81,8 +81,7 @@ def signals(mode: str) -> None:
 
 def garbage(mode: str) -> None:
     """Log from a garbage collector callback that runs in the handler's and client's internal threads."""
-    from replicad.client import Client
-    from replicad.net import threads
+    from replicad.client import Client, threads
 
     add_handler(mode)
     log("first")

@@ -17,10 +17,10 @@ from replicad.config.model import SearchSettings
 from replicad.config.principals import Principal
 from replicad.config.tuning import Tuning
 from replicad.errors import CorruptionError, Unavailable
+from replicad.limits.quota import Quota
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
-from replicad.net.quota import Quota
 from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader

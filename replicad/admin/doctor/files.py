@@ -13,7 +13,6 @@ from pathlib import Path
 from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
 from replicad.config.file import CREDENTIAL_STORES, load_as_unit
 from replicad.config.model import Config, Tls
-from replicad.config.units import period_text
 from replicad.errors import ConfigError, CorruptionError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
 from replicad.files import exists, has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
@@ -24,8 +23,9 @@ from replicad.storage import lock
 from replicad.storage.data_dir import check_owner, log_files, reusable_bytes
 from replicad.storage.errors import check_inodes
 from replicad.storage.last_backup import last_backup_s
+from replicad.text.human import count_text
+from replicad.text.units import period_text
 from replicad.transport import tls
-from replicad.wire.output.text import count_text
 
 SYSTEMD = Path("/run/systemd/system")  # exists if systemd is running; see sd_booted(3)
 DISK_WARNING_RATIO = 0.8  # the alert threshold recommended in docs/operate/disk-space.md

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from replicad.admin.status.rows import Condition, Row, newest_master, statuses_of
 from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Problem, Status
-from replicad.config.units import period_text
 from replicad.core.health import Reason
+from replicad.text.units import period_text
 
 
 def archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:

@@ -26,11 +26,12 @@ from typing import Any, Self, cast
 
 import grpc.aio
 
+from replicad.client import os_fork
 from replicad.client.connection import Connection, Connections, DuplexStream, closed_error
 from replicad.client.fork.link import ProcessLink
 from replicad.client.tls import ClientTls
 from replicad.errors import ServiceError, Unavailable
-from replicad.net import grpc_tuning, os_fork
+from replicad.net import grpc_tuning
 
 RESTART_S = 1.0  # minimum restart interval, so that a crash-looping helper does not hog the CPU
 GRACE_S = 0.5  # extra time for the helper to report an RPC timeout itself

@@ -23,7 +23,7 @@ from replicad.client.nodes import Nodes
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import Content, split
 from replicad.client.post.poster import Poster
-from replicad.client.reading import record_at
+from replicad.client.read.reading import record_at
 from replicad.client.retry import MIN_WAIT_S, copy_error
 from replicad.client.types import Posted, PostResult, RecordBatches
 from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge, Unavailable

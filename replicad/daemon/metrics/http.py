@@ -23,8 +23,8 @@ from typing import Any
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from replicad.address import join_address
-from replicad.net.guard import host_of
 from replicad.security.certificates import Identity
+from replicad.security.guard import host_of
 
 CONNECTIONS = 64  # one thread each
 ADDRESS_CONNECTIONS = 8  # per address; enough for two Prometheus servers and a few probes behind one NAT

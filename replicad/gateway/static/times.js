@@ -3,7 +3,7 @@
 export const MINUTE_MS = 60_000;
 export const DAY_MS = 86_400_000;
 const UNITS_MS = { ms: 1, s: 1000, m: MINUTE_MS, h: 60 * MINUTE_MS, d: DAY_MS, w: 7 * DAY_MS, y: 366 * DAY_MS };
-const AGE = /^-?(\d+(?:\.\d+)?) ?(ms|[smhdwy])(?: ago)?$/; // as in config/units.py
+const AGE = /^-?(\d+(?:\.\d+)?) ?(ms|[smhdwy])(?: ago)?$/; // as in text/units.py
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d{1,3})?)?)? ?(Z|[+-]\d\d:\d\d)?$/;
 
 export const zoneName = (zone) => (zone ? Intl.DateTimeFormat().resolvedOptions().timeZone : "UTC");

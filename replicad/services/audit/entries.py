@@ -22,7 +22,7 @@ from replicad.security.roles import ALL_ROLES, ANONYMOUS, hash_of
 from replicad.security.signing_key import Signer
 from replicad.services.audit.events import PAYLOAD_BYTES
 from replicad.services.audit.queue import Entries
-from replicad.wire.output.json_text import to_json
+from replicad.text.json_text import to_json
 
 RECORD_ENTRIES = 32  # maximum entries per record
 ENTRIES_BYTES = PAYLOAD_BYTES - 1024  # total entry size per record; a token with many streams exceeds 2 KiB

@@ -18,7 +18,7 @@ from replicad.errors import invariant
 from replicad.files import replace_atomically
 from replicad.process.logger import Logger
 from replicad.services.audit.events import ID_BYTES, PAYLOAD_BYTES, READ_EVENT, AuditEvent
-from replicad.wire.output.json_text import time_text, to_json
+from replicad.text.json_text import time_text, to_json
 
 FILE_NAME = "audit-queue"
 MAX_EVENTS = Tuning().audit_queue_events

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple, TypeVar
 
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX
+from replicad.text.json_text import time_text, to_json
 from replicad.transport.trace import FILTER_BYTES, ID_BYTES, Activity, Origin, filter_json, spanning
-from replicad.wire.output.json_text import time_text, to_json
 
 CUT_BYTES = 1024  # how much to record of a filter that was rejected as too large
 MAX_RANGES = 100

@@ -29,8 +29,8 @@ from replicad.log.limits import MAX_INT64
 from replicad.services.audit.events import PAYLOAD_BYTES
 from replicad.services.audit.queue import AuditQueue
 from replicad.services.audit.read_entries import MAX_EXAMPLES, OTHER_BYTES, Entry, EntryKey, key_of
+from replicad.text.json_text import time_text, to_json
 from replicad.transport.trace import Activity, Traces
-from replicad.wire.output.json_text import time_text, to_json
 
 MAX_KNOWN = 128  # keys per account; roughly as many as fit in one record
 MAX_ENTRIES = 2 * MAX_KNOWN  # per account, so that known entries leave room for new ones

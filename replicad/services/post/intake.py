@@ -19,13 +19,13 @@ from typing import Any
 from replicad.config.live import LiveConfig
 from replicad.core.backlog import PACE_S
 from replicad.core.guesses import CONFLICT_S
-from replicad.core.shares import Shares
 from replicad.core.write_concern import resolve
 from replicad.errors import (
     Forbidden,
     ServiceError,
     TooLarge,
 )
+from replicad.limits.shares import Shares
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.node.rate_limit import Rate, Rates, stored_bytes
@@ -148,7 +148,7 @@ class Intake:
             if time.monotonic() - started_at >= PACE_S:  # shorter waits are normal for a bulk post
                 text = f"throttling posts from {author}: they arrive faster than a majority can store them"
                 self._limit_log.reached("backlog", text, principal=author)
-            await self._runtime.turns.of(author).wait()
+            await self._runtime.cpu_scheduler.of(author).wait()
 
     def admit(self, results: PostResults, message_count: int) -> None:
         """Raise RateLimited if a frame's message count alone is enough to exceed a limit."""

@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from replicad.core.shares import Shares
 from replicad.errors import ServiceError
+from replicad.limits.shares import Shares
 from replicad.log.results import FrameResult
 
 STREAM_FRAMES = 1024  # per-RPC limit on pending frames and, separately, on results that the client has not read
@@ -82,7 +82,7 @@ class PostResults:
         """Add a frame that is about to be submitted."""
         frame = PendingFrame(sequence, weight)
         self._pending.add(frame)
-        self._waiting.take(self.author, weight)
+        self._waiting.acquire(self.author, weight)
         return frame
 
     def completed(self, frame: PendingFrame, result: FrameResult) -> None:
@@ -94,10 +94,10 @@ class PostResults:
         """Add the master's result after a delay, without holding up the RPC's other frames."""
 
         def release() -> None:
-            self._delayed.give(self.author)
+            self._delayed.release(self.author)
             self.completed(frame, result)
 
-        self._delayed.take(self.author)
+        self._delayed.acquire(self.author)
         frame.timer = asyncio.get_running_loop().call_later(delay_s, release)
 
     def rejected(self, sequence: int, error: ServiceError) -> None:
@@ -122,7 +122,7 @@ class PostResults:
 
         An empty list means that there will be no more results.
         """
-        self._waiting.give(self.author, self.sending_weight)
+        self._waiting.release(self.author, self.sending_weight)
         self.sending_weight = 0
         while not self._ready:
             if self._has_all_frames and not self._pending:
@@ -142,10 +142,10 @@ class PostResults:
         """Release the finished RPC's resources."""
         pending_weight = sum(frame.weight for frame in self._pending)
         ready_weight = sum(ready.weight for ready in self._ready)
-        self._waiting.give(self.author, pending_weight + ready_weight + self.sending_weight)
+        self._waiting.release(self.author, pending_weight + ready_weight + self.sending_weight)
         for frame in self._pending:
             if frame.timer is not None:
                 frame.timer.cancel()
-                self._delayed.give(self.author)
+                self._delayed.release(self.author)
         if tickets := [frame.ticket for frame in self._pending if frame.timer is None]:
             self._withdraw(tickets)

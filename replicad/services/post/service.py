@@ -104,7 +104,7 @@ class PostService(Service):
             await asyncio.sleep(0)
         with closing(self._intake.new_results(author)) as results:
             await self._intake.wait_for_room(results)
-            with node.runtime.turns.of(author):
+            with node.runtime.cpu_scheduler.of(author):
                 try:
                     self._intake.admit(results, message_count=1)
                     frame = public.decode_post(

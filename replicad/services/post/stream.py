@@ -3,7 +3,7 @@
 A stream can have many frames in flight. A single task reads and submits them, so offsets are assigned in arrival order.
 The RPC's own task sends the results in completion order.
 
-Decoding and encoding consume CPU, so they run in the principal's time slice (:mod:`replicad.net.fair_scheduling`).
+Decoding and encoding consume CPU, so they run in the principal's time slice (:mod:`replicad.limits.fair_scheduling`).
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class PostStream:
         self._decode = decode
         self._encode = encode
         self._results = intake.new_results(call.principal.name)
-        self._time_slice = node.runtime.turns.of(call.principal.name)
+        self._time_slice = node.runtime.cpu_scheduler.of(call.principal.name)
         self._fault: ServiceError | None = None  # why reading stopped
         self._has_heard = True  # whether a frame has arrived since the last idle check
         self._idle_timer: asyncio.TimerHandle | None = None

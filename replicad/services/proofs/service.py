@@ -111,9 +111,9 @@ class ProofService(Service):
             all_voters=request.all_voters,
         )
         estimate_bytes = self._node.tuning.read_bytes
-        await call.share.take(estimate_bytes)
+        await call.share.acquire(estimate_bytes)
         response = await self._receipt_response(request, call, offset, checkpoint)
-        call.share.give(estimate_bytes - len(response))  # adjust to the actual size; a negative amount reserves more
+        call.share.adjust(len(response) - estimate_bytes)
         return response
 
     async def _committed_offset(self, request: pb.ReceiptRequest, call: Call, master: Master, deadline: float) -> int:

@@ -25,13 +25,13 @@ from replicad.errors import (
     StorageError,
     Unavailable,
 )
+from replicad.limits.quota import Share
 from replicad.log.base import check_kept
 from replicad.log.batch import Batch
 from replicad.log.block import EncodedBlock
 from replicad.log.limits import LEVELS
-from replicad.net.quota import Share
 from replicad.services.context import NodeContext
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 
 T = TypeVar("T")
 
@@ -126,14 +126,14 @@ class LogReader:
             size_of: Returns the size of the result in bytes.
         """
         max_bytes = self._node.tuning.read_bytes
-        await share.take(max_bytes)  # an estimate, which is corrected below
+        await share.acquire(max_bytes)  # an estimate, which is corrected below
         try:
             result = await self._runtime.disk.read(partial(read, max_bytes=max_bytes), share.principal)
         except CorruptionError as error:
             raise await self.corruption_error(offset, error) from error
         except OffsetExpired as error:
             raise await self._with_hint(error) from None
-        share.give(max_bytes - size_of(result))
+        share.adjust(size_of(result) - max_bytes)
         return result
 
     async def blocks(self, share: Share, offset: int, ranges: Iterable[range]) -> list[EncodedBlock]:

@@ -79,7 +79,7 @@ class ReadingService(Service):
             yield response
             del response
             has_sent = True
-            call.share.give(held_bytes)
+            call.share.release(held_bytes)
             part = await reading
         if not has_times and offset < stop:
             raise await self._reader.missing(call.share, offset)
@@ -115,7 +115,7 @@ class ReadingService(Service):
                 del part
                 yield response
                 del response
-                call.share.give(held_bytes)
+                call.share.release(held_bytes)
 
     async def _batches(self, call: Call) -> bytes:
         """Handle Batches: return complete committed batches with their signatures, for the archiver to store."""

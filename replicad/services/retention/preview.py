@@ -6,7 +6,6 @@ import time
 from pathlib import Path
 
 from replicad.config.model import Config, Retention
-from replicad.config.units import period_text
 from replicad.errors import (
     DataDirectoryError,
     OffsetExpired,
@@ -16,6 +15,7 @@ from replicad.services.consumers.positions import Positions
 from replicad.services.retention import expiry
 from replicad.services.retention.expiry import Mark
 from replicad.storage.data_dir import open_log
+from replicad.text.units import period_text
 
 
 def preview_text(config: Config) -> str:

@@ -14,13 +14,13 @@ from functools import partial
 from typing import TypeVar
 
 from replicad.config.tuning import Tuning
-from replicad.config.units import DAY_S
 from replicad.errors import (
     CorruptionError,
     DiskFullError,
 )
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
+from replicad.text.units import DAY_S
 
 T = TypeVar("T")
 

@@ -12,9 +12,9 @@ from functools import partial
 from replicad.config.digests import EVENT_TIME_GROUP, QUERY_VERSION
 from replicad.config.principals import Principal
 from replicad.errors import BadRequest, ErrorVariant, OffsetExpired, Unavailable
+from replicad.limits.quota import Share
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
-from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.query.canonical import canonical_query
 from replicad.query.caveats import Caveat, caveats_of
@@ -292,7 +292,7 @@ class Answers:
             filler.write(response)
         if unmet.needs:  # the response may include records older than those checked
             _write_hints(response.explanation, question, unmet, shown=_needs_shown(response, question))
-        share.give(-response.ByteSize())  # a negative size takes from the quota without waiting
+        share.adjust(response.ByteSize())
         return range(left.start, offsets.stop, offsets.step)
 
     def _check_same_event_time(self) -> None:
@@ -316,7 +316,7 @@ class Answers:
                     text = f"stream {stream} contains no committed records; check the stream name"
                     hint = HintCode.EMPTY_STREAM.hint(text, stream=stream)
                     question = replace(question, hints=[hint, *question.hints][:MAX_HINTS])
-            share.give(share.held_bytes)
+            share.release_all()
         return question
 
     async def _with_caveat_hints(self, question: Question, offsets: range, share: Share) -> Question:
@@ -326,7 +326,7 @@ class Answers:
                     question.caveats, offsets, share, streams=question.streams, may_read_all=question.may_read_all
                 )
                 question = replace(question, hints=[*question.hints, *hints])
-            share.give(share.held_bytes)
+            share.release_all()
         return question
 
     async def _unmet_needs(self, question: Question, share: Share) -> Unmet:
@@ -335,7 +335,7 @@ class Answers:
             # Corrupt or expired records outside the requested range must not fail the request.
             with suppress(Unavailable, OffsetExpired):
                 unmet = await self._recent_fields.unmet(question.needs, question.streams, share)
-            share.give(share.held_bytes)
+            share.release_all()
         return unmet
 
     async def _explain(self, explanation: pb.Explanation, question: Question, offsets: range, share: Share) -> range:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from replicad.limits.quota import Share
 from replicad.log.streams import Streams
-from replicad.net.quota import Share
 from replicad.query.caveats import Caveat
 from replicad.query.conditions import Or
 from replicad.services.search.collectors import FirstMatch

@@ -18,9 +18,9 @@ from replicad.log.splice import field_bytes
 from replicad.query.conditions import Condition
 from replicad.query.event import HEADER_PREFIX, TIME, TIME_FIELDS, Event, is_builtin_field
 from replicad.query.formats.parsed import MAX_NAME_CHARS
+from replicad.text.periods import period_start_ms
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.pages import PAGE_BYTES, Page, set_record
-from replicad.wire.periods import period_start_ms
 
 ENOUGH_BYTES = 128 << 10  # send a response at this size, because the memory quota does not cover partial ones
 #: The threshold for stream-limited pages. They end in mid-read, so a lower one would waste most of each read.

@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import Path
 
 from replicad.config.live import LiveConfig
-from replicad.config.units import DAY_S
 from replicad.core.health import Problem
 from replicad.errors import CorruptionError, OffsetExpired
 from replicad.log.erasure import NO_ORDERS
@@ -26,6 +25,7 @@ from replicad.services.search.index import SearchIndex
 from replicad.services.search.lag import IndexLag
 from replicad.services.search.pacing import PacedThread
 from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts
 HURRIED_SHARE = 1 / 2  # the same while the lag is too high

@@ -21,7 +21,7 @@ from replicad.services.search.planner import IndexQuery, Planner
 from replicad.services.search.queries import NONE, TooExpensive, any_term, difference, in_range, intersection
 from replicad.services.search.splits import BrokenSplit, Split
 from replicad.services.search.terms import SplitTerms, value_of
-from replicad.wire.periods import Periods
+from replicad.text.periods import Periods
 
 MAX_OPEN_SPLITS = 128  # each costs a thread, and six memory mappings per segment
 #: Grouping by several dimensions takes a query per value. It is abandoned once reading the matches would have been

@@ -15,9 +15,9 @@ from difflib import get_close_matches
 from functools import partial
 from typing import NamedTuple
 
+from replicad.limits.quota import Share
 from replicad.log.block import BLOCK_RECORDS
 from replicad.log.streams import Streams
-from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
 from replicad.query.event import BUILTIN_FIELDS, HEADER_PREFIX

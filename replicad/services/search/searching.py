@@ -13,9 +13,9 @@ from functools import partial
 from typing import TypeVar
 
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
+from replicad.limits.quota import Quota, Share
 from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock
 from replicad.log.streams import Streams
-from replicad.net.quota import Quota, Share
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import And, Condition, During, HasId, HasValue, Leaf, Or, leaves_of, required_parts
 from replicad.query.event import TIME
@@ -128,9 +128,9 @@ class Searching:
     async def _run(self, search: Search[CollectorT], share: Share) -> Search[CollectorT]:
         """Wait for one of the principal's slots, and search until the request must return."""
         with closing(self._slots.share(share.principal)) as slot:
-            await slot.take(1)
+            await slot.acquire(1)
             # A count from the index reads no blocks, but it too must wait while unsent responses exceed the quota.
-            await share.take(0)
+            await share.acquire(0)
             search.reset_budget()
             while not search.is_done:
                 search.work += self._limits.step_work
@@ -212,7 +212,7 @@ class Searching:
                 search = await self._evaluate_in_child(search, blocks, share.principal)
         except CorruptionError as error:
             raise await self._reader.corruption_error(first if error.offset is None else error.offset, error) from error
-        share.give(share.held_bytes)
+        share.release_all()
         return search
 
     async def _evaluate_in_child(
@@ -267,7 +267,7 @@ class Searching:
             fewer_records = max(1, sum(block.count for block in blocks) // 2)
             candidates = [first[:fewer_records]]
             del blocks  # free the memory
-            share.give(share.held_bytes)
+            share.release_all()
         return await self._reader.blocks(share, newest, [range(newest, newest + 1)])
 
 

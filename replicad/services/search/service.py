@@ -217,7 +217,7 @@ class SearchService(Service):
             _trace_page(call, page)
             yield page.SerializeToString()
             del page  # free the memory during the wait
-            call.share.give(call.share.held_bytes)
+            call.share.release_all()
 
             has_more = await runtime.wait_for_size(request.level, offset + 1, TAIL_HEARTBEAT_S)
             # A commit becomes visible only once it is on disk. If the disk is full, the wait above returns immediately

@@ -21,7 +21,6 @@ from replicad.client.lines.reading import read_lines
 from replicad.config import model, values
 from replicad.config.diff import plan
 from replicad.config.file import load_config
-from replicad.config.units import parse_period, period_text
 from replicad.config.values import BadValue
 from replicad.errors import BadRequest, ConfigError, KeyFileError, OperatorError
 from replicad.log.public_key import parse_vkey
@@ -31,6 +30,7 @@ from replicad.query.text import pattern_test
 from replicad.query.times import YEAR_10000_MS
 from replicad.security import fernet_keys, signing_key, tokens_file
 from replicad.security.id_key import load_id_key
+from replicad.text.units import parse_period, period_text
 from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
 from tests.support.builders import signer

@@ -19,7 +19,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.role import Role
 from replicad.config.tuning import Tuning
-from replicad.net.fair_scheduling import FairScheduler
+from replicad.limits.fair_scheduling import FairScheduler
 from replicad.process.logger import get_logger
 from replicad.transport.call import Call
 from replicad.transport.gate import Gate

@@ -330,7 +330,7 @@ async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path:
 
 
 async def test_guessing_is_slowed_and_logged_and_a_valid_token_is_not_delayed(fresh_node: Make) -> None:
-    """unit/net/test_guard.py tests how the delay grows."""
+    """unit/security/test_guard.py tests how the delay grows."""
     node = fresh_node(tuning={"auth_failures": 3})
     address = node.address
     for least_s in (0, 0, 0, 0.1, 0.2, 0.4, 0.8):

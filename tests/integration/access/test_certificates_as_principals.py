@@ -13,7 +13,7 @@ from replicad.config.model import parse
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.config.tuning import Tuning
-from replicad.net import guard
+from replicad.security import guard
 from replicad.security.roles import hash_of
 from tests.integration.access.gated_server import IssuedCertificate, TestCa, gated_server
 from tests.support.waiting import PATIENCE_S, eventually

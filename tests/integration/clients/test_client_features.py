@@ -28,7 +28,7 @@ from replicad.client import (
 )
 from replicad.dev import DevCluster
 from replicad.errors import NotFound, TooLarge
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway

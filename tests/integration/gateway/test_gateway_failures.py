@@ -14,8 +14,8 @@ from replicad.client import AsyncClient
 from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.gateway.tuning import GatewayTuning
-from replicad.net.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from replicad.security import tokens_file
+from replicad.security.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from replicad.security.roles import new_token
 from tests.support.gateway import TOKEN, HttpClient, add_token, running_gateway
 from tests.support.nodes import PATIENT, edit_config, reload

@@ -25,9 +25,9 @@ from replicad.client.ids import PROCESS_IDS
 from replicad.client.lines.ids import LineIds
 from replicad.config.role import Role
 from replicad.core.settings import BATCH_RECORDS, WAITING_FRAMES
-from replicad.core.shares import SHARE
 from replicad.dev import DevCluster
 from replicad.errors import RateLimited, TooLarge
+from replicad.limits.shares import SHARE
 from replicad.log.record import encode_headers
 from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry

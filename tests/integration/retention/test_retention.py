@@ -21,7 +21,7 @@ import pytest
 from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull, VerificationError, verify_evidence
 from replicad.dev.layout import CLUSTER
 from replicad.storage.bootstrap import mark_new_cluster
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 from tests.support.clocks import DAY_S, LIBRARY, QUICK, Clocks, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway

@@ -18,7 +18,7 @@ import pytest
 from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
-from replicad.net.quota import Quota
+from replicad.limits.quota import Quota
 from replicad.services.search import process
 from replicad.services.search.answers import question_of
 from replicad.services.search.builder import MAX_FAILURES

@@ -18,7 +18,7 @@ from replicad.errors import KeyFileError, VerificationError
 from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
 from replicad.log.receipt import verify_receipt
-from replicad.wire.output.json_text import time_text
+from replicad.text.json_text import time_text
 from tests.fuzz.mutate import mutate
 from tests.fuzz.registry import CORPUS
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser

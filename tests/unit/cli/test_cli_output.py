@@ -16,8 +16,8 @@ from replicad.cli.options import Session
 from replicad.cli.output import Output, OutputClosed, headers_text
 from replicad.cli.tables import columns_text
 from replicad.client import Posted, Record
-from replicad.wire.output.json_text import time_text
-from replicad.wire.output.text import count_text, escape_payload
+from replicad.text.human import count_text, escape_payload
+from replicad.text.json_text import time_text
 
 TIME_MS = 1_700_000_000_123
 

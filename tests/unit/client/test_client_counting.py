@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from replicad.client import BadRequest, CountRow, Field, OffsetExpired, PeerError
-from replicad.client.counting import MAX_ROWS, count_all, count_request, recent_fields, with_deleted_hint
+from replicad.client.read.counting import MAX_ROWS, count_all, count_request, recent_fields, with_deleted_hint
+from replicad.text.json_text import time_text
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, timestamp_of
-from replicad.wire.output.json_text import time_text
 
 BY_USER = count_request(Filter(), by="user")
 

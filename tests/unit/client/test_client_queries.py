@@ -10,9 +10,11 @@ from unittest.mock import AsyncMock, Mock
 import grpc
 import pytest
 
-from replicad.client import AsyncClient, Explanation, Unavailable, reading
-from replicad.client.cursors import Range, Search
+from replicad.client import AsyncClient, Explanation, Unavailable
+from replicad.client.cursor import Range
 from replicad.client.hints import PROBE_CALLS, explanation_of, further_hints
+from replicad.client.read import reading
+from replicad.client.read.cursors import Search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.v1 import log_pb2

@@ -11,7 +11,7 @@ import pytest
 
 from replicad.client import AsyncClient, Record
 from replicad.client.connection import Connections, read_response
-from replicad.client.cursors import Range
+from replicad.client.cursor import Range
 from replicad.client.nodes import Nodes
 from replicad.errors import BadRequest, NotMaster, OffsetExpired, PeerError, RateLimited, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64

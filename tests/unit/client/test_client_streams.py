@@ -14,7 +14,7 @@ import pytest
 from replicad.client import AsyncClient, BadRequest, Forbidden, Unavailable
 from replicad.client.hints import check_explained, explanation_of
 from replicad.client.principal import KnownPrincipal
-from replicad.client.reading import record_at
+from replicad.client.read.reading import record_at
 from replicad.client.settings import client_stream
 from replicad.client.streams import chosen_stream, filter_of
 from replicad.errors import ErrorVariant

@@ -11,10 +11,9 @@ from itertools import islice
 
 import pytest
 
-from replicad.client import Client, NewMessage, Record
+from replicad.client import Client, NewMessage, Record, threads
 from replicad.errors import Applied, BadRequest, IdConflict, OutcomeUnknown, Unavailable
 from replicad.log.results import FrameResult
-from replicad.net import threads
 from replicad.v1 import log_pb2 as public
 from replicad.wire.posts import PostFrame
 from replicad.wire.v1 import log_pb2

@@ -15,7 +15,7 @@ def test_a_writer_fills_a_slow_link_and_delays_others_by_about_a_second(link_byt
     for step in range(1000):
         while backlog.has_room("bulk", LIMIT_BYTES):
             tip += 1
-            backlog.take("bulk", FRAME)
+            backlog.acquire("bulk", FRAME)
             backlog.appended("bulk", FRAME, end=tip)
         assert backlog.has_room("shop", LIMIT_BYTES)
         longest_s = max(longest_s, (tip * FRAME.size_bytes - sent_bytes) / link_bytes_per_s)

@@ -14,8 +14,8 @@ from replicad.client.nodes import Nodes
 from replicad.errors import RateLimited
 from replicad.gateway.cluster import ClusterClient, should_retry
 from replicad.gateway.tuning import GatewayTuning
-from replicad.net.guard import Guard
 from replicad.process.logger import get_logger
+from replicad.security.guard import Guard
 from replicad.security.roles import LoginRejected
 from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.v1.log_pb2 import PostFrame

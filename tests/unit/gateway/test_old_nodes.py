@@ -11,7 +11,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from replicad.client.availability import LOGGER_NAME
-from replicad.client.cursors import Search
+from replicad.client.read.cursors import Search
 from replicad.errors import Unavailable
 from replicad.gateway import requests
 from replicad.gateway.cluster import ClusterClient

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
+from replicad.limits.fair_scheduling import FairScheduler
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.node.disk import Disk
@@ -37,6 +38,7 @@ def disk_of(store: Recording) -> tuple[Disk, list[tuple[int, int]], list[BaseExc
     faults: list[BaseException] = []
     disk = Disk(
         store,
+        cpu_scheduler=FairScheduler(),
         loop=asyncio.get_running_loop(),
         stored=lambda size, commit_size: stored.append((size, commit_size)),
         failed=lambda *failure: faults.append(AssertionError(failure)),

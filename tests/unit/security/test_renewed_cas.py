@@ -18,10 +18,10 @@ from grpc import aio
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.config.live import LiveConfig
 from replicad.config.model import parse
-from replicad.config.units import DAY_S
 from replicad.errors import CertificateDateError
 from replicad.process.logger import Logger
 from replicad.security import certificates
+from replicad.text.units import DAY_S
 from replicad.transport.tls import NodeTls
 from tests.support.certificates import now
 from tests.support.waiting import PATIENCE_S

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from replicad.net import fair_scheduling
-from replicad.net.fair_scheduling import CooldownRules, FairScheduler
+from replicad.limits import fair_scheduling
+from replicad.limits.fair_scheduling import CooldownRules, FairScheduler
 from replicad.transport.call_limits import CallLimits
 from replicad.wire import rpcs
 
@@ -33,10 +33,10 @@ async def test_a_principal_that_seems_alone_rests_while_it_opens_many_posts(
 ) -> None:
     now = 0.0
     monkeypatch.setattr(fair_scheduling, "time", SimpleNamespace(monotonic=lambda: now, thread_time=lambda: now))
-    turns = FairScheduler(rules=RULES)
+    scheduler = FairScheduler(rules=RULES)
     live: Any = SimpleNamespace(config=SimpleNamespace(limits=SimpleNamespace(principal_calls=1024, connections=1024)))
     unused_log: Any = None
-    limits = CallLimits(live, turns, unused_log)
+    limits = CallLimits(live, scheduler, unused_log)
     context = SimpleNamespace(peer=lambda: "ipv4:127.0.0.1:1")
     call: Any = SimpleNamespace(rpc=rpc, principal=SimpleNamespace(name="flood"), context=context)
 
@@ -44,9 +44,9 @@ async def test_a_principal_that_seems_alone_rests_while_it_opens_many_posts(
         for _ in range(calls):
             open_calls.enter_context(limits.counting(call))
         now += age_s
-        with turns.of("flood"):
+        with scheduler.of("flood"):
             now += RULES.long_work_s / 2
-        waiting = asyncio.create_task(turns.of("flood").wait())
+        waiting = asyncio.create_task(scheduler.of("flood").wait())
         await asyncio.sleep(0)
         is_resting = not waiting.done()
         await waiting

@@ -16,9 +16,9 @@ import pytest
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config, Tls, parse
-from replicad.config.units import DAY_S
 from replicad.errors import Unauthorized
 from replicad.security.pki import Authority
+from replicad.text.units import DAY_S
 from replicad.transport.access import peer_pem
 from replicad.transport.addresses import address_for_caller, address_of, by_mutual_port
 from replicad.transport.tls import EXPIRED_EVERY_S, NOTICE_EVERY_S, WARN_EVERY_S, NodeTls, expiry_notice, load

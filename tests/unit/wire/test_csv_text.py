@@ -6,7 +6,8 @@ import csv
 
 import pytest
 
-from replicad.wire.output.csv_text import CELL_CHARS, CSV_HEAD, CUT, record_csv
+from replicad.text.csv_text import CELL_CHARS, CUT
+from replicad.wire.record_text import CSV_HEAD, record_csv
 from replicad.wire.records import Record
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.wire.output.json_text import PART_BYTES, record_json, record_parts
+from replicad.wire.record_text import PART_BYTES, record_json, record_parts
 from replicad.wire.records import Record
 
 

@@ -17,21 +17,21 @@ from replicad.config.role import Role
 from replicad.config.tuning import Tuning
 from replicad.dev import create
 from replicad.errors import BadRequest, Forbidden, Unavailable
+from replicad.limits.fair_scheduling import FairScheduler
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
-from replicad.net.fair_scheduling import FairScheduler
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 from replicad.services.audit.events import PAYLOAD_BYTES
 from replicad.services.audit.queue import READS_BYTES, AuditQueue
 from replicad.services.audit.read_entries import MAX_EXAMPLES, joined
 from replicad.services.audit.reads import MAX_ENTRIES, ReadRecorder
+from replicad.text.json_text import to_json
 from replicad.transport.access import Caller
 from replicad.transport.gate import Gate
 from replicad.transport.trace import FILTER_BYTES, FROM_METADATA, Trace
 from replicad.wire import rpcs
 from replicad.wire.filters import Filter
-from replicad.wire.output.json_text import to_json
 
 LOG = get_logger("test")
 ANNA = Principal("anna", frozenset({Role.READER}), hash=hash_of("test"))

@@ -9,7 +9,6 @@ from typing import TypeVar
 
 from replicad.config.model import Retention
 from replicad.config.tuning import Tuning
-from replicad.config.units import DAY_S
 from replicad.errors import (
     Unavailable,
 )
@@ -25,6 +24,7 @@ from replicad.services.retention.clock_watch import ClockWatch
 from replicad.services.retention.dropper import Dropper
 from replicad.services.retention.expiry import Consent, Mark
 from replicad.services.retention.proposer import Proposer
+from replicad.text.units import DAY_S
 from tests.support.builders import WALL_MS
 from tests.support.memory_store import MemoryStore
 from tests.unit.services.retention.test_retention import catch_up, log_of, retain

@@ -14,7 +14,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from replicad.config.tuning import Tuning
-from replicad.net.quota import Quota, Share
+from replicad.limits.quota import Quota, Share
 from replicad.query import text
 from replicad.query.escapes import readings_of
 from replicad.query.formats.json_objects import MAX_CONTAINERS

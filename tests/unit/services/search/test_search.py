@@ -21,8 +21,8 @@ import pytest
 from tantivy import Index
 
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
+from replicad.limits.quota import Quota
 from replicad.log.base import RetentionRecord
-from replicad.net.quota import Quota
 from replicad.query.filters import condition_of
 from replicad.query.words import check_texts, words_in
 from replicad.services.retention.expiry import base_for

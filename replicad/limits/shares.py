@@ -29,7 +29,7 @@ class Shares:
         held_by_others = self.total - held
         return held < SHARE * (limit - held_by_others)
 
-    def take(self, caller: str, amount: int = 1) -> None:
+    def acquire(self, caller: str, amount: int = 1) -> None:
         """Charge ``amount`` to the caller unconditionally. Use :meth:`has_room` to check the limit."""
         self.total += amount
         held = self._held.get(caller, 0) + amount
@@ -38,6 +38,6 @@ class Shares:
         else:
             self._held.pop(caller, None)  # do not accumulate entries for inactive callers
 
-    def give(self, caller: str, amount: int = 1) -> None:
-        """Release an amount previously charged with :meth:`take`."""
-        self.take(caller, -amount)
+    def release(self, caller: str, amount: int = 1) -> None:
+        """Release an amount previously charged with :meth:`acquire`."""
+        self.acquire(caller, -amount)

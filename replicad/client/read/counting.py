@@ -38,13 +38,13 @@ from replicad.client.hints import (
 )
 from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
-from replicad.config.units import parse_period
 from replicad.errors import BadRequest, OffsetExpired, PeerError
 from replicad.log.limits import MAX_UINT32
+from replicad.text.json_text import time_text
+from replicad.text.periods import WEEK_MS, YEAR_MS, Periods, period_start_ms
+from replicad.text.units import parse_period
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
-from replicad.wire.output.json_text import time_text
-from replicad.wire.periods import WEEK_MS, YEAR_MS, Periods, period_start_ms
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 
 # Writers control field names and values, and all of them stay in memory until the result is complete.

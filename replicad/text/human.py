@@ -6,8 +6,8 @@ import unicodedata
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from replicad.wire.output.json_text import time_text
-from replicad.wire.visible import is_visible
+from replicad.text.json_text import time_text
+from replicad.text.visible import is_visible
 
 if TYPE_CHECKING:
     from replicad.log.erasure import Erasure

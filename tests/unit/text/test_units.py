@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from replicad.cli.tokens import lifetime
-from replicad.config.units import DAY_S, parse_duration, parse_filter_time, parse_period
+from replicad.text.units import DAY_S, parse_duration, parse_filter_time, parse_period
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,7 @@ class Share:
         self.held_bytes = 0
         self._closed = False
 
-    async def take(self, size_bytes: int) -> None:
+    async def acquire(self, size_bytes: int) -> None:
         """Reserve ``size_bytes``, waiting if necessary. Raises CancelledError if the share is closed."""
         memory = self._memory
         async with memory.lock:
@@ -57,17 +57,24 @@ class Share:
                 await memory.changed.wait()
             if self._closed:
                 raise asyncio.CancelledError
-            # Releasing a negative size reserves the bytes.
-            self.give(-size_bytes)
+            self.adjust(size_bytes)
 
-    def give(self, size_bytes: int) -> None:
-        """Release ``size_bytes`` of memory. If the size is negative, reserve more memory instead, without waiting."""
+    def adjust(self, change_bytes: int) -> None:
+        """Grow or shrink the reservation without waiting, to account for memory that is already in use."""
         if not self._closed:
-            self.held_bytes -= size_bytes
-            self._memory.held_bytes -= size_bytes
+            self.held_bytes += change_bytes
+            self._memory.held_bytes += change_bytes
             self._memory.changed.set()
+
+    def release(self, size_bytes: int) -> None:
+        """Release part of the reservation."""
+        self.adjust(-size_bytes)
+
+    def release_all(self) -> None:
+        """Release the whole reservation. The request may acquire more later."""
+        self.release(self.held_bytes)
 
     def close(self) -> None:
         """Release all memory reserved by this request."""
-        self.give(self.held_bytes)
+        self.release_all()
         self._closed = True

@@ -1,6 +1,6 @@
 """``list`` and ``tail``: resolve the offset range of a read and choose a cursor for it.
 
-Nodes offer two read APIs (see :mod:`replicad.client.cursors`). A *bulk read* downloads whole blocks, which is far
+Nodes offer two read APIs (see :mod:`replicad.client.read.cursors`). A *bulk read* downloads whole blocks, which is far
 cheaper for the node, but the only filters it supports are arrival time and ``include_system``. A *search* returns only
 the matching records. The first rule that applies determines the cursor:
 
@@ -28,7 +28,7 @@ from contextlib import aclosing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-from replicad.client.cursors import BulkRead, Cursor, Range, Search, SearchBackwards
+from replicad.client.cursor import Cursor, Range
 from replicad.client.hints import (
     Explanation,
     ReadPage,
@@ -42,6 +42,7 @@ from replicad.client.hints import (
     with_hints,
 )
 from replicad.client.nodes import Nodes, OnOutage
+from replicad.client.read.cursors import BulkRead, Search, SearchBackwards
 from replicad.client.types import OnProgress, Record, RecordBatches
 from replicad.config.role import Role
 from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired, ServiceError

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from replicad.net.fair_scheduling import CooldownRules, FairScheduler, FairThreads
+from replicad.limits.fair_scheduling import CooldownRules, FairScheduler, FairThreads
 
 
 def compute(seconds: float) -> None:

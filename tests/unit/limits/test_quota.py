@@ -7,11 +7,11 @@ from contextlib import closing
 
 import pytest
 
-from replicad.net.quota import Quota, Share
+from replicad.limits.quota import Quota, Share
 
 
 async def asks(share: Share, size_bytes: int) -> asyncio.Task[None]:
-    task = asyncio.create_task(share.take(size_bytes))
+    task = asyncio.create_task(share.acquire(size_bytes))
     await settled()
     return task
 
@@ -29,7 +29,7 @@ async def test_a_principal_waits_only_for_its_own_calls() -> None:
         waits = await asks(second, 6)
         assert (await asks(other, 6)).done()
         assert not waits.done()
-        first.give(2)
+        first.release(2)
         await asyncio.sleep(0)
         await waits
         assert (first.held_bytes, second.held_bytes) == (4, 6)
@@ -53,9 +53,9 @@ async def test_an_oversized_request_runs_alone_and_later_growth_counts() -> None
     with closing(room.share("a")) as large, closing(room.share("a")) as small:
         assert (await asks(large, 50)).done()
         waits = await asks(small, 1)
-        large.give(45)
+        large.release(45)
         await settled()
-        large.give(-6)
+        large.adjust(6)
         await waits
         assert (large.held_bytes, small.held_bytes) == (11, 1)
 
@@ -69,10 +69,10 @@ async def test_a_cancelled_waiter_leaves_no_state_behind() -> None:
         waits = await asks(third, 5)
         with pytest.raises(asyncio.CancelledError):
             await left
-        second.give(-3)
-        first.give(5)
+        second.adjust(3)
+        first.release(5)
         await waits
         with pytest.raises(asyncio.CancelledError):
-            await second.take(1)
+            await second.acquire(1)
     del first, second, third, left, waits
     assert dict(room._principals) == {}

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import date, timedelta
 
-from replicad.config.units import DAY_S, WEEK_S, YEAR_S
+from replicad.text.units import DAY_S, WEEK_S, YEAR_S
 
 DAY_MS = 1000 * DAY_S
 WEEK_MS = 1000 * WEEK_S

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary, WeakSet
 
-from replicad.net import threads
+from replicad.client import threads
 from replicad.net.grpc_tuning import FORK_SUPPORT
 
 T = TypeVar("T")

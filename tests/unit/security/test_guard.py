@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from replicad.errors import RateLimited
-from replicad.net.guard import ADDRESSES, FORGET_S, TRUSTED, Guard, host_of
 from replicad.process.logger import get_logger
+from replicad.security.guard import ADDRESSES, FORGET_S, TRUSTED, Guard, host_of
 from replicad.security.roles import LoginRejected
 
 REFUSED = LoginRejected("wrong")

@@ -1,4 +1,4 @@
-"""Format records and tables as spreadsheet-safe CSV (RFC 4180) for ``replicad-cli`` and the gateway.
+"""Format tables as spreadsheet-safe CSV (RFC 4180) for ``replicad-cli`` and the gateway.
 
 Events can contain attacker-controlled text, so cells are escaped to prevent a spreadsheet from interpreting them as
 formulas (https://owasp.org/www-community/attacks/CSV_Injection). This makes CSV output lossy; use JSON for exact
@@ -9,16 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
-from replicad.wire.output.json_text import time_text
-from replicad.wire.visible import printable
-
-if TYPE_CHECKING:  # protobuf is slow to import, and offline commands do not need it
-    from replicad.wire.records import Record
+from replicad.text.visible import printable
 
 _BYTE_ORDER_MARK = "\ufeff"  # Excel needs this to detect UTF-8
-CSV_HEAD = f"{_BYTE_ORDER_MARK}offset,time,id,author,headers,payload\r\n"
 CELL_CHARS = 32_000  # Excel spills cells longer than 32,767 characters into the next row
 CUT = " (cut)"
 
@@ -26,19 +20,6 @@ CUT = " (cut)"
 #: programs also accept full-width operators.
 _FORMULA = re.compile('(^|;)(?=[ "]*[-=+@\uff0d\uff1d\uff0b\uff20])')
 _NUMBER = re.compile(r"[-+](?:[0-9]+(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?")
-
-
-def record_csv(record: Record) -> str:
-    """Format a record as one line with the columns in CSV_HEAD."""
-    headers = ", ".join(f"{key}={value}" for key, value in record.headers.items())
-    is_secret = record.encrypted and not record.decrypted
-    # A character takes up to 4 bytes. Keep one extra character so that _cell() marks the cell as truncated.
-    beginning = record.payload[: 4 * (CELL_CHARS + 1)]
-    payload = "(encrypted)" if is_secret else beginning.decode(errors="backslashreplace")
-    if record.erased:
-        payload = "(erased)"
-    cells = ",".join(map(_cell, (record.id, record.author, headers, payload)))
-    return f"{record.offset},{time_text(record.time_ms)},{cells}\r\n"
 
 
 def csv_head(titles: Iterable[str]) -> str:
@@ -51,7 +32,7 @@ def csv_line(values: Iterable[str | int | None]) -> str:
     cells = []
     for value in values:
         if isinstance(value, str):
-            cells.append(_cell(value))
+            cells.append(csv_cell(value))
         else:
             cells.append("" if value is None else str(value))
     line = ",".join(cells) or '""'  # CSV parsers skip empty lines
@@ -63,7 +44,7 @@ def fields_csv(cells: Iterable[Sequence[str]]) -> str:
     return csv_line(", ".join(values) if values else None for values in cells)
 
 
-def _cell(text: str) -> str:
+def csv_cell(text: str) -> str:
     """Quote and truncate a cell, escape invisible characters, and prefix formulas with an apostrophe."""
     text = printable(text[: CELL_CHARS + 1])
     if len(text) > CELL_CHARS or not _NUMBER.fullmatch(text):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.wire.output.csv_text import csv_line
-from replicad.wire.output.text import escape_text
+from replicad.text.csv_text import csv_line
+from replicad.text.human import escape_text
 
 
 @pytest.mark.parametrize("hidden", "\u034f\u115f\u17b4\u180b\u200b\u200c\u200d\u2800\u3164\ufe0f\uffa0\U000e0100")

@@ -1,25 +1,35 @@
-"""Format records as JSON for ``replicad-cli`` and the gateway."""
+"""Format records as CSV and JSON for ``replicad-cli`` and the gateway."""
 
 from __future__ import annotations
 
 import codecs
-import json
 from binascii import b2a_base64
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
-from functools import lru_cache
 from typing import TYPE_CHECKING
+
+from replicad.text.csv_text import CELL_CHARS, csv_cell
+from replicad.text.json_text import time_text, to_json
 
 if TYPE_CHECKING:  # protobuf is slow to import, and offline commands do not need it
     from replicad.wire.records import Record
 
-#: The encoder for results and errors. Its output is pure ASCII, so it displays in any locale and terminal.
-to_json = json.JSONEncoder(separators=(",", ":")).encode
-
+CSV_HEAD = "\ufeffoffset,time,id,author,headers,payload\r\n"  # Excel needs the byte order mark to detect UTF-8
 PART_BYTES = 12 << 10  # payload bytes encoded at a time; must be a multiple of 3 for base64
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _FLAG = {True: "true", False: "false"}
+
+
+def record_csv(record: Record) -> str:
+    """Format a record as one line with the columns in CSV_HEAD."""
+    headers = ", ".join(f"{key}={value}" for key, value in record.headers.items())
+    is_secret = record.encrypted and not record.decrypted
+    # A character takes up to 4 bytes. Keep one extra character so that csv_cell() marks the cell as truncated.
+    beginning = record.payload[: 4 * (CELL_CHARS + 1)]
+    payload = "(encrypted)" if is_secret else beginning.decode(errors="backslashreplace")
+    if record.erased:
+        payload = "(erased)"
+    cells = ",".join(map(csv_cell, (record.id, record.author, headers, payload)))
+    return f"{record.offset},{time_text(record.time_ms)},{cells}\r\n"
 
 
 def record_json(record: Record) -> str:
@@ -59,13 +69,3 @@ def record_parts(record: Record) -> Iterator[str]:
         for text in codecs.iterdecode((payload[start : start + PART_BYTES] for start in starts), "utf-8"):
             yield to_json(text)[1:-1]  # strip the quotes
     yield '"}'
-
-
-@lru_cache(maxsize=16)  # all records in a batch share a timestamp
-def time_text(time_ms: int) -> str:
-    """Format Unix milliseconds as an ISO 8601 UTC timestamp with millisecond precision."""
-    try:
-        moment = _EPOCH + timedelta(milliseconds=time_ms)
-    except OverflowError:  # after the year 9999: the clock was wrong, but the record can still be shown
-        return f"{time_ms}ms"
-    return f"{moment:%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"

@@ -1,0 +1,1 @@
+"""Share CPU time, memory and other limited resources fairly among callers."""

@@ -1,0 +1,1 @@
+"""Parse and format text: units, time periods, CSV, JSON and human-readable output."""
