@@ -1,4 +1,4 @@
-"""Regenerate the table in docs/operate/metrics.md from the node and gateway metric definitions."""
+"""Regenerate the table in docs/reference/metrics.md from the node and gateway metric definitions."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,7 @@ from replicad.gateway import count_metrics
 from replicad.gateway import metrics as gateway
 from replicad.process.metric import PREFIX
 
-PAGE = Path(__file__).resolve().parents[1] / "docs/operate/metrics.md"
+PAGE = Path(__file__).resolve().parents[1] / "docs/reference/metrics.md"
 HEAD = "| Metric | Type | Meaning |\n|---|---|---|\n"
 
 

@@ -3,7 +3,7 @@
 Usage: spark-submit spark_verify.py TARGET CHECKPOINT_FILE
 
 Fetch the checkpoint with `replicad-cli checkpoint --policy`, which verifies its signatures. The leaf and tree formats
-are specified in docs/understand/formats.md.
+are specified in docs/reference/formats.md.
 """
 
 import base64

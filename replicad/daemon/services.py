@@ -103,6 +103,6 @@ def same_log_fetcher(config: Config, tls: NodeTls | None, store: SqliteStore) ->
 
 
 def all_metrics() -> list[Metric]:
-    """Return all metric definitions, sorted by name, without running a node. See docs/operate/metrics.md."""
+    """Return all metric definitions, sorted by name, without running a node. See docs/reference/metrics.md."""
     metrics = [metric for service in Service.__subclasses__() for metric in service.METRICS]
     return sorted(metrics, key=lambda metric: metric.name)

@@ -20,7 +20,7 @@ from replicad.process.metric import Metric, Values
 if TYPE_CHECKING:
     from aiohttp import web
 
-#: Names and labels never change. The table in docs/operate/metrics.md is generated from this list.
+#: Names and labels never change. The table in docs/reference/metrics.md is generated from this list.
 METRICS = (
     Metric("gateway_build_info", "Always 1. The label contains the gateway version.", label="version"),
     Metric("gateway_records_total", "Records ingested, by result: `new` or `duplicate`.", "counter", "source,result"),

@@ -1,4 +1,4 @@
-"""Serve the web UI's static files (docs/operate/status-page.md).
+"""Serve the web UI's static files (docs/use/web-ui.md).
 
 The files are served without authentication. The UI prompts for a token once it has loaded.
 """

@@ -1,4 +1,4 @@
-"""The List, Tail, Count and Fields RPCs, and the index behind them. See docs/design/search.md.
+"""The List, Tail, Count and Fields RPCs, and the index behind them. See docs/understand/search.md.
 
 :mod:`replicad.query` alone defines whether a record matches. The index only saves work: any record that it does not
 cover, or cannot decide, is read from the log and evaluated.

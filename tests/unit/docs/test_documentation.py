@@ -102,10 +102,10 @@ def test_the_table_of_codes_matches_the_errors() -> None:
 
 
 def test_the_leaf_length_matches_the_formats_page() -> None:
-    sizes = [row[0] for row in rows("docs/understand/formats.md", "Bytes")]
+    sizes = [row[0] for row in rows("docs/reference/formats.md", "Bytes")]
     fixed = sizes[: sizes.index("1-193")]
     assert sum(int(size) for size in fixed) == LEAF_HEAD.size
-    assert f"The fixed-size fields total {LEAF_HEAD.size} bytes" in (ROOT / "docs/understand/formats.md").read_text()
+    assert f"The fixed-size fields total {LEAF_HEAD.size} bytes" in (ROOT / "docs/reference/formats.md").read_text()
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
