@@ -6,6 +6,7 @@ import json
 
 from ansible.plugins.action import ActionBase
 
+from ..module_utils.shapes import Json, Variables
 from ..plugin_utils.fleet import EVENTS, record_event
 
 OPTIONS = {
@@ -21,7 +22,7 @@ class ActionModule(ActionBase):
 
     _requires_connection = False
 
-    def run(self, tmp=None, task_vars=None):
+    def run(self, tmp: None = None, *, task_vars: Variables) -> Json:
         result = super().run(tmp, task_vars)
         options = json.loads(json.dumps(self.validate_argument_spec(OPTIONS)[1]))  # YAML cannot dump Ansible's types
         try:

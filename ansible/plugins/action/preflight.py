@@ -11,6 +11,7 @@ from ansible.module_utils.common.validation import check_type_bool, check_type_l
 
 from ansible.plugins.action import ActionBase
 
+from ..module_utils.shapes import Json, Variables
 from ..plugin_utils.preflight import preflight
 from ..plugin_utils.site import Settings, Site
 
@@ -23,7 +24,7 @@ class ActionModule(ActionBase):
 
     _requires_connection = False
 
-    def run(self, tmp=None, task_vars=None):
+    def run(self, tmp: None = None, *, task_vars: Variables) -> Json:
         result = super().run(tmp, task_vars)
         _, options = self.validate_argument_spec(OPTIONS)
         try:
@@ -49,7 +50,7 @@ class ActionModule(ActionBase):
             "unlisted_nodes": site.unlisted_nodes,
         }
 
-    def _settings(self, task_vars):
+    def _settings(self, task_vars: Variables) -> Settings:
         """Return the variables as a node sees them, even if --limit selects only hosts outside the replicad group."""
         variables = dict(task_vars)
         names = {f"replicad_{field.name}": field for field in fields(Settings)}
@@ -60,11 +61,12 @@ class ActionModule(ActionBase):
         values = {}
         for name, field in names.items():
             if name in variables:
-                values[field.name] = CONVERTERS[field.type](templar.template(variables[name]))
+                values[field.name] = CONVERTERS[str(field.type).partition("[")[0]](templar.template(variables[name]))
         return Settings(**values)
 
-    def _read(self, path):
+    def _read(self, path: str | Path) -> str:
         try:
-            return self._loader.get_text_file_contents(str(Path(path).expanduser()))
+            text: str = self._loader.get_text_file_contents(str(Path(path).expanduser()))
         except AnsibleError as error:
             raise ValueError(f"Cannot read {path}: {error} If it is encrypted, pass --ask-vault-pass") from error
+        return text

@@ -11,12 +11,15 @@ import os
 import shlex
 import tempfile
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 from ansible.constants import DEFAULT_LOCAL_TMP
 from ansible.errors import AnsibleActionFail
 
+from ..module_utils.shapes import Json, Progress, Variables
 from ..module_utils.waiting import SLICE_S, progress_text
 from ..plugin_utils.resuming import LongAction
 
@@ -34,7 +37,7 @@ class ActionModule(LongAction):
 
     _supports_check_mode = False
 
-    def run(self, tmp=None, task_vars=None):
+    def run(self, tmp: None = None, *, task_vars: Variables) -> Json:
         super().run(tmp, task_vars)
         _, options = self.validate_argument_spec(OPTIONS)
         self._local = Path(options["local"])
@@ -62,7 +65,7 @@ class ActionModule(LongAction):
         self._shell('rm "$1"', self._piece)
         return {"changed": True}
 
-    def _copy_pieces(self, task_vars, copy_piece, size):
+    def _copy_pieces(self, task_vars: Variables, copy_piece: Callable[[int, Path], None], size: int) -> None:
         total_mib = (size + MIB - 1) // MIB
         started_at = time.monotonic()
         shown_at = started_at
@@ -71,19 +74,19 @@ class ActionModule(LongAction):
             if done_mib and now >= shown_at + SLICE_S:
                 shown_at = now
                 remaining_ms = 1000 * (now - started_at) * (total_mib - done_mib) / done_mib
-                progress = {"done": done_mib, "total": total_mib, "unit": "MiB", "remaining_ms": remaining_ms}
+                progress = Progress(work="copy", done=done_mib, total=total_mib, unit="MiB", remaining_ms=remaining_ms)
                 self.show(task_vars, f"transferring: {progress_text(progress)}")
             with tempfile.NamedTemporaryFile(dir=DEFAULT_LOCAL_TMP) as staged:
                 self.reconnecting(task_vars, partial(copy_piece, done_mib, Path(staged.name)))
 
-    def _download(self, file, start_mib, staged):
+    def _download(self, file: BinaryIO, start_mib: int, staged: Path) -> None:
         self._shell('dd if="$1" of="$2" bs=1M skip="$3" count="$4"', self._remote, self._piece, start_mib, PIECE_MIB)
         self._connection.fetch_file(self._piece, str(staged))
         content = staged.read_bytes()
         self._verify_piece(content)
         file.write(content)
 
-    def _upload(self, start_mib, staged):
+    def _upload(self, start_mib: int, staged: Path) -> None:
         with self._local.open("rb") as file:
             file.seek(start_mib * MIB)
             content = file.read(PIECE_MIB * MIB)
@@ -92,14 +95,14 @@ class ActionModule(LongAction):
         self._verify_piece(content)
         self._shell('dd if="$1" of="$2" bs=1M seek="$3"', self._piece, self._remote, start_mib)
 
-    def _verify_piece(self, content):
+    def _verify_piece(self, content: bytes) -> None:
         if hashlib.sha256(content).hexdigest() not in self._shell('sha256sum <"$1"', self._piece):
             raise AnsibleActionFail(f"{self._remote} was corrupted in transit; run the playbook again")
 
-    def _shell(self, script, *arguments, become=True):
+    def _shell(self, script: str, *arguments: str | int, become: bool = True) -> list[str]:
         """Run a script on the host and return the words that it prints."""
         command = shlex.join(["sh", "-ec", f"umask 077; {script}", "sh", *map(str, arguments)])
         result = self._low_level_execute_command(command, sudoable=become)
         if result["rc"]:
             raise AnsibleActionFail(f"cannot transfer {self._remote}: {result['stdout']} {result['stderr']}")
-        return result["stdout"].split()
+        return str(result["stdout"]).split()

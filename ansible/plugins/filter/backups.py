@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from pathlib import Path
 
 from ..module_utils.data_dir import log_id_of
+from ..module_utils.shapes import Peer, StatusRow
 
 
-def backup_source(peers, hosts, rows, node=""):
+def backup_source(peers: list[Peer], hosts: list[str], rows: list[StatusRow], node: str = "") -> Peer:
     """Return the node to back up, or {} if there is no candidate.
 
     Unless ``node`` names one, the worker with the most records is preferred. The master is chosen only if no worker
@@ -24,7 +26,7 @@ def backup_source(peers, hosts, rows, node=""):
     return order[0] if order else {}
 
 
-def old_backups(directory, cluster, nodes, keep, newest):
+def old_backups(directory: str, cluster: str, nodes: list[str], keep: int, newest: str) -> list[str]:
     """Return all but the newest ``keep`` backups of a cluster. If ``keep`` is 0, return none.
 
     Files are named CLUSTER-NODE-TIME.backup. NODE must be in ``nodes``, the list of current and former nodes, so that
@@ -41,5 +43,5 @@ def old_backups(directory, cluster, nodes, keep, newest):
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {"backup_source": backup_source, "old_backups": old_backups}

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from pathlib import PurePath
 
 from ..module_utils.cluster import Status
+from ..module_utils.shapes import Groups, HostVars, Json, Peer, Variables
 from .journals import JOURNAL_STREAM
 from .nodes import MASTER, WORKERS
 
@@ -18,7 +20,7 @@ STREAM_NAME = "[a-z0-9._-]{1,64}"
 STREAM_RULE = "1 to 64 characters from a-z 0-9 . _ - (replicad is reserved)"
 
 
-def group_problems(groups):
+def group_problems(groups: Groups) -> list[str]:
     """Check that every node is in the replicad group, and in exactly one of its two child groups."""
     nodes = set(groups.get("replicad", []))
     masters = set(groups.get(MASTER, []))
@@ -41,7 +43,7 @@ def group_problems(groups):
     return []
 
 
-def variable_problems(peers, variables):
+def variable_problems(peers: list[Peer], variables: Variables) -> list[str]:
     """Check the ``variables`` of one node, named without the replicad_ prefix."""
     problems = list(_variable_problems(variables))
     if variables["failover"] == "manual" and not any(peer["role"] == "master" for peer in peers):
@@ -51,7 +53,7 @@ def variable_problems(peers, variables):
     return problems
 
 
-def _variable_problems(variables):
+def _variable_problems(variables: Variables) -> Iterator[str]:
     fleet = PurePath(variables["fleet_dir"])
     if not fleet.is_absolute():
         yield f"replicad_fleet_dir ({fleet}) is relative. Set an absolute path, for example based on inventory_dir"
@@ -81,7 +83,7 @@ def _variable_problems(variables):
         yield "The firewall would block the metrics port. Set replicad_metrics_networks to your Prometheus addresses"
 
 
-def principal_problems(tokens, tokens_by_host):
+def principal_problems(tokens: object, tokens_by_host: list[object]) -> list[str]:
     """Check one node's replicad_tokens, and that the inventory sets the same value for all nodes."""
     if not isinstance(tokens, list) or not all(isinstance(entry, dict) for entry in tokens):
         return ["replicad_tokens must be a list of entries. To revoke the last token, write replicad_tokens: []"]
@@ -94,7 +96,7 @@ def principal_problems(tokens, tokens_by_host):
     ]
 
 
-def _entry_problem(entry):
+def _entry_problem(entry: Json) -> str:
     """Return the problem with a replicad_tokens entry, or "". The message never includes the token."""
     roles, remedy = entry.get("roles"), "Create one with replicad-cli tokens create"
     # With a misspelled `expires`, the token would never expire.
@@ -115,7 +117,7 @@ def _entry_problem(entry):
     return ""
 
 
-def _streams_problem(streams, roles):
+def _streams_problem(streams: object, roles: list[object]) -> str:
     """Return the problem with an entry's streams, or "". An empty value must not grant access to all records."""
     if not isinstance(streams, list) or not 1 <= len(streams) <= MAX_STREAMS:
         return f"needs a list of 1 to {MAX_STREAMS} streams, such as streams: [billing]"
@@ -127,11 +129,11 @@ def _streams_problem(streams, roles):
     return ""
 
 
-def _is_stream(value, *, form=STREAM_NAME):
+def _is_stream(value: object, *, form: str = STREAM_NAME) -> bool:
     return isinstance(value, str) and value != "replicad" and bool(re.fullmatch(form, value))
 
 
-def journal_problems(groups, hostvars):
+def journal_problems(groups: Groups, hostvars: HostVars) -> list[str]:
     """Check each journal host's stream setting, because a host without one can write to every stream."""
     senders = groups.get("replicad_journals", [])
     # Include the nodes to catch a variable that was set on the replicad group, where other hosts cannot see it.
@@ -148,7 +150,7 @@ def journal_problems(groups, hostvars):
     return []
 
 
-def worker_problems(groups, worker, *, change, reachable, failover):
+def worker_problems(groups: Groups, worker: str, *, change: str, reachable: list[str], failover: str) -> list[str]:
     """Check that ``worker`` can be added or removed (``change``), and that the hosts to reconfigure are reachable."""
     masters = groups.get(MASTER, [])
     hosts = [*masters, *groups.get(WORKERS, [])]
@@ -167,7 +169,9 @@ def worker_problems(groups, worker, *, change, reachable, failover):
     return []
 
 
-def membership_problems(peers, node, *, change, configured, info, anyway):
+def membership_problems(
+    peers: list[Peer], node: str, *, change: str, configured: list[str], info: Json, anyway: bool
+) -> list[str]:
     """Check that the cluster is ready for a membership ``change``. ``info`` is the cluster_info module's result."""
     if not configured:
         return ["No cluster is configured on the other hosts. Run replicad.cluster.deploy first"]
@@ -194,7 +198,7 @@ def membership_problems(peers, node, *, change, configured, info, anyway):
     return []
 
 
-def token_problems(peers, results, unlisted=()):
+def token_problems(peers: list[Peer], results: Mapping[str, Json], unlisted: Iterable[str] = ()) -> list[str]:
     """Return one line per node whose tokens were not updated, based on the task results and the unlisted nodes."""
     missed = [f"{name}: belongs to the cluster, but is missing from this inventory" for name in unlisted]
     for peer in peers:
@@ -208,7 +212,7 @@ def token_problems(peers, results, unlisted=()):
     return missed
 
 
-def listed(names):
+def listed(names: Iterable[str]) -> str:
     """Format names as a sorted, comma-separated list."""
     return ", ".join(sorted(names))
 
@@ -216,7 +220,7 @@ def listed(names):
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         checks = (
             group_problems,
             variable_problems,

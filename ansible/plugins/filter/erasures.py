@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from ..module_utils.erasures import order_digests
 from ..module_utils.host import version_numbers
+from ..module_utils.shapes import StatusRow
 
 
-def erasure_obstacles(rows, orders, is_canceling):
+def erasure_obstacles(rows: list[StatusRow], orders: list[str], is_canceling: bool) -> list[str]:
     """Return the reasons why these orders must not be distributed. Canceling does not require all nodes."""
     obstacles = [] if rows else ["no node responds"]
     for row in rows:
@@ -23,5 +26,5 @@ def erasure_obstacles(rows, orders, is_canceling):
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {"erasure_obstacles": erasure_obstacles}

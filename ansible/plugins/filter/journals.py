@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
+
+from ..module_utils.shapes import HostVars, Json
 
 NAME_CHARS = 64  # maximum length of a principal's name
 JOURNAL_STREAM = "replicad_journal_stream"  # the host variable that selects the stream
 
 
-def journal_name(host):
+def journal_name(host: str) -> str:
     """Return a host's principal name, which is prefixed because it must not equal a node name.
 
     If the host name has to be sanitized or shortened, a hash is appended to keep the result unique.
@@ -21,12 +24,12 @@ def journal_name(host):
     return f"{re.sub('[^a-z0-9._-]', '-', name.lower())[: NAME_CHARS - 9]}-{sha256(host.encode()).hexdigest()[:8]}"
 
 
-def journal_token_file(host, fleet_dir):
+def journal_token_file(host: str, fleet_dir: str | Path) -> str:
     """Return the path of a host's token file on the controller."""
     return str(Path(fleet_dir) / "journals" / f"{journal_name(host)}.token")
 
 
-def journal_principals(hosts, hostvars, fleet_dir):
+def journal_principals(hosts: list[str], hostvars: HostVars, fleet_dir: str | Path) -> list[Json]:
     """Return a tokens file entry for each host with a token. The template reads ``file``, which may be encrypted."""
     principals = []
     for host in sorted(hosts):
@@ -42,7 +45,7 @@ def journal_principals(hosts, hostvars, fleet_dir):
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {
             "journal_name": journal_name,
             "journal_token_file": journal_token_file,

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Callable
 from pathlib import Path
 
 import yaml
 
 from ..module_utils.credentials import principal_fingerprint
 from ..module_utils.id_key import id_key_fingerprint
+from ..module_utils.shapes import Groups, HostVars, Json, Peer, Variables
 from ..plugin_utils.fleet import fleet_node, fleet_nodes, is_encrypted
 
 # Copies of the role defaults, which are not visible in hostvars.
@@ -25,7 +27,7 @@ WORKERS = "replicad_workers"
 EXAMPLE = "+PUT-THE-LINE-OF-"  # the placeholder key in packaging/examples
 
 
-def peers(groups, hostvars, fleet_dir):
+def peers(groups: Groups, hostvars: HostVars, fleet_dir: str | Path) -> list[Peer]:
     """Return a dict for each node, master first, including hosts that are down or excluded with --limit.
 
     The less obvious keys are:
@@ -39,7 +41,7 @@ def peers(groups, hostvars, fleet_dir):
     return [peer for peer in inventory_nodes(groups, hostvars, fleet_dir) if peer["stage"] != "left"]
 
 
-def inventory_nodes(groups, hostvars, fleet_dir):
+def inventory_nodes(groups: Groups, hostvars: HostVars, fleet_dir: str | Path) -> list[Peer]:
     """Like ``peers``, but including removed nodes that are still in the inventory."""
     return [
         _peer(host, role, hostvars[host], Path(fleet_dir))
@@ -48,7 +50,7 @@ def inventory_nodes(groups, hostvars, fleet_dir):
     ]
 
 
-def _peer(host, role, variables, fleet_dir):
+def _peer(host: str, role: str, variables: Variables, fleet_dir: Path) -> Peer:
     name = variables.get("replicad_node", host)
     address = _address(host, variables)
     known = fleet_node(fleet_dir, name)
@@ -70,12 +72,12 @@ def _peer(host, role, variables, fleet_dir):
     }
 
 
-def rolling_order(groups, without=""):
+def rolling_order(groups: Groups, without: str = "") -> list[str]:
     """Return the hosts in rolling order, inventory master last, or ["!all"] because Ansible rejects an empty list."""
     return [host for group in (WORKERS, MASTER) for host in groups.get(group, ()) if host != without] or ["!all"]
 
 
-def leading_host(groups, hostvars, without):
+def leading_host(groups: Groups, hostvars: HostVars, without: str) -> str:
     """Return the first master-eligible host other than ``without``, or "" if there is no other host."""
     hosts = [host for group in (MASTER, WORKERS) for host in groups.get(group, ()) if host != without]
     voters = [host for host in hosts if _is_true(hostvars[host].get("replicad_voter", True))]
@@ -83,7 +85,7 @@ def leading_host(groups, hostvars, without):
     return [*electable, *voters, *hosts, ""][0]
 
 
-def gateways(groups, hostvars):
+def gateways(groups: Groups, hostvars: HostVars) -> list[str]:
     """Return HOST:PORT for each gateway that listens on the network with a certificate from the cluster CA."""
     found = []
     for host in groups.get("replicad_gateways", ()):
@@ -96,16 +98,16 @@ def gateways(groups, hostvars):
     return found
 
 
-def _address(host, variables):
+def _address(host: str, variables: Variables) -> str:
     return bracketed(variables.get("replicad_address", variables.get("ansible_host", host)))
 
 
-def current_nodes(fleet_dir):
+def current_nodes(fleet_dir: str | Path) -> list[str]:
     """Return the names of the nodes in the fleet directory, excluding removed ones."""
     return [name for name, record in fleet_nodes(fleet_dir).items() if record.get("stage") != "left"]
 
 
-def removed_nodes(fleet_dir):
+def removed_nodes(fleet_dir: str | Path) -> list[Json]:
     """Return the configuration's ``former_nodes`` section, which lists the removed nodes."""
     found = []
     for name, known in fleet_nodes(fleet_dir).items():
@@ -115,7 +117,7 @@ def removed_nodes(fleet_dir):
     return found
 
 
-def parse_config(text):
+def parse_config(text: str) -> Json:
     """Return a node's configuration, or {} if it is missing, malformed or the package's example."""
     try:
         config = yaml.safe_load(text)
@@ -126,16 +128,16 @@ def parse_config(text):
     return config if all(isinstance(node, dict) and "name" in node for node in config["nodes"]) else {}
 
 
-def node_names(text):
+def node_names(text: str) -> list[str]:
     """Return the names of the nodes in a configuration file."""
     return [node["name"] for node in parse_config(text).get("nodes", [])]
 
 
-def config_entries(peers_list):
+def config_entries(peers_list: list[Peer]) -> list[Json]:
     """Return the configuration's ``nodes`` section, omitting default values."""
     entries = []
     for peer in peers_list:
-        entry = {key: peer[key] for key in ("name", "address", "mutual_address", "public_key")}
+        entry: Json = {key: peer[key] for key in ("name", "address", "mutual_address", "public_key")}
         if peer["former_keys"]:
             entry["former_keys"] = peer["former_keys"]
         if not peer["voter"]:
@@ -146,12 +148,12 @@ def config_entries(peers_list):
     return entries
 
 
-def bracketed(host):
+def bracketed(host: str) -> str:
     """Format a host for use in HOST:PORT by enclosing an IPv6 address in brackets."""
     return f"[{host}]" if ":" in host and not host.startswith("[") else host
 
 
-def on_network(host):
+def on_network(host: str) -> bool:
     """Return whether a listen address is reachable from other hosts. An empty address is not."""
     try:
         return not ipaddress.ip_address(host.strip("[]")).is_loopback
@@ -159,7 +161,7 @@ def on_network(host):
         return host not in ("", "localhost")
 
 
-def alternative_names(hosts):
+def alternative_names(hosts: list[str]) -> list[str]:
     """Return subject alternative names without duplicates, as DNS:node-1 or IP:192.0.2.1."""
     found = []
     for host in hosts:
@@ -173,7 +175,7 @@ def alternative_names(hosts):
     return found
 
 
-def firewall_hint(tables, port):
+def firewall_hint(tables: list[Json], port: int) -> str:
     """Return troubleshooting advice for nodes that cannot connect, based on each host's `nft list table` output."""
     callers = {
         result["replicad_wait_host"]: re.findall(r"([0-9a-f.:]+) (?:timeout \S+ )?expires", result.get("stdout", ""))
@@ -188,14 +190,14 @@ def firewall_hint(tables, port):
     )
 
 
-def _is_true(value):
+def _is_true(value: object) -> bool:
     return value if isinstance(value, bool) else str(value).lower() in ("true", "yes", "on", "1", "y", "t")
 
 
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {
             "peers": peers,
             "rolling_order": rolling_order,

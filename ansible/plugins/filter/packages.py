@@ -8,10 +8,12 @@ Hosts that still run release 0.5 can be managed and upgraded, but 0.5 packages a
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from ..module_utils.host import RUNTIME, version_numbers
+from ..module_utils.shapes import Json, Survey
 from .checks import listed
 
 GROUP_PACKAGES = {
@@ -26,16 +28,18 @@ FIRST_WITH_RUNTIME = [0, 6]
 class Plan:
     """The installation plan that tasks/install.yml carries out on one host."""
 
-    packages: list  # required or already present, excluding the runtime
-    missing: list  # the packages that are not fully installed
+    packages: list[str]  # required or already present, excluding the runtime
+    missing: list[str]  # the packages that are not fully installed
     installed: str  # the installed version, or a space-separated list if the packages differ
     version: str = ""  # the version to install; empty for the newest one in apt
-    files: list = field(default_factory=list)  # .deb files to copy from the controller and install
-    names: list = field(default_factory=list)  # packages to install from a repository, as NAME or NAME=VERSION
+    files: list[str] = field(default_factory=list)  # .deb files to copy from the controller and install
+    names: list[str] = field(default_factory=list)  # packages to install from a repository, as NAME or NAME=VERSION
     problem: str = ""  # why nothing can be installed, with the remedy
 
 
-def package_plan(host, groups, *, deb_dir, version, state, any_system):
+def package_plan(
+    host: Survey, groups: list[str], *, deb_dir: str, version: str | float, state: str, any_system: bool
+) -> Json:
     """Return a host's Plan as a dict.
 
     Args:
@@ -70,7 +74,7 @@ def package_plan(host, groups, *, deb_dir, version, state, any_system):
     return asdict(plan)
 
 
-def _choose_sources(plan, host, *, deb_dir, version, is_upgrade):
+def _choose_sources(plan: Plan, host: Survey, *, deb_dir: str, version: str, is_upgrade: bool) -> None:
     """Set the plan's version, and its files or names. Raises ValueError."""
     kept_version = "" if is_upgrade else plan.installed
     names = [RUNTIME, *plan.packages]
@@ -95,7 +99,7 @@ def _choose_sources(plan, host, *, deb_dir, version, is_upgrade):
         raise ValueError(f"its packages are on hold. Run `apt-mark unhold {' '.join(held)}` on the host")
 
 
-def _local_files(directory, names, architecture):
+def _local_files(directory: str, names: list[str], architecture: str) -> dict[str, Path]:
     """Map each package to its .deb file. Raises ValueError unless all files exist and have the same version."""
     files = {name: _debs(directory, name, architecture) for name in names}
     versions = {_version(file) for candidates in files.values() for file in candidates}
@@ -115,7 +119,7 @@ def _local_files(directory, names, architecture):
     return {name: candidates[0] for name, candidates in files.items()}
 
 
-def _is_truncated(path):
+def _is_truncated(path: Path) -> bool:
     """Return whether the file ends before the three members that deb(5) requires. The controller may not have dpkg."""
     end = len("!<arch>\n")
     with path.open("rb") as file:
@@ -128,7 +132,7 @@ def _is_truncated(path):
     return path.stat().st_size < end
 
 
-def _reject_old_release(version, source):
+def _reject_old_release(version: str, source: str) -> None:
     if _predates_runtime(version):
         raise ValueError(
             f"{source} selects replicad {version}, but this collection installs only 0.6 or later. To return to 0.5,"
@@ -136,21 +140,21 @@ def _reject_old_release(version, source):
         )
 
 
-def _predates_runtime(version):
+def _predates_runtime(version: str) -> bool:
     return bool(version) and version_numbers(version) < FIRST_WITH_RUNTIME
 
 
-def _debs(directory, name, architecture):
+def _debs(directory: str, name: str, architecture: str) -> list[Path]:
     path = Path(directory).expanduser().absolute()
     return [*path.glob(f"{name}_*_all.deb"), *path.glob(f"{name}_*_{architecture}.deb")]
 
 
-def _version(file):
+def _version(file: Path) -> str:
     return file.name.split("_")[1]
 
 
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {"package_plan": package_plan}

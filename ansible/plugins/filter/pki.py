@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 
-def stage(files):
+from ..module_utils.shapes import Json
+
+
+def stage(files: Mapping[str, str]) -> Json:
     """Return a ``description`` of the current state and the ``possible`` stages to run next.
 
     Args:
@@ -28,5 +32,5 @@ def stage(files):
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {"ca_stage": stage}

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import datetime
+from collections.abc import Callable, Iterator, Mapping
+
+from ..module_utils.shapes import Peer, StatusRow, Survey
 
 NODE_COLUMNS = ("role", "state", "version", "size", "lag", "health")
 
 
-def status_report(peers, hosts, nodes, *, disk_free_percent, error=""):
+def status_report(
+    peers: list[Peer], hosts: Mapping[str, Survey], nodes: list[StatusRow], *, disk_free_percent: int, error: str = ""
+) -> dict[str, list[str]]:
     """Return ``lines``, a table with one row per node, and ``problems``, including their remedies.
 
     ``hosts`` maps each reachable host to its ``unit`` (ActiveState), ``status_text`` and ``free`` (percentage of free
@@ -15,7 +20,8 @@ def status_report(peers, hosts, nodes, *, disk_free_percent, error=""):
     message if it produced no output.
     """
     by_name = {node["node"]: node for node in nodes}
-    table, problems = [("node", *NODE_COLUMNS, "unit", "disk free", "cert expires", "note")], []
+    table: list[tuple[str, ...]] = [("node", *NODE_COLUMNS, "unit", "disk free", "cert expires", "note")]
+    problems = []
     for peer in peers:
         name, host, node = peer["name"], hosts.get(peer["host"], {}), by_name.get(peer["name"], {})
         table.append((name, *_cells(host, node)))
@@ -30,11 +36,11 @@ def status_report(peers, hosts, nodes, *, disk_free_percent, error=""):
     return {"lines": ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table], "problems": problems}
 
 
-def _cells(host, node):
+def _cells(host: Survey, node: StatusRow) -> tuple[str, ...]:
     node = {**node, "state": node.get("state") or "no response"}
     expires_s = (node.get("certificate_expires_ms") or 0) / 1000
     return (
-        *("" if node.get(column) is None else str(node[column]) for column in NODE_COLUMNS),
+        *("" if value is None else str(value) for value in map(node.get, NODE_COLUMNS)),
         host.get("unit", "unreachable"),
         f"{host['free']} %" if "free" in host else "",
         f"{datetime.datetime.fromtimestamp(expires_s, datetime.UTC):%Y-%m-%d}" if expires_s else "",
@@ -42,7 +48,7 @@ def _cells(host, node):
     )
 
 
-def _host_problems(host, node, disk_free_percent):
+def _host_problems(host: Survey, node: StatusRow, disk_free_percent: int) -> Iterator[str]:
     if not host:
         also = "" if node.get("reachable", True) else " and the node is not responding; start the host"
         yield f"the host is unreachable over SSH{also}"
@@ -56,5 +62,5 @@ def _host_problems(host, node, disk_free_percent):
 class FilterModule:
     """Registers the filters with Ansible."""
 
-    def filters(self):
+    def filters(self) -> dict[str, Callable[..., object]]:
         return {"status_report": status_report}

@@ -9,15 +9,18 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from .host import ModuleError
-from .waiting import Pending
+from .host import Host, ModuleError
+from .waiting import Pending, Waiter
 
 KEEP_RESULT_S = 3600  # the SSH connection may drop before a result is delivered
 
 
-def run_in_background(host, waiter, argv, env):
+def run_in_background(
+    host: Host, waiter: Waiter, argv: Sequence[str], env: Mapping[str, str]
+) -> subprocess.CompletedProcess[str]:
     """Start the command unless resuming, and return its CompletedProcess. Raises StillWaiting or ModuleError.
 
     There is no timeout, because some phases, such as SQLite's integrity check, cannot report progress.
@@ -30,10 +33,10 @@ def run_in_background(host, waiter, argv, env):
             f"the result of {argv[0]} is lost, probably because the host rebooted; run the playbook again"
         )
 
-    def text(name):
+    def text(name: str) -> str:
         return (job / name).read_text(encoding="utf-8", errors="replace")
 
-    def poll():
+    def poll() -> Pending | None:
         with (job / "stdout").open() as stdout:
             try:
                 fcntl.flock(stdout, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -48,7 +51,7 @@ def run_in_background(host, waiter, argv, env):
     return subprocess.CompletedProcess(argv, int(text("exit_code")), text("stdout"), text("stderr"))
 
 
-def _start(host, argv, env):
+def _start(host: Host, argv: Sequence[str], env: Mapping[str, str]) -> str:
     """Start the command and return the directory that receives its output."""
     for file in list(host.path("/run").glob("replicad-ansible-*/exit_code")):
         if file.stat().st_mtime < time.time() - KEEP_RESULT_S:

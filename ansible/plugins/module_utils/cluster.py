@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Container
 
 from .background import run_in_background
-from .host import CA, ModuleError
+from .host import CA, Host, ModuleError
+from .shapes import Json, StatusRow
 from .waiting import Pending, Waiter, progress_text
 
 _ERROR_CHARS = 4000  # an error may follow hours of progress lines
@@ -18,25 +20,25 @@ ACCESS = {
 class Status:
     """The output of `replicad-cli status`: the ``nodes``, or an ``error`` message if no node responded."""
 
-    def __init__(self, nodes, error=""):
+    def __init__(self, nodes: list[StatusRow], error: str = "") -> None:
         self.nodes = nodes
         self.error = error
         masters = [node for node in self.nodes if node["reachable"] and node["role"] == "master"]
-        self.master = max(masters, key=lambda node: node["epoch"], default={})
+        self.master = max(masters, key=lambda node: node["epoch"], default=StatusRow())
         self.has_master = bool(self.master.get("in_sync"))
         self.voters = [node["node"] for node in self.nodes if node["voter"]]
         self.behind = [node for node in self.nodes if node["voter"] and not node["in_sync"]]
 
-    def of(self, name):
+    def of(self, name: str) -> StatusRow:
         """Return a node's status row, or {} if it is not listed."""
-        return next((node for node in self.nodes if node["node"] == name), {})
+        return next((node for node in self.nodes if node["node"] == name), StatusRow())
 
-    def is_new(self, names):
+    def is_new(self, names: list[str]) -> bool:
         """Return whether the cluster consists of exactly these nodes, and all of them report an empty log."""
         is_empty = bool(self.nodes) and self.nodes[0]["verdict"].get("reason") == "new_cluster"
         return is_empty and sorted(node["node"] for node in self.nodes) == sorted(names)
 
-    def __str__(self):
+    def __str__(self) -> str:
         if not self.nodes:
             return self.error or "no node responded"
         behind = ", ".join(node["node"] for node in self.behind) or "none"
@@ -46,11 +48,19 @@ class Status:
 class Cluster:
     """Access to the cluster from this host. The token never appears in a command line, log or file."""
 
-    def __init__(self, host, addresses, token, ca=CA, waiter=None):
+    def __init__(
+        self, host: Host, addresses: list[str], token: str, ca: str = CA, waiter: Waiter | None = None
+    ) -> None:
         self._waiter = waiter or Waiter(can_resume=False)
         self._host, self._addresses, self._token, self._ca = host, addresses, token, ca
 
-    def call(self, *arguments, addresses=None, success_codes=(0,), background=False):
+    def call(
+        self,
+        *arguments: str,
+        addresses: list[str] | None = None,
+        success_codes: Container[int] = (0,),
+        background: bool = False,
+    ) -> Json:
         """Run replicad-cli and return its exit code ``rc``, JSON ``objects`` and ``error``. Raises ModuleError."""
         variables = {"AUTH_TOKEN": self._token, "REPLICAD_ADDRESS": ",".join(addresses or self._addresses)}
         variables["REPLICAD_CA"] = self._ca if variables["REPLICAD_ADDRESS"] else ""
@@ -68,12 +78,20 @@ class Cluster:
             raise ModuleError(f"replicad-cli {arguments[0]}: {text}", **result)
         return result
 
-    def status(self):
+    def status(self) -> Status:
         """Query the cluster and return its Status."""
         found = self.call("status", success_codes=range(13))
         return Status(found["objects"], found["error"].get("message", ""))
 
-    def wait(self, name, until, timeout_s, status=None, *, follow=lambda status: status.behind):
+    def wait(
+        self,
+        name: str,
+        until: Callable[[Status], object],
+        timeout_s: float,
+        status: Status | None = None,
+        *,
+        follow: Callable[[Status], list[StatusRow]] = lambda status: status.behind,
+    ) -> Status:
         """Poll until the Status satisfies ``until`` or the timeout expires, and return the latest Status.
 
         Args:
@@ -84,22 +102,23 @@ class Cluster:
             follow: Takes a Status and returns the rows of the nodes whose catch-up counts as progress.
         """
         is_current = status is not None
+        latest = status or Status([])
 
-        def poll():
-            nonlocal status, is_current
+        def poll() -> Pending | None:
+            nonlocal latest, is_current
             if not is_current:
-                status = self.status()
+                latest = self.status()
             is_current = False
-            if until(status):
+            if until(latest):
                 return None
-            rows = [row for row in follow(status) if row.get("lag")]
-            text = "; ".join(map(_catch_up_text, rows)) or status
+            rows = [row for row in follow(latest) if row.get("lag")]
+            text = "; ".join(map(_catch_up_text, rows)) or latest
             return Pending(f"waiting for {name}: {text}", self.catch_up_counters(rows))
 
         self._waiter.wait(name, poll, timeout_s)
-        return status
+        return latest
 
-    def catch_up_counters(self, rows):
+    def catch_up_counters(self, rows: list[StatusRow]) -> dict[str, int]:
         """Return counters that rise while these nodes catch up, using only fields that release 0.5 also reports."""
         counters = {}
         for row in rows:
@@ -112,7 +131,7 @@ class Cluster:
                 counters[f"{name} lag"] = -row["lag"]
         return counters
 
-    def wait_for_master(self, timeout_s, status=None):
+    def wait_for_master(self, timeout_s: float, status: Status | None = None) -> Status:
         """Wait for an active master and return the Status. Raises ModuleError on timeout."""
         status = self.wait("a master", lambda status: status.has_master, timeout_s, status)
         if not status.has_master:
@@ -120,14 +139,14 @@ class Cluster:
         return status
 
 
-def _catch_up_text(row):
+def _catch_up_text(row: StatusRow) -> str:
     for progress in row.get("progress") or []:
         if progress["work"] == "catch_up":
             return f"{row['node']} has {progress_text(progress)}"
     return f"{row['node']} is {row['lag']:,} records behind"
 
 
-def _objects(text):
+def _objects(text: str) -> list[Json]:
     """Parse the lines that are JSON objects, ignoring all others."""
     found = []
     for line in text.splitlines():

@@ -9,23 +9,24 @@ from __future__ import annotations
 import re
 from hashlib import sha256
 
-from .host import CA, TOKENS
+from .host import CA, TOKENS, Host
+from .shapes import Json
 
 HISTORY = "/etc/replicad/credential-history"
 
 
-def _fingerprint(kind, text):
+def _fingerprint(kind: str, text: str) -> str:
     return f"{kind}-{sha256(text.encode()).hexdigest()[:16]}"
 
 
-def principal_fingerprint(entry):
+def principal_fingerprint(entry: Json) -> str:
     """Fingerprint a principal's ``token``, ``hash`` or ``certificate``. A token and its hash yield the same value."""
     if "token" in entry:
         return _fingerprint("token", f"sha256:{sha256(str(entry['token']).encode()).hexdigest()}")
     return _fingerprint("token", str(entry.get("hash") or entry.get("certificate")))
 
 
-def principals_of(tokens_text):
+def principals_of(tokens_text: str) -> dict[str, str]:
     """Map the fingerprint of each entry in a tokens file to its name. Hosts may not have a YAML parser."""
     principals = {}
     without_comments = re.sub(r"(?m)(^|\s)#.*", "", tokens_text)
@@ -36,24 +37,24 @@ def principals_of(tokens_text):
     return principals
 
 
-def ca_fingerprints(pem):
+def ca_fingerprints(pem: str) -> list[str]:
     """Return the fingerprint of each certificate in a bundle, in order."""
     bodies = re.findall("-----BEGIN CERTIFICATE-----([^-]+)", pem)
     return [_fingerprint("ca", "".join(body.split())) for body in bodies]
 
 
-def bundle_fingerprint(pem):
+def bundle_fingerprint(pem: str) -> str:
     """Return the fingerprint of a CA bundle, or "". Order matters, because it tells the stages of a rotation apart."""
     certificates = ca_fingerprints(pem)
     return _fingerprint("bundle", " ".join(certificates)) if certificates else ""
 
 
-def installed_credentials(host):
+def installed_credentials(host: Host) -> set[str]:
     """Return the fingerprints of the credentials that the node accepts."""
     return {*principals_of(host.text(TOKENS)), *ca_fingerprints(host.text(CA))}
 
 
-def revoked_credentials(host):
+def revoked_credentials(host: Host) -> set[str]:
     """Return the fingerprints of the credentials that the node no longer accepts."""
     installed = installed_credentials(host)
     # A lost or empty file is not a revocation, and deploy must be able to repair it.

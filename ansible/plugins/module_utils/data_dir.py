@@ -6,18 +6,18 @@ import re
 import shutil
 import sqlite3
 from contextlib import closing, suppress
-from pathlib import PurePath
+from pathlib import Path, PurePath
 
 UNKNOWN_LOG = "unknown"  # a log exists or has existed, but its ID could not be read
 
 
-def data_dir_of(config):
+def data_dir_of(config: str) -> str:
     """Return the data_dir setting from the contents of a configuration file, or ""."""
     match = re.search(r"^data_dir: *(.*?) *(?: #.*)?$", config, re.MULTILINE)
     return str(PurePath(match[1].strip("'\""))) if match else ""
 
 
-def old_index_of(data_dir):
+def old_index_of(data_dir: Path) -> dict[str, int]:
     """Return the size of a release 0.5 search index and the free space on its disk, or {} if there is no such index."""
     directory = data_dir / "search"
     size_bytes = 0
@@ -27,7 +27,7 @@ def old_index_of(data_dir):
     return {"size_bytes": size_bytes, "free_bytes": shutil.disk_usage(directory).free} if size_bytes else {}
 
 
-def log_id_of(database):
+def log_id_of(database: Path) -> str:
     """Return the log ID of a log.db or a backup in hex, "" if no log has started, or UNKNOWN_LOG."""
     if not database.exists():
         return ""

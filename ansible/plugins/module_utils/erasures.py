@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from hashlib import sha256
 
 FILE_NAME = "erasures.jsonl"
@@ -9,7 +10,7 @@ NODE_ERASURES = f"/etc/replicad/{FILE_NAME}"
 ARCHIVER_ERASURES = f"/etc/replicad-archive/{FILE_NAME}"
 
 
-def order_digests(lines):
+def order_digests(lines: Iterable[str]) -> list[str]:
     """Return the digest of each prefix of the orders, starting with "" for no orders."""
     digests = [""]
     for line in filter(None, map(str.strip, lines)):

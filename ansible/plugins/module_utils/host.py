@@ -7,7 +7,10 @@ import os
 import re
 import subprocess
 import time
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
+
+from .shapes import Json
 
 CONFIG = "/etc/replicad.yaml"
 TOKENS = "/etc/replicad/tokens.yaml"
@@ -26,7 +29,7 @@ _PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,E
 class ModuleError(Exception):
     """Fails the task with this message. ``result`` is added to the task's result."""
 
-    def __init__(self, message, **result):
+    def __init__(self, message: str, **result: object) -> None:
         super().__init__(message)
         self.result = result
 
@@ -34,7 +37,7 @@ class ModuleError(Exception):
 class StillWaiting(Exception):
     """Ends the module with a progress message, so that its action plugin resumes it with ``state``."""
 
-    def __init__(self, message, state):
+    def __init__(self, message: str, state: Json) -> None:
         super().__init__(message)
         self.state = state
 
@@ -42,18 +45,18 @@ class StillWaiting(Exception):
 class Host:
     """Runs commands on the managed host. In check mode, callers must run only read-only commands."""
 
-    def __init__(self, *, check_mode=False, root="/"):
+    def __init__(self, *, check_mode: bool = False, root: str | Path = "/") -> None:
         self.check_mode, self._root = check_mode, Path(root)
 
-    def path(self, name):
+    def path(self, name: str) -> Path:
         """Resolve an absolute path against the host's root directory."""
         return self._root / name.lstrip("/")
 
-    def text(self, name):
+    def text(self, name: str) -> str:
         """Return the contents of a file, or "" if it does not exist."""
         return self.path(name).read_text(encoding="utf-8", errors="replace") if self.path(name).exists() else ""
 
-    def run(self, *argv, env=None):
+    def run(self, *argv: str, env: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
         """Run a command and return its CompletedProcess. The exit code is 127 if the program is missing."""
         environment = {**os.environ, "LC_ALL": "C.UTF-8", **(env or {})}
         try:
@@ -65,7 +68,7 @@ class Host:
                 argv, 127, "", f"{argv[0]} is not installed; run replicad.cluster.deploy"
             )
 
-    def output(self, *argv, env=None):
+    def output(self, *argv: str, env: Mapping[str, str] | None = None) -> str:
         """Run a command and return its standard output. Raises ModuleError if it fails."""
         done = self.run(*argv, env=env)
         if done.returncode:
@@ -73,26 +76,26 @@ class Host:
         return done.stdout
 
     @property
-    def has_node(self):
+    def has_node(self) -> bool:
         """Whether the replicad package is installed."""
         return self.path("/usr/bin/replicad").exists()
 
     @property
-    def has_systemd(self):
+    def has_systemd(self) -> bool:
         """Whether the host was booted with systemd, as in sd_booted(3)."""
         return self.path("/run/systemd/system").exists()
 
     @property
-    def is_dpkg_interrupted(self):
+    def is_dpkg_interrupted(self) -> bool:
         """Whether dpkg has left entries in its journal."""
         return any(self.path("/var/lib/dpkg/updates").glob("*"))
 
-    def packages(self, names=PACKAGES):
+    def packages(self, names: Iterable[str] = PACKAGES) -> dict[str, tuple[str, str]]:
         """Map each package to its dpkg status and version, omitting packages without a version."""
         shown = self.run("dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status} ${Version}\n", *names)
         return {row[0]: (row[1], row[2]) for row in map(str.split, shown.stdout.splitlines()) if len(row) == 3}
 
-    def unit(self):
+    def unit(self) -> Json:
         """Return the replicad unit's properties and ``started_s``, its process start time (0 if never started)."""
         # --timestamp=unix would need systemd 251.
         lines = self.output("systemctl", "show", f"--property={_PROPERTIES}", UNIT, env={"TZ": "UTC"}).splitlines()
@@ -101,17 +104,17 @@ class Host:
         return {**shown, "started_s": calendar.timegm(time.strptime(started[0], "%Y-%m-%d %H:%M:%S")) if started else 0}
 
 
-def version_numbers(version):
+def version_numbers(version: str) -> list[int]:
     """Return the numbers in a version string, for comparisons."""
     return [int(number) for number in re.findall("[0-9]+", version)]
 
 
-def is_supported(version):
+def is_supported(version: str) -> bool:
     """Return whether a package version is OLDEST_RELEASE or later."""
     return version_numbers(version) >= version_numbers(OLDEST_RELEASE)
 
 
-def run_module(options, work, *, needs_cryptography=False):
+def run_module(options: Json, work: Callable[..., Mapping[str, object]], *, needs_cryptography: bool = False) -> None:
     """Run an Ansible module with these options. ``work(host, **params)`` returns its result, or raises ModuleError."""
     from ansible.module_utils.basic import AnsibleModule  # noqa: PLC0415 - the unit tests run without Ansible
     from ansible.module_utils.common.respawn import has_respawned, respawn_module  # noqa: PLC0415
@@ -122,8 +125,9 @@ def run_module(options, work, *, needs_cryptography=False):
     if needs_cryptography and Path(BUNDLED_PYTHON).exists() and not has_respawned():
         respawn_module(BUNDLED_PYTHON)
     os.umask(0o022)  # with a hardened umask, the service could not enter the directories that we create
+    result: Json = {}
     try:
-        result = work(Host(check_mode=module.check_mode), **module.params)
+        result.update(work(Host(check_mode=module.check_mode), **module.params))
     except StillWaiting as waiting:
         result = {"progress": str(waiting), "resume": waiting.state}
     except ModuleError as error:

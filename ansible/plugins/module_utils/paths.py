@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 import stat
-from pathlib import PurePath
+from pathlib import Path, PurePath
 
 from .data_dir import data_dir_of
-from .host import CONFIG, UNIT
+from .host import CONFIG, UNIT, Host
 
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # noqa: S108 - by ProtectHome= and PrivateTmp=
 
 
-def directory_problem(host, directory, *, variable, user):
+def directory_problem(host: Host, directory: str, *, variable: str, user: str) -> str:
     """Return why the service that runs as ``user`` cannot use the directory in ``variable``, or ""."""
     if not PurePath(directory).is_absolute() or re.search(r"""[\s%"'\\:#]""", directory):
         return f"{variable} is {directory!r}. Use an absolute path without spaces, quotes or any of % \\ : #"
@@ -26,14 +26,14 @@ def directory_problem(host, directory, *, variable, user):
     return ""
 
 
-def _can_enter(host, directory, user):
+def _can_enter(host: Host, directory: Path, user: str) -> bool:
     if directory.stat().st_mode & stat.S_IXOTH:
         return True
     # Groups and ACLs can also grant access.
     return host.run("runuser", "-u", user, "--", "test", "-x", str(directory)).returncode == 0
 
 
-def data_dir_problem(host, directory):
+def data_dir_problem(host: Host, directory: str) -> str:
     """Return why ``directory`` cannot be the node's data directory, or ""."""
     configured = data_dir_of(host.text(CONFIG))
     if configured == str(PurePath(directory)):

@@ -6,14 +6,15 @@ import json
 import re
 import time
 
-from .host import CONFIG, TOKENS, UNIT, ModuleError
+from .host import CONFIG, TOKENS, UNIT, Host, ModuleError
+from .shapes import Json
 
 TIMEOUT_S = 30
 POLL_S = 0.05
 SILENT_S = 2.0  # how long to wait if log.level suppresses the `reloaded` event
 
 
-def reload(host, unit):
+def reload(host: Host, unit: Json) -> tuple[bool, list[str]]:
     """Reload the node. Return whether it applied a change, and any reasons for a restart. Raises ModuleError.
 
     Call this even if no file has changed, because an earlier run may have been interrupted after writing a file but
@@ -32,12 +33,12 @@ def reload(host, unit):
     return applied, [*(f"{key} needs a restart" for key in keys), *faults]
 
 
-def _reload_events(host):
+def _reload_events(host: Host) -> list[dict[str, str]]:
     """Reload the unit and return the events that the daemon logs in response."""
     last = host.output("journalctl", "--lines=1", "--output=json", "--quiet").splitlines()
     after = f"--after-cursor={json.loads(last[-1])['__CURSOR']}" if last else "--boot"
 
-    def events():
+    def events() -> list[dict[str, str]]:
         lines = host.output("journalctl", f"--unit={UNIT}", after, "--output=json", "--quiet").splitlines()
         return [entry for entry in map(json.loads, lines) if "EVENT" in entry]
 

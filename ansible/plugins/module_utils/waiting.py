@@ -8,9 +8,11 @@ module again, passing the saved state in the ``resume`` option.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import NamedTuple
 
 from .host import StillWaiting
+from .shapes import Json, Progress
 
 SLICE_S = 30.0
 POLL_S = 0.2
@@ -22,20 +24,27 @@ class Pending(NamedTuple):
     """An unfinished operation. It advances when a counter exceeds its previous maximum, so retry loops do not count."""
 
     text: str
-    counters: dict
+    counters: dict[str, int]
 
 
 class Waiter:
     """Runs a module's waits. ``state`` survives when the module is resumed, and the module may add its own keys."""
 
-    def __init__(self, resume=None, *, can_resume=True, clock=time.monotonic, sleep=time.sleep):
+    def __init__(
+        self,
+        resume: Json | None = None,
+        *,
+        can_resume: bool = True,
+        clock: Callable[[], float] = time.monotonic,
+        sleep: Callable[[float], None] = time.sleep,
+    ) -> None:
         self.state = resume or {}
         self._clock = clock  # the monotonic clock is system-wide, so its readings stay valid in the next run
         self._sleep = sleep
         self._poll_s = RESUMED_POLL_S if resume else POLL_S
         self._slice_ends_at = clock() + SLICE_S if can_resume else float("inf")
 
-    def wait(self, name, poll, timeout_s):
+    def wait(self, name: str, poll: Callable[[], Pending | None], timeout_s: float) -> Pending | None:
         """Call ``poll`` until it returns None instead of a Pending. ``name`` identifies the wait across runs.
 
         Returns None on success, or the last Pending after ``timeout_s`` without progress. Raises StillWaiting.
@@ -58,7 +67,7 @@ class Waiter:
         return pending
 
 
-def progress_text(progress):
+def progress_text(progress: Progress) -> str:
     """Format an element of a node's ``progress`` field."""
     text = f"{progress['done']:,}"
     if progress["total"]:

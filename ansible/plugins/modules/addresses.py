@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
+from typing import Any
 
 DOCUMENTATION = r"""
 module: addresses
@@ -34,7 +36,7 @@ sources:
 """
 
 
-def addresses_of(node):
+def addresses_of(node: str) -> list[tuple[socket.AddressFamily, tuple[Any, ...]]]:
     """Resolve HOST:PORT to (socket family, address) pairs. An unknown name yields an empty list."""
     host, port = node.rsplit(":", 1)
     try:
@@ -46,22 +48,22 @@ def addresses_of(node):
     return [(family, address) for family, _, _, _, address in found]
 
 
-def source_of(family, address):
+def source_of(family: socket.AddressFamily, address: tuple[Any, ...]) -> str | None:
     """Return the source address for a connection to ``address``, or None if there is no route."""
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
             probe.connect(address)  # on a datagram socket, this selects a route without sending anything
         except OSError:
             return None
-        return probe.getsockname()[0]
+        return str(probe.getsockname()[0])
 
 
-def plain_addresses(addresses):
+def plain_addresses(addresses: Iterable[str | None]) -> list[str]:
     """Sort and deduplicate addresses, stripping the interface name from link-local ones."""
     return sorted({address.split("%")[0] for address in addresses if address})
 
 
-def main():
+def main() -> None:
     from ansible.module_utils.basic import AnsibleModule  # noqa: PLC0415 - the unit tests run without Ansible
 
     module = AnsibleModule({"nodes": {"type": "list", "elements": "str", "required": True}}, supports_check_mode=True)

@@ -6,8 +6,10 @@ from __future__ import annotations
 import datetime
 import pwd
 import stat
+from typing import Any, TypeVar
 
-from ..module_utils.host import USAGES, run_module
+from ..module_utils.host import USAGES, Host, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: certificate_info
@@ -37,6 +39,7 @@ EXAMPLES = r"""
 RETURN = r"""
 problem: {description: Why the host needs a new key and certificate; empty if it does not., type: str}
 """
+T = TypeVar("T")
 OPTIONS = {
     **{name: {"type": "str", "required": True, "no_log": False} for name in ("key", "certificate", "owner", "ca")},
     **{name: {"type": "list", "elements": "str", "required": True} for name in ("names", "usages")},
@@ -44,7 +47,7 @@ OPTIONS = {
 }
 
 
-def certificate_info(host, *, key, certificate, owner, **wanted):
+def certificate_info(host: Host, *, key: str, certificate: str, owner: str, **wanted: Any) -> Json:
     if not (host.path(key).exists() and host.path(certificate).exists()):
         return {"problem": "the key or certificate is missing"}
     found = host.path(key).stat()
@@ -56,23 +59,26 @@ def certificate_info(host, *, key, certificate, owner, **wanted):
         return {"problem": f"cannot parse the key or certificate: {error}"}
 
 
-def _uids(name):
+def _uids(name: str) -> list[int]:
     try:
         return [pwd.getpwnam(name).pw_uid]
     except KeyError:
         return []
 
 
-def _problem(key_text, certificate_text, *, ca, names, usages, renew_days):
+def _problem(
+    key_text: str, certificate_text: str, *, ca: str, names: list[str], usages: list[str], renew_days: int
+) -> str:
     from cryptography import x509  # noqa: PLC0415 - may not be installed in check mode
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415
 
-    def extension(holder, kind):
+    def extension(holder: x509.Certificate, kind: type[T]) -> T | None:
         return next((each.value for each in holder.extensions if isinstance(each.value, kind)), None)
 
     own, issuer = (x509.load_pem_x509_certificate(text.encode()) for text in (certificate_text, ca))
     key_id = x509.SubjectKeyIdentifier.from_public_key
-    if key_id(load_pem_private_key(key_text.encode(), None).public_key()) != key_id(own.public_key()):
+    public_key = load_pem_private_key(key_text.encode(), None).public_key()
+    if key_id(public_key) != key_id(own.public_key()):  # type: ignore[arg-type]  # a DH key simply does not match
         return "the key does not match the certificate"
     signer, issuer_id = extension(own, x509.AuthorityKeyIdentifier), extension(issuer, x509.SubjectKeyIdentifier)
     if own.issuer != issuer.subject or (issuer_id and (not signer or signer.key_identifier != issuer_id.digest)):

@@ -6,8 +6,10 @@ from __future__ import annotations
 import ipaddress
 import os
 import pwd
+from typing import Any
 
-from ..module_utils.host import USAGES, run_module
+from ..module_utils.host import USAGES, Host, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: certificate_request
@@ -39,7 +41,7 @@ OPTIONS = {
 }
 
 
-def certificate_request(host, *, key, owner, **subject):
+def certificate_request(host: Host, *, key: str, owner: str, **subject: Any) -> Json:
     if host.check_mode:
         return {"changed": True}
     key_pem, request_pem = _generate(**subject)
@@ -51,7 +53,7 @@ def certificate_request(host, *, key, owner, **subject):
     return {"changed": True, "csr": request_pem.decode()}
 
 
-def _generate(*, common_name, names, usages):
+def _generate(*, common_name: str, names: list[str], usages: list[str]) -> tuple[bytes, bytes]:
     # The module starts on the host's Python, which may not have this library.
     from cryptography import x509  # noqa: PLC0415
     from cryptography.hazmat.primitives import hashes, serialization  # noqa: PLC0415

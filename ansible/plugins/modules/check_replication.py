@@ -7,7 +7,8 @@ import hashlib
 from concurrent.futures import ThreadPoolExecutor
 
 from ..module_utils.cluster import ACCESS, Cluster
-from ..module_utils.host import ModuleError, run_module
+from ..module_utils.host import Host, ModuleError, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: check_replication
@@ -45,7 +46,9 @@ OPTIONS = {
 }
 
 
-def check_replication(host, *, text, addresses, token, nodes, timeout):
+def check_replication(
+    host: Host, *, text: str, addresses: list[str], token: str, nodes: dict[str, str], timeout: int
+) -> Json:
     concern = "all" if len(nodes) == len(addresses) else "majority"
     if host.check_mode:
         return {"summary": f"would post a message with w={concern} and read it back from each node"}
@@ -54,16 +57,17 @@ def check_replication(host, *, text, addresses, token, nodes, timeout):
     # (replicad/core/recent_ids.py).
     message_id = f"0-deploy-{hashlib.sha256(text.encode()).hexdigest()[:16]}"
 
-    def post(own_id):
+    def post(own_id: str) -> Json:
         arguments = ("post", "--id", own_id, "--write-concern", concern, "--timeout", f"{timeout}s", text)
-        return cluster.call(*arguments)["objects"][0]
+        posted: Json = cluster.call(*arguments)["objects"][0]
+        return posted
 
-    def check_node(name, offset):
+    def check_node(name: str, offset: str) -> None:
         arguments = ("list", "--from", offset, "--min-offset", offset, "--limit", "1")
         if [each.get("text") for each in cluster.call(*arguments, addresses=[nodes[name]])["objects"]] != [text]:
             raise ModuleError(f"{name} has a different record at offset {offset}")
 
-    def check(offset):
+    def check(offset: int) -> None:
         with ThreadPoolExecutor(4) as threads:
             list(threads.map(lambda name: check_node(name, str(offset)), nodes))
 

@@ -3,8 +3,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from ..module_utils.cluster import Cluster
-from ..module_utils.host import CA, run_module
+from ..module_utils.host import CA, Host, run_module
+from ..module_utils.shapes import Json
 from ..module_utils.waiting import RESUME, Waiter
 
 DOCUMENTATION = r"""
@@ -63,7 +66,16 @@ OPTIONS = {
 }
 
 
-def cli(host, *, arguments, read_only, success_codes, background=False, resume=None, **access):
+def cli(
+    host: Host,
+    *,
+    arguments: list[str],
+    read_only: bool,
+    success_codes: list[int],
+    background: bool = False,
+    resume: Json | None = None,
+    **access: Any,
+) -> Json:
     if host.check_mode and not read_only:
         return {"changed": True, "rc": 0, "objects": [], "error": {}, "skipped": True, "msg": "not run in check mode"}
     cluster = Cluster(host, **access, waiter=Waiter(resume))

@@ -4,7 +4,8 @@
 from __future__ import annotations
 
 from ..module_utils.cluster import ACCESS, Cluster
-from ..module_utils.host import run_module
+from ..module_utils.host import Host, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: cluster_info
@@ -39,7 +40,7 @@ OPTIONS = {
 }
 
 
-def cluster_info(host, *, addresses, token, wait_for, timeout):
+def cluster_info(host: Host, *, addresses: list[str], token: str, wait_for: str | None, timeout: int) -> Json:
     cluster = Cluster(host, addresses, token)
     if wait_for == "master":
         status = cluster.wait_for_master(timeout)

@@ -8,13 +8,16 @@ import os
 import pwd
 import re
 import stat
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from ..module_utils.credentials import HISTORY, installed_credentials
 from ..module_utils.data_dir import data_dir_of
 from ..module_utils.erasures import NODE_ERASURES
-from ..module_utils.host import BUNDLED_PYTHON, CA, CONFIG, RUNNING, TOKENS, UNIT, ModuleError, run_module
+from ..module_utils.host import BUNDLED_PYTHON, CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, run_module
 from ..module_utils.paths import data_dir_problem
 from ..module_utils.reload import reload as reload_node
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: configure
@@ -75,7 +78,16 @@ except ValueError as error:
 """
 
 
-def configure(host, *, ca, tokens, config, reload, revoked=(), orders=None):
+def configure(
+    host: Host,
+    *,
+    ca: str | None,
+    tokens: str | None,
+    config: str | None,
+    reload: bool,
+    revoked: Iterable[str] = (),
+    orders: list[str] | None = None,
+) -> Json:
     if not (host.has_node or host.check_mode):
         raise ModuleError("replicad is not installed on this host; run replicad.cluster.deploy")
     files = _Files(host)
@@ -112,7 +124,7 @@ def configure(host, *, ca, tokens, config, reload, revoked=(), orders=None):
     return {"changed": applied or bool(changed), "files": changed, "diff": files.diff}
 
 
-def _extend_history(host, revoked=()):
+def _extend_history(host: Host, revoked: Iterable[str] = ()) -> None:
     """Add the installed credentials to the history. This does not mark the task as changed."""
     history = {*host.text(HISTORY).split(), *installed_credentials(host), *revoked}
     if history:
@@ -122,10 +134,11 @@ def _extend_history(host, revoked=()):
 class _Files:
     """Writes files, except in check mode, and records each change in ``diff``."""
 
-    def __init__(self, host):
-        self._host, self.diff = host, []
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self.diff: list[dict[str, str]] = []
 
-    def write(self, name, text, *, group="root", mode=0o644, check=()):
+    def write(self, name: str, text: str, *, group: str = "root", mode: int = 0o644, check: Sequence[str] = ()) -> None:
         """Replace a file atomically. The ``check`` command is run on the new file first and must succeed."""
         path, before, wanted = self._host.path(name), self._host.text(name), (*self._ids("root", group), mode)
         if (before, _access(path)) == (text, wanted) or not self._record_change(name, before, text):
@@ -148,7 +161,7 @@ class _Files:
         os.fsync(directory)
         os.close(directory)
 
-    def prepare_data_dir(self, name):
+    def prepare_data_dir(self, name: str) -> None:
         """Create a custom data directory and grant the unit write access to it."""
         if name == DATA_DIR:
             if self._host.path(DROP_IN).exists() and self._record_change(DROP_IN, self._host.text(DROP_IN), ""):
@@ -160,24 +173,24 @@ class _Files:
             _set_access(path, *wanted)
         self.write(DROP_IN, DROP_IN_TEXT.format(name))
 
-    def _record_change(self, name, before, after):
+    def _record_change(self, name: str, before: str, after: str) -> bool:
         """Record a change in the diff and return whether to apply it."""
         before, after = (re.sub(r"(sha256:\w{8})\w+", r"\1...", text) for text in (before, after))
         self.diff.append({"before_header": name, "after_header": name, "before": before, "after": after})
         return not self._host.check_mode
 
-    def _ids(self, user, group):
+    def _ids(self, user: str, group: str) -> tuple[int, int]:
         if not self._host.has_node:  # in check mode
             return -1, -1
         return pwd.getpwnam(user).pw_uid, grp.getgrnam(group).gr_gid
 
 
-def _access(path):
+def _access(path: Path) -> tuple[int, int, int] | None:
     found = path.stat() if path.exists() else None
     return found and (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode))
 
 
-def _set_access(path, uid, gid, mode):
+def _set_access(path: Path, uid: int, gid: int, mode: int) -> None:
     os.chown(path, uid, gid)
     path.chmod(mode)
 

@@ -10,9 +10,10 @@ import shutil
 from ..module_utils import credentials
 from ..module_utils.data_dir import data_dir_of, log_id_of, old_index_of
 from ..module_utils.erasures import ARCHIVER_ERASURES, NODE_ERASURES, order_digests
-from ..module_utils.host import CA, CONFIG, TOKENS, run_module
+from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.paths import data_dir_problem, directory_problem
+from ..module_utils.shapes import Survey
 from ..module_utils.system import system_problem
 
 DOCUMENTATION = r"""
@@ -64,13 +65,13 @@ USABLE_KEY_OIDS = ("06092a864886f70d010101", "06082a8648ce3d030107", "06052b8104
 NO_UNIT = {"ActiveState": "inactive", "LoadState": "not-found", "StatusText": ""}
 
 
-def host_info(host, *, data_dir, archive_dir):
+def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
     unit = host.unit() if host.has_systemd else NO_UNIT
     packages = host.packages()
     architecture = host.run("dpkg", "--print-architecture").stdout.strip()
     directory = host.path(data_dir)
     configured_dir = host.path(data_dir_of(host.text(CONFIG)) or data_dir)
-    info = {
+    info: Survey = {
         "versions": {name: version for name, (status, version) in packages.items() if status == "installed"},
         "unpacked": [name for name, (status, _) in packages.items() if status != "config-files"],
         "held": re.findall(r"(?m)^(\S+)\s+hold$", host.run("dpkg", "--get-selections", "replicad*").stdout),
@@ -105,16 +106,16 @@ def host_info(host, *, data_dir, archive_dir):
     return info
 
 
-def has_unusable_key(pem):
+def has_unusable_key(pem: str) -> bool:
     """Return whether the first certificate has an unsupported key type. The host may not have an X.509 parser."""
     match = re.search("-----BEGIN CERTIFICATE-----([^-]+)", pem)
     try:
-        return bool(match) and not any(bytes.fromhex(oid) in base64.b64decode(match[1]) for oid in USABLE_KEY_OIDS)
+        return bool(match and not any(bytes.fromhex(oid) in base64.b64decode(match[1]) for oid in USABLE_KEY_OIDS))
     except ValueError:  # a corrupt file, which deploy replaces
         return False
 
 
-def _clients(host):
+def _clients(host: Host) -> dict[str, str]:
     """Return a fingerprint that identifies the cluster of each client service on the host, by inventory group."""
     clients = {
         "gateways": credentials.bundle_fingerprint(host.text("/etc/replicad-gateway/ca.crt")),
@@ -127,7 +128,7 @@ def _clients(host):
     return {group: fingerprint for group, fingerprint in clients.items() if fingerprint}
 
 
-def _client_addresses(host):
+def _client_addresses(host: Host) -> dict[str, list[str]]:
     files = {"gateways": "/etc/default/replicad-gateway", "archivers": "/etc/replicad-archive/environment"}
     addresses = {}
     for group, file in files.items():

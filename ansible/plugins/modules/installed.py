@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import OLDEST_RELEASE, RUNNING, RUNTIME, ModuleError, is_supported, run_module
+from ..module_utils.host import OLDEST_RELEASE, RUNNING, RUNTIME, Host, ModuleError, is_supported, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: installed
@@ -38,7 +39,7 @@ OPTIONS = {
 LISTS = "/var/lib/dpkg/info"  # dpkg writes a package's file list after unpacking it
 
 
-def installed(host, *, packages, wanted, downgrade):
+def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) -> Json:
     found = {name: state for name, state in host.packages().items() if name in packages and state[0] != "config-files"}
     versions, wanted = sorted({version for _, version in found.values()}), wanted or _candidate(host)
     if not versions:
@@ -67,7 +68,7 @@ def installed(host, *, packages, wanted, downgrade):
     }
 
 
-def _candidate(host):
+def _candidate(host: Host) -> str:
     """Return the version that apt would install, or "" if there is no candidate."""
     rows = map(str.split, host.run("apt-cache", "policy", "replicad").stdout.splitlines())
     return next((row[1] for row in rows if row[:1] == ["Candidate:"] and row[1] != "(none)"), "")

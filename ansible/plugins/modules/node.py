@@ -6,9 +6,10 @@ from __future__ import annotations
 import fcntl
 from contextlib import suppress
 
-from ..module_utils.cluster import ACCESS, Cluster
-from ..module_utils.host import CONFIG, RUNNING, UNIT, ModuleError, run_module
+from ..module_utils.cluster import ACCESS, Cluster, Status
+from ..module_utils.host import CONFIG, RUNNING, UNIT, Host, ModuleError, run_module
 from ..module_utils.reload import reload
+from ..module_utils.shapes import Json
 from ..module_utils.waiting import RESUME, Pending, Waiter
 
 DOCUMENTATION = r"""
@@ -86,7 +87,20 @@ OPTIONS = {
 }
 
 
-def node(host, *, name, addresses, token, state, majority, had_master, new_cluster, lead, resume, **timeouts):
+def node(
+    host: Host,
+    *,
+    name: str,
+    addresses: list[str],
+    token: str,
+    state: str,
+    majority: str,
+    had_master: bool,
+    new_cluster: list[str],
+    lead: bool,
+    resume: Json | None,
+    **timeouts: int,
+) -> Json:
     if host.check_mode and state not in ("restartable", "drained"):
         return {"changed": state == "restarted" or host.unit()["ActiveState"] not in RUNNING, "master": ""}
     waiter = Waiter(resume)
@@ -120,7 +134,17 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
 class _Node:
     """The module's individual steps. Each raises ModuleError on failure and records its changes in ``actions``."""
 
-    def __init__(self, host, cluster, waiter, name, *, majority_timeout, ready_timeout, sync_timeout):
+    def __init__(
+        self,
+        host: Host,
+        cluster: Cluster,
+        waiter: Waiter,
+        name: str,
+        *,
+        majority_timeout: int,
+        ready_timeout: int,
+        sync_timeout: int,
+    ) -> None:
         self._host = host
         self._cluster = cluster
         self._waiter = waiter
@@ -128,15 +152,15 @@ class _Node:
         self.actions = waiter.state.setdefault("actions", [])
         self._majority_s, self._ready_s, self._sync_s = majority_timeout, ready_timeout, sync_timeout
 
-    def wait_until_restartable(self, majority):
+    def wait_until_restartable(self, majority: str) -> Status:
         """Wait until the ``majority`` policy allows a restart, and return the current status."""
 
-        def can_restart(status):
+        def can_restart(status: Status) -> bool:
             if majority == "preserved":
                 return not status.has_master or self._is_dispensable(status)
             return status.of(self._name).get("can_restart", status.has_master)
 
-        def is_fully_synced(status):
+        def is_fully_synced(status: Status) -> bool:
             return majority == "preferred" and status.has_master and not status.behind
 
         timeout_s = 0 if majority == "ignored" else self._majority_s
@@ -150,14 +174,14 @@ class _Node:
             )
         return status
 
-    def _is_dispensable(self, status):
+    def _is_dispensable(self, status: Status) -> bool:
         """Return whether the cluster would keep its majority if the node failed to start with its new configuration."""
         if status.master["node"] == self._name and status.behind:
             # can_restart assumes that a master will come back. Here, treat the master like any other voter.
             return all(row.get("can_restart", True) for row in status.nodes)
         return status.of(self._name).get("can_restart", True)
 
-    def drain(self, majority):
+    def drain(self, majority: str) -> bool:
         """Switch over if this node is the master, so that posts need not wait for the restart.
 
         The daemon switches over on shutdown only with automatic failover. If the switchover fails, the restart proceeds
@@ -170,7 +194,7 @@ class _Node:
                 self.actions.append("handed over to another node")
         return status.has_master
 
-    def apply(self, majority, *, restart):
+    def apply(self, majority: str, *, restart: bool) -> bool:
         """Start, reload or restart the unit. Return whether there was a master before a restart."""
         unit, had_master, reasons = self._host.unit(), False, ["explicitly requested"] if restart else []
         if unit["NeedDaemonReload"] == "yes":
@@ -188,14 +212,14 @@ class _Node:
             self._start("start", "started")
         return had_master
 
-    def _start(self, verb, action):
+    def _start(self, verb: str, action: str) -> None:
         """Start the unit, or wait for a start in progress. There is no timeout as long as startup makes progress."""
         self._host.run("systemctl", "reset-failed", UNIT)  # avoids systemd's start rate limit
         if self._host.run("systemctl", verb, UNIT).returncode or self._host.unit()["ActiveState"] not in RUNNING:
             raise self._not_ready("it did not start")
         self.actions.append(action)
 
-    def wait_in_sync(self, *, needs_master):
+    def wait_in_sync(self, *, needs_master: bool) -> Status:
         """Wait until this node is in sync, unless there is no master to catch up with, and return the status."""
         status = self._cluster.wait(
             "the cluster", lambda status: status.has_master if needs_master else status.nodes, self._ready_s
@@ -215,7 +239,7 @@ class _Node:
                 raise self._not_ready(f"it is not in sync ({row.get('note') or status})", timed_out=True)
         return status
 
-    def initialize_log(self, status, names):
+    def initialize_log(self, status: Status, names: list[str]) -> Status:
         """Initialize the log if the cluster is new, wait for a master, and return the status.
 
         Every node must report an empty log, because any of them could hold the only copy of an existing one.
@@ -230,7 +254,7 @@ class _Node:
         self._start("start", "initialized the log")
         return self._cluster.wait_for_master(self._ready_s)
 
-    def lead(self, status):
+    def lead(self, status: Status | None) -> Status:
         """Make this node the master, waiting for it to catch up if necessary, and return the status."""
         status = self._cluster.wait_for_master(self._ready_s, status)
         if status.master["node"] == self._name:
@@ -238,7 +262,7 @@ class _Node:
         if not status.of(self._name).get("in_sync"):
             self.wait_in_sync(needs_master=True)
 
-        def switch_over():
+        def switch_over() -> Pending | None:
             try:
                 self._cluster.call("switchover", "--to", self._name, "--timeout", "30s")
             except ModuleError as error:
@@ -250,7 +274,7 @@ class _Node:
         self.actions.append("became the master")
         return self._cluster.wait_for_master(self._ready_s)
 
-    def _not_ready(self, reason, **result):
+    def _not_ready(self, reason: str | Status, **result: object) -> ModuleError:
         unit = self._host.unit()
         log = self._host.run("journalctl", f"--unit={UNIT}", "--lines=10", "--output=cat", "--quiet").stdout
         state = f"{unit['ActiveState']} {unit['StatusText']}".strip()

@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import time
 from pathlib import PurePath
 
-from ..module_utils.host import BUNDLED_PYTHON, OLD_LIBRARY, RUNTIME, ModuleError, run_module
+from ..module_utils.host import BUNDLED_PYTHON, OLD_LIBRARY, RUNTIME, Host, ModuleError, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: packages
@@ -48,7 +50,7 @@ LOCK_TIMEOUT_S = 600  # unattended-upgrades can run for minutes after a host's f
 ENVIRONMENT = {"DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1"}
 
 
-def packages(host, *, names, state, downgrade, remedy):
+def packages(host: Host, *, names: list[str], state: str, downgrade: bool, remedy: str) -> Json:
     if state in ("absent", "purged"):
         return {"changed": _remove(host, names, purge=state == "purged")}
     if state == "present":
@@ -62,7 +64,7 @@ def packages(host, *, names, state, downgrade, remedy):
     return {"changed": bool(names) and _install(host, names, downgrade=downgrade, remedy=remedy)}
 
 
-def _install(host, names, *, downgrade, remedy):
+def _install(host: Host, names: list[str], *, downgrade: bool, remedy: str) -> bool:
     command = ["apt-get", "install", "--yes", "--quiet", "--no-install-recommends", "--no-remove", "--fix-broken"]
     command.append("--option=Dpkg::Options::=--force-confold")
     if downgrade:
@@ -84,7 +86,7 @@ def _install(host, names, *, downgrade, remedy):
     return "Setting up " in result.stdout
 
 
-def _remove(host, names, *, purge):
+def _remove(host: Host, names: list[str], *, purge: bool) -> bool:
     known = host.packages()
     unpacked = {name for name, (status, _) in known.items() if status != "config-files"}
     removed = set(names)
@@ -99,13 +101,13 @@ def _remove(host, names, *, purge):
     return bool(removed)
 
 
-def _resume_dpkg(host):
+def _resume_dpkg(host: Host) -> None:
     """Resume an interrupted dpkg run, which would block apt-get. apt-get repairs or reports any remaining errors."""
     if host.is_dpkg_interrupted:
         _run(host, "dpkg", "--configure", "--pending", "--force-confold")
 
 
-def _run(host, *command):
+def _run(host: Host, *command: str) -> subprocess.CompletedProcess[str]:
     """Run apt-get or dpkg, retrying while it is locked. apt's own lock timeout covers only one of its three locks."""
     deadline = time.monotonic() + LOCK_TIMEOUT_S
     while True:

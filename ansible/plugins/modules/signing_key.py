@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import run_module
+from ..module_utils.host import Host, run_module
+from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
 module: signing_key
@@ -25,7 +26,7 @@ public_key: {description: The public key; empty in check mode if the key or the 
 """
 
 
-def signing_key(host, *, node, path):
+def signing_key(host: Host, *, node: str, path: str) -> Json:
     is_new = not host.path(path).exists()
     if host.check_mode and (is_new or not host.has_node):
         return {"changed": is_new, "public_key": ""}

@@ -6,7 +6,8 @@ from __future__ import annotations
 import re
 
 from ..module_utils.cluster import ACCESS, Cluster
-from ..module_utils.host import ModuleError, run_module
+from ..module_utils.host import Host, ModuleError, run_module
+from ..module_utils.shapes import Json
 from ..module_utils.waiting import RESUME, Pending, Waiter, progress_text
 
 DOCUMENTATION = r"""
@@ -44,11 +45,13 @@ OPTIONS = {
 }
 
 
-def wait_erased(host, *, addresses, token, orders, scope, timeout, resume):
+def wait_erased(
+    host: Host, *, addresses: list[str], token: str, orders: int, scope: str, timeout: int, resume: Json | None
+) -> Json:
     waiter = Waiter(resume)
     cluster = Cluster(host, addresses, token, waiter=waiter)
 
-    def poll():
+    def poll() -> Pending | None:
         if scope == "archiver":
             line = host.output("systemctl", "show", "--property=StatusText", "--value", "replicad-archive.service")
             return pending_on_archiver(line.strip(), orders)
@@ -62,7 +65,7 @@ def wait_erased(host, *, addresses, token, orders, scope, timeout, resume):
     return {}
 
 
-def pending_on_archiver(line, orders):
+def pending_on_archiver(line: str, orders: int) -> Pending | None:
     """Interpret the archiver's systemd status line. Return None if it has finished the orders."""
     finished = re.search(r"erasures finished: (\d+)$", line)
     if orders <= (int(finished[1]) if finished else 0):
@@ -72,7 +75,7 @@ def pending_on_archiver(line, orders):
     return Pending(f"the archive ({line or 'see journalctl -u replicad-archive'})", counters)
 
 
-def _pending_in_cluster(cluster, orders, *, includes_archives):
+def _pending_in_cluster(cluster: Cluster, orders: int, *, includes_archives: bool) -> Pending | None:
     status = cluster.status()
     unfinished = [] if status.master else ["there is no master"]
     rows = [row for row in status.nodes if row["erasures_finished"] != orders]

@@ -6,29 +6,32 @@ import json
 import os
 import secrets
 import string
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
+from typing import Any
 
 import yaml
 
 from ..module_utils.credentials import bundle_fingerprint
+from ..module_utils.shapes import Json
 
 STAGES = ["joining", "", "leaving", "left"]
 CLUSTER_FILE = "cluster.yml"
 
 
-def is_encrypted(path):
+def is_encrypted(path: str | Path) -> bool:
     """Return whether a file exists and is encrypted with Ansible Vault."""
     return Path(path).exists() and Path(path).read_bytes().startswith(b"$ANSIBLE_VAULT")
 
 
-def plain_text(path):
+def plain_text(path: Path) -> str:
     """Return the content of a file that is not secret, or "" if it is missing. Raises ValueError."""
     if is_encrypted(path):
         raise ValueError(f"{path} is not secret and must not be encrypted. Run ansible-vault decrypt {path}")
     return path.read_text(encoding="utf-8") if path.exists() else ""
 
 
-def _read_record(path, required):
+def _read_record(path: Path, required: Iterable[str]) -> Json:
     if not path.exists():
         return {}
     try:
@@ -43,12 +46,12 @@ def _read_record(path, required):
     return record
 
 
-def fleet_cluster(fleet_dir):
+def fleet_cluster(fleet_dir: str | Path) -> Json:
     """Return the cluster record, or {} if the directory is new or from release 0.5. Raises ValueError."""
     return _read_record(Path(fleet_dir) / CLUSTER_FILE, required=("cluster", "log_id", "addresses", "fingerprints"))
 
 
-def write_cluster(fleet_dir, record, *, check_mode=False):
+def write_cluster(fleet_dir: str | Path, record: Json, *, check_mode: bool = False) -> bool:
     """Replace the cluster record and return whether it changed."""
     record = json.loads(json.dumps(record))  # PyYAML cannot dump Ansible's types
     changed = record != fleet_cluster(fleet_dir)
@@ -58,7 +61,7 @@ def write_cluster(fleet_dir, record, *, check_mode=False):
     return changed
 
 
-def update_cluster(fleet_dir, *, log_id=None, check_mode=False):
+def update_cluster(fleet_dir: str | Path, *, log_id: str | None = None, check_mode: bool = False) -> bool:
     """Add the current CA bundle, and optionally a log ID, to an existing record. Return whether it changed."""
     record = fleet_cluster(fleet_dir)
     if not record:
@@ -70,17 +73,17 @@ def update_cluster(fleet_dir, *, log_id=None, check_mode=False):
     return write_cluster(fleet_dir, record, check_mode=check_mode)
 
 
-def fleet_node(fleet_dir, name):
+def fleet_node(fleet_dir: str | Path, name: str) -> Json:
     """Return a node's record, or {} if there is none. Raises ValueError."""
     return _read_record(_node_file(fleet_dir, name), required=("public_key",))
 
 
-def fleet_nodes(fleet_dir):
+def fleet_nodes(fleet_dir: str | Path) -> dict[str, Json]:
     """Return the records of all current and former nodes by name. Raises ValueError."""
     return {path.stem: fleet_node(fleet_dir, path.stem) for path in sorted(Path(fleet_dir).glob("nodes/*.yml"))}
 
 
-def records_of(config):
+def records_of(config: Json) -> dict[str, Json]:
     """Rebuild the node records from the ``nodes`` and ``former_nodes`` of a parsed configuration."""
     records = {}
     for node in config.get("former_nodes") or []:
@@ -95,9 +98,9 @@ def records_of(config):
     return records
 
 
-def key_limits(records):
+def key_limits(records: Mapping[str, Json]) -> dict[str, int | None]:
     """Map each public key in the node records to the offset at which it stops being valid, or to None."""
-    limits = {}
+    limits: dict[str, int | None] = {}
     for record in filter(None, records.values()):
         limits |= dict.fromkeys(record.get("previous_log_keys", []))
         limits |= {key["public_key"]: key.get("until") for key in record.get("former_keys", [])}
@@ -105,7 +108,9 @@ def key_limits(records):
     return limits
 
 
-def record_event(fleet_dir, name, event, value=None, *, check_mode=False):
+def record_event(
+    fleet_dir: str | Path, name: str, event: str, value: object = None, *, check_mode: bool = False
+) -> bool:
     """Apply one of EVENTS to a node's record and return whether it changed. Raises ValueError."""
     known = fleet_node(fleet_dir, name)
     if not known and event not in ("key", "joining", "restored", "new_log", "recovered"):
@@ -116,7 +121,7 @@ def record_event(fleet_dir, name, event, value=None, *, check_mode=False):
     return record != known
 
 
-def create_token(path, *, prefix="rpcd_", check_mode=False):
+def create_token(path: Path, *, prefix: str = "rpcd_", check_mode: bool = False) -> bool:
     """Generate a token file if it does not exist, and return whether it was missing."""
     if (is_missing := not Path(path).exists()) and not check_mode:
         token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
@@ -124,18 +129,18 @@ def create_token(path, *, prefix="rpcd_", check_mode=False):
     return is_missing
 
 
-def create_id_key(path, *, check_mode=False):
+def create_id_key(path: Path, *, check_mode: bool = False) -> bool:
     """Generate an ID key file if it does not exist, and return whether it was missing."""
     if Path(path).exists():
         return False
     return check_mode or _write(Path(path), f"{secrets.token_hex(32)}\n", 0o600, replace=False)
 
 
-def _node_file(fleet_dir, name):
+def _node_file(fleet_dir: str | Path, name: str) -> Path:
     return Path(fleet_dir) / "nodes" / f"{name}.yml"
 
 
-def _write(path, text, mode, *, replace):
+def _write(path: Path, text: str, mode: int, *, replace: bool) -> bool:
     """Write a file atomically. Without ``replace``, return False if another process created the file first."""
     path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -153,11 +158,11 @@ def _write(path, text, mode, *, replace):
     return True
 
 
-def _without(known, key):
+def _without(known: Json, key: str) -> Json:
     return {name: value for name, value in known.items() if name != key}
 
 
-def _key(known, public_key):
+def _key(known: Json, public_key: str) -> Json:
     """Record the host's key, or check it against the record. Former keys are accepted to allow for a rotation."""
     if not known:
         return {"public_key": public_key, "former_keys": []}
@@ -170,7 +175,7 @@ def _key(known, public_key):
     return known
 
 
-def _new_log(known, public_key):
+def _new_log(known: Json, public_key: str) -> Json:
     """Record the host's key for a new log. The previous key is kept because old backups still need it."""
     if not known or public_key in key_limits({"": known}):
         return _key(known, public_key)
@@ -178,7 +183,7 @@ def _new_log(known, public_key):
     return {**known, "public_key": public_key, "previous_log_keys": previous}
 
 
-def _restored(known, public_key):
+def _restored(known: Json, public_key: str) -> Json:
     """Record the host's key before a restore. Lost keys have no end offset until the backup's size is known."""
     if not known:
         return _key(known, public_key)
@@ -187,12 +192,12 @@ def _restored(known, public_key):
     return {**_without(known, "previous_log_keys"), "public_key": public_key, "former_keys": former}
 
 
-def _recovered(known, record):
+def _recovered(known: Json, record: Json) -> Json:
     """Adopt the keys from the nodes' configurations, which are newer than the fleet directory."""
     return {key: known[key] for key in ("source_addresses", "previous_log_keys") if key in known} | record
 
 
-def _keys_end(known, size):
+def _keys_end(known: Json, size: int) -> Json:
     """Limit the validity of lost keys to offsets below ``size``."""
     if known.get("rotating"):
         return known
@@ -202,26 +207,26 @@ def _keys_end(known, size):
     }
 
 
-def _joining(known, public_key):
+def _joining(known: Json, public_key: str) -> Json:
     """Record the key and the stage in a single write, so that no configuration makes the node a voter too early."""
     if "left_at" in known and known["public_key"] != public_key:
         known = _keys_end(_restored(_without(known, "rotating"), public_key), known["left_at"])
     return {"public_key": public_key, "former_keys": known.get("former_keys", []), "stage": "joining"}
 
 
-def _leaving(known, size, stage="leaving"):
+def _leaving(known: Json, size: int, stage: str = "leaving") -> Json:
     """Record the removal stage and the log size at which the node's keys expire. A rerun never moves back a stage."""
     is_later = STAGES.index(stage) > STAGES.index(known.get("stage", ""))
     return {**known, "stage": stage, "left_at": size} if is_later else known
 
 
-def _rotated(known, result):
+def _rotated(known: Json, result: Json) -> Json:
     """Record the keys in ``result``, the output of a `replicad-cli keys rotate` step."""
     former = [{key: value for key, value in each.items() if value is not None} for each in result["former_keys"]]
     return {**known, "public_key": result["public_key"], "former_keys": former, "rotating": True}
 
 
-EVENTS = {
+EVENTS: dict[str, Callable[[Json, Any], Json]] = {
     "key": _key,
     "sources": lambda known, addresses: {**known, "source_addresses": addresses},
     "new_log": _new_log,

@@ -16,6 +16,7 @@ the log, so a missing log must not delay a revocation.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from ..filter.checks import listed
@@ -24,7 +25,9 @@ from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
 from ..module_utils.data_dir import UNKNOWN_LOG
 from . import fleet
 from . import site_checks as rules
-from .site import is_generated
+from .site import Site, is_generated
+
+Rule = Callable[[Site], Iterable[str]]
 
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens, rules.old_token_groups, rules.old_group_vars)
 _FLEET = (rules.shared_fleet, rules.stale_ca, rules.stale_signing_keys, rules.stale_orders, rules.old_groups)
@@ -37,9 +40,11 @@ _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 class Policy:
     """How the check treats one playbook."""
 
-    rejects: tuple = ()
-    warns: tuple = (rules.ignored_groups,)
-    generates: tuple = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
+    rejects: tuple[Rule, ...] = ()
+    warns: tuple[Rule, ...] = (rules.ignored_groups,)
+    generates: tuple[
+        str, ...
+    ] = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
     updates_fleet: bool = True
 
 
@@ -75,13 +80,13 @@ POLICIES = {
 class Outcome:
     """The result of a check that passed. modules/preflight.py describes the fields."""
 
-    warnings: list
-    revoked: list
+    warnings: list[str]
+    revoked: list[str]
     changed: bool = False
     new_log: bool = False
 
 
-def preflight(site, playbook, *, check_mode=False):
+def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome:
     """Check the site for a playbook, then update the fleet directory.
 
     Returns:
@@ -125,7 +130,7 @@ def preflight(site, playbook, *, check_mode=False):
     return Outcome(warnings, _revoked(site, policy), changed, new_log=not log_id)
 
 
-def _revoked(site, policy):
+def _revoked(site: Site, policy: Policy) -> list[str]:
     """Return the fingerprints of the credentials that are revoked after this run."""
     revoked = site.revoked | set(site.record.get("revoked", []))
     if policy.generates:  # the same playbooks install the tokens
@@ -135,11 +140,11 @@ def _revoked(site, policy):
     return sorted(revoked - set(ca_fingerprints(site.wanted_ca)))
 
 
-def _apply(site, checks):
+def _apply(site: Site, checks: Iterable[Rule]) -> list[str]:
     return list(dict.fromkeys(problem for check in checks for problem in check(site)))
 
 
-def _generated_principals(site, policy):
+def _generated_principals(site: Site, policy: Policy) -> set[str]:
     """Return the principals whose tokens this run can deliver, and therefore may create."""
     names = set(policy.generates)
     if "journals" in names:
@@ -147,7 +152,7 @@ def _generated_principals(site, policy):
     return names & set(site.token_files)
 
 
-def _generate_secrets(site, policy, principals, *, check_mode):
+def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check_mode: bool) -> bool:
     """Create the missing secrets, and return whether there were any."""
     changed = False
     for name in principals:
@@ -158,7 +163,7 @@ def _generate_secrets(site, policy, principals, *, check_mode):
     return changed
 
 
-def _log_id(site, *, may_change):
+def _log_id(site: Site, *, may_change: bool) -> str:
     """Return the log ID to record. An empty one permits a new log."""
     expected = rules.expected_log(site)
     if not site.log_ids:
@@ -170,7 +175,7 @@ def _log_id(site, *, may_change):
     return expected or UNKNOWN_LOG
 
 
-def _inherited_secrets(site):
+def _inherited_secrets(site: Site) -> set[str]:
     """Return the fingerprints of the nodes' secrets that a new or 0.5 directory takes over, and may then replace."""
     tokens = {key for key, name in site.installed_principals.items() if is_generated(name)}
     if site.settings.new_fleet:
@@ -180,7 +185,7 @@ def _inherited_secrets(site):
     return tokens
 
 
-def _record(site, policy, log_id, inherited, *, check_mode):
+def _record(site: Site, policy: Policy, log_id: str, inherited: set[str], *, check_mode: bool) -> bool:
     """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
     fingerprints = site.known_secrets() | inherited
     recovered = rules.newer_node_records(site) if site.settings.new_fleet else {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -11,6 +12,7 @@ from ..filter.journals import journal_name, journal_token_file
 from ..filter.nodes import inventory_nodes, parse_config
 from ..module_utils import erasures
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, principal_fingerprint
+from ..module_utils.shapes import Groups, HostVars, Json, Survey
 from . import fleet
 
 
@@ -22,8 +24,8 @@ class Settings:
     fleet_dir: str
     operator_token_file: str
     pki_ca_certificate: str = ""
-    tokens: list = field(default_factory=list)
-    former_nodes: list = field(default_factory=list)
+    tokens: list[Json] = field(default_factory=list)
+    former_nodes: list[Json] = field(default_factory=list)
     new_fleet: bool = False
     new_hosts: bool = False
     new_log: bool = False
@@ -31,8 +33,8 @@ class Settings:
     cancel_erasures: bool = False
     roll_anyway: bool = False
     ignore_index_space: bool = False
-    reinstate: list = field(default_factory=list)
-    unrelated_groups: list = field(default_factory=list)
+    reinstate: list[str] = field(default_factory=list)
+    unrelated_groups: list[str] = field(default_factory=list)
 
 
 class Site:
@@ -51,7 +53,17 @@ class Site:
         ValueError: A file in the fleet directory is malformed.
     """
 
-    def __init__(self, settings, *, groups, hostvars, surveys, in_run, read, worker=""):
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        groups: Groups,
+        hostvars: HostVars,
+        surveys: Mapping[str, Survey],
+        in_run: list[str],
+        read: Callable[[str | Path], str],
+        worker: str = "",
+    ) -> None:
         self.settings = settings
         self.groups = groups
         self.hostvars = hostvars
@@ -67,15 +79,15 @@ class Site:
         configs = {host: parse_config(self.reached[host]["config"]) for host in self.nodes if host in self.reached}
         self.configs = {host: config for host, config in configs.items() if config}
 
-    def group(self, name):
+    def group(self, name: str) -> list[str]:
         """Return the hosts in the replicad_NAME group."""
         return list(self.groups.get(f"replicad_{name}", []))
 
-    def text(self, path):
+    def text(self, path: str | Path) -> str:
         """Return the content of a file on the controller, or "" if it is missing."""
         return self._read(path).strip() if Path(path).exists() else ""
 
-    def is_foreign(self, host):
+    def is_foreign(self, host: str) -> bool:
         """Return whether the host is configured as a node of another cluster."""
         config = self.configs.get(host)
         if not config:
@@ -85,7 +97,7 @@ class Site:
         return str(config.get("cluster")) != self.settings.cluster or (bool(self.node_records) and not shares_key)
 
     @cached_property
-    def members(self):
+    def members(self) -> dict[str, Survey]:
         """The surveys of the cluster's reachable nodes. A removed node is left out, because its files are outdated."""
         return {
             host: self.reached[host]
@@ -94,39 +106,39 @@ class Site:
         }
 
     @cached_property
-    def configured(self):
+    def configured(self) -> dict[str, Survey]:
         """The surveys of the members that have been deployed, except for a node that is joining or leaving."""
         return {host: survey for host, survey in self.members.items() if host in self.configs and host != self.worker}
 
     @cached_property
-    def log_ids(self):
+    def log_ids(self) -> set[str]:
         """The IDs of the logs that the members store."""
         return {survey["log_id"] for survey in self.members.values()} - {""}
 
     @property
-    def is_new(self):
+    def is_new(self) -> bool:
         """Whether there is no trace of an earlier deployment."""
         return not (self.node_records or self.configured or self.log_ids)
 
     @cached_property
-    def installed_principals(self):
+    def installed_principals(self) -> dict[str, str]:
         """The name of each token that any node accepts, by fingerprint."""
         return {key: name for survey in self.configured.values() for key, name in survey["principals"].items()}
 
     @cached_property
-    def revoked(self):
+    def revoked(self) -> set[str]:
         """The fingerprints of revoked credentials. The fleet directory's list survives the loss of all nodes."""
         revoked = set(self.record.get("revoked", [])) - set(self.installed_principals)
         return revoked.union(*(survey["revoked"] for survey in self.configured.values()))
 
     @property
-    def unlisted_nodes(self):
+    def unlisted_nodes(self) -> list[str]:
         """The names of the cluster's nodes that are missing from the inventory."""
         names = {node["name"] for host in self.configured for node in self.configs[host]["nodes"]}
         return sorted(names - {node["name"] for node in self.nodes.values()})
 
     @cached_property
-    def token_files(self):
+    def token_files(self) -> dict[str, Path]:
         """The path of each generated token file, keyed by principal."""
         files = {"operator": Path(self.settings.operator_token_file)}
         if self.group("archivers"):
@@ -135,7 +147,7 @@ class Site:
             files[journal_name(host)] = Path(journal_token_file(host, self.directory))
         return files
 
-    def wanted_principals(self):
+    def wanted_principals(self) -> dict[str, str]:
         """Return the name of each token that the run would install, by fingerprint. Raises ValueError."""
         entries = list(self.settings.tokens)
         for name, path in self.token_files.items():
@@ -147,38 +159,38 @@ class Site:
         return {principal_fingerprint(entry): entry["name"] for entry in entries}
 
     @cached_property
-    def fleet_ca(self):
+    def fleet_ca(self) -> str:
         """The CA bundle in the fleet directory."""
         return fleet.plain_text(self.directory / "ca.crt")
 
     @cached_property
-    def wanted_ca(self):
+    def wanted_ca(self) -> str:
         """The CA bundle that a deployment would install."""
         provided = Path(self.settings.pki_ca_certificate).expanduser()
         return self.text(provided) if provided.is_file() else self.fleet_ca
 
     @cached_property
-    def order_digests(self):
+    def order_digests(self) -> list[str]:
         """The digests of all prefixes of the fleet directory's erasure orders."""
         return erasures.order_digests(self.text(self.directory / erasures.FILE_NAME).splitlines())
 
-    def known_secrets(self):
+    def known_secrets(self) -> set[str]:
         """Return the fingerprints of the generated tokens and CA bundles that the fleet directory has ever held."""
         tokens = {key for key, name in self.wanted_principals().items() if is_generated(name)}
         bundles = {bundle_fingerprint(self.fleet_ca), bundle_fingerprint(self.wanted_ca)} - {""}
         return {*self.record.get("fingerprints", []), *tokens, *bundles}
 
-    def known_addresses(self):
+    def known_addresses(self) -> set[str]:
         """Return every node address that the inventory, the fleet directory or a node's configuration mentions."""
         nodes = [*self.nodes.values(), *(node for host in self.configured for node in self.configs[host]["nodes"])]
         recorded = [*self.record.get("addresses", {}).values(), *self.record.get("former_addresses", [])]
         return {*recorded, *(node["address"] for node in nodes if "address" in node)}
 
-    def installed_cas(self):
+    def installed_cas(self) -> set[str]:
         """Return the fingerprints of the CA certificates that any node trusts."""
         return {key for survey in self.configured.values() for key in ca_fingerprints(survey["ca"])}
 
 
-def is_generated(principal):
+def is_generated(principal: str) -> bool:
     """Return whether the playbooks generate the tokens of principals with this name."""
     return principal in ("operator", "archiver") or principal.startswith("journal-")

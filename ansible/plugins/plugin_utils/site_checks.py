@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
@@ -12,8 +13,9 @@ from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
 from ..module_utils.data_dir import UNKNOWN_LOG
 from ..module_utils.host import OLDEST_RELEASE, is_supported
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
+from ..module_utils.shapes import Json
 from . import fleet
-from .site import is_generated
+from .site import Site, is_generated
 
 CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
 GUIDE = "docs/operate/fleet.md"
@@ -25,7 +27,7 @@ SEPARATE = (
 )
 
 
-def wrong_cluster(site):
+def wrong_cluster(site: Site) -> Iterator[str]:
     """The fleet directory and the hosts in the run must belong to the inventory's cluster."""
     name = site.settings.cluster
     recorded = site.record.get("cluster", name)
@@ -48,7 +50,7 @@ def wrong_cluster(site):
         )
 
 
-def _other_hosts(site):
+def _other_hosts(site: Site) -> Iterator[str]:
     """Empty hosts have no keys to compare, and cloned ones have the same keys, so the addresses must match too."""
     override = "add -e replicad_new_hosts=true"
     if site.record:
@@ -72,7 +74,7 @@ def _other_hosts(site):
             )
 
 
-def mixed_fleet_directories(site):
+def mixed_fleet_directories(site: Site) -> Iterator[str]:
     """A dedicated gateway does not see the replicad group's variables, and could get another cluster's secrets."""
     directories = {}
     clients = [host for host in (*site.group("gateways"), *site.group("archivers")) if host in site.in_run]
@@ -84,7 +86,7 @@ def mixed_fleet_directories(site):
         yield f"The hosts use different fleet directories: {uses}. Set replicad_fleet_dir in the vars of the all group"
 
 
-def shared_fleet(site):
+def shared_fleet(site: Site) -> Iterator[str]:
     """Release 0.5 let two clusters share a fleet directory, and therefore their secrets."""
     if site.record or not site.node_records:
         return
@@ -100,14 +102,14 @@ def shared_fleet(site):
         )
 
 
-def _stale(site, what):
+def _stale(site: Site, what: str) -> str:
     return (
         f"{site.directory} is out of date: it does not contain {what}. Get the current copy, for example with git pull."
         f" If there is none, add -e replicad_new_fleet=true to make this copy authoritative; see {GUIDE}"
     )
 
 
-def stale_tokens(site):
+def stale_tokens(site: Site) -> Iterator[str]:
     """The nodes must not use a generated token that this copy of the fleet directory has never held."""
     if site.settings.new_fleet:
         return
@@ -121,7 +123,7 @@ def stale_tokens(site):
         yield _stale(site, f"the current token of {listed(names)}")
 
 
-def revoked_tokens(site):
+def revoked_tokens(site: Site) -> Iterator[str]:
     """A revoked token must not become valid again by accident."""
     names = {name for key, name in site.wanted_principals().items() if key in site.revoked}
     if names - set(site.settings.reinstate):
@@ -132,7 +134,7 @@ def revoked_tokens(site):
         )
 
 
-def missing_tokens(site, generated):
+def missing_tokens(site: Site, generated: set[str]) -> Iterator[str]:
     """A missing file must not revoke a token. ``generated`` names the principals whose files this run creates."""
     in_use = set() if site.settings.new_fleet else set(site.installed_principals.values())
     missing = [name for name, path in site.token_files.items() if name in in_use and not path.exists()]
@@ -151,7 +153,7 @@ def missing_tokens(site, generated):
         )
 
 
-def stale_ca(site):
+def stale_ca(site: Site) -> Iterator[str]:
     """The fleet directory must have seen the latest stage of every CA rotation."""
     if site.revoked & set(ca_fingerprints(site.wanted_ca)) and "ca.crt" not in site.settings.reinstate:
         yield (
@@ -166,10 +168,10 @@ def stale_ca(site):
             yield _stale(site, "the nodes' current CA bundle")
 
 
-def newer_node_records(site):
+def newer_node_records(site: Site) -> dict[str, Json]:
     """Return the node records in the deployed configurations whose keys or end offsets are missing from the fleet."""
     records = site.node_records | fleet.records_of({"former_nodes": site.settings.former_nodes})
-    newer = {}
+    newer: dict[str, Json] = {}
     for host in site.configured:
         for name, record in fleet.records_of(site.configs[host]).items():
             current = newer.get(name) or records.get(name, {})
@@ -182,13 +184,13 @@ def newer_node_records(site):
     return newer
 
 
-def stale_signing_keys(site):
+def stale_signing_keys(site: Site) -> Iterator[str]:
     """A run must not drop a public key, or make a retired key valid again."""
     if not site.settings.new_fleet and (names := newer_node_records(site)):
         yield _stale(site, f"the current state of the signing keys of {listed(names)}")
 
 
-def stale_orders(site):
+def stale_orders(site: Site) -> Iterator[str]:
     """Dropping an erasure order would make erased records look tampered with, or let a restore bring them back."""
     digests = {digest for survey in site.reached.values() for digest in survey["orders"]}
     digests.add(site.record.get("orders", ""))
@@ -200,7 +202,7 @@ def stale_orders(site):
         )
 
 
-def incomplete_erasure(site):
+def incomplete_erasure(site: Site) -> Iterator[str]:
     """An order that reaches only some nodes stays pending, and makes them reject reads after a restart."""
     path = site.directory / erasures.FILE_NAME
     if not path.exists():
@@ -215,7 +217,7 @@ def incomplete_erasure(site):
             yield f"{host} has no archiver of release 0.6 or later. Run replicad.cluster.upgrade or deploy first"
 
 
-def changed_id_key(site):
+def changed_id_key(site: Site) -> Iterator[str]:
     """Event IDs depend on the ID key, so it is added, replaced or removed only on request."""
     file = site.directory / "id.key"
     key = site.text(file)
@@ -233,7 +235,7 @@ def changed_id_key(site):
         )
 
 
-def foreign_clients(site):
+def foreign_clients(site: Site) -> Iterator[str]:
     """A gateway, archiver or journal uploader serves one cluster, so a second inventory must not take it over."""
     known = site.known_secrets() | site.revoked | set(site.installed_principals)
     known |= {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
@@ -246,7 +248,7 @@ def foreign_clients(site):
                 )
 
 
-def moved_clients(site):
+def moved_clients(site: Site) -> Iterator[str]:
     """After a restore to new hosts, an outdated inventory must not point the clients back to a surviving old node."""
     known = site.known_addresses()
     for host in site.in_run:
@@ -255,12 +257,13 @@ def moved_clients(site):
                 yield _stale(site, f"the nodes that {host} uses ({listed(addresses)})")
 
 
-def expected_log(site):
+def expected_log(site: Site) -> str:
     """Return the ID of the log that the nodes should store, "" if none has been started, or UNKNOWN_LOG."""
-    return site.record.get("log_id", "" if site.is_new else UNKNOWN_LOG)
+    log_id: str = site.record.get("log_id", "" if site.is_new else UNKNOWN_LOG)
+    return log_id
 
 
-def wrong_log(site):
+def wrong_log(site: Site) -> Iterator[str]:
     """Empty data directories are more likely to be unmounted disks than a request for a new log."""
     expected = expected_log(site)
     if not expected or not site.members or site.settings.new_log:
@@ -279,7 +282,7 @@ def wrong_log(site):
         )
 
 
-def surviving_log(site):
+def surviving_log(site: Site) -> Iterator[str]:
     """A restore with --limit must not start a second log next to the one on the other nodes."""
     hosts = [host for host, survey in site.members.items() if survey["log_id"] and host not in site.in_run]
     if hosts and not site.settings.new_log:
@@ -289,7 +292,7 @@ def surviving_log(site):
         )
 
 
-def changed_nodes(site):
+def changed_nodes(site: Site) -> Iterator[str]:
     """The list of nodes defines the majority, so only add_worker and remove_worker may change it."""
     names = sorted(node["name"] for node in site.nodes.values())
     for host, node in site.nodes.items():
@@ -312,7 +315,7 @@ def changed_nodes(site):
         yield "A new cluster needs one host in the replicad_master group, whose node starts the log"
 
 
-def removed_nodes(site):
+def removed_nodes(site: Site) -> Iterator[str]:
     """A removed node must not be deployed again by accident."""
     if hosts := [host for host, node in site.nodes.items() if node["stage"] == "left" and host != site.worker]:
         yield (
@@ -321,7 +324,7 @@ def removed_nodes(site):
         )
 
 
-def partial_decommission(site):
+def partial_decommission(site: Site) -> Iterator[str]:
     """A decommissioned node keeps its vote, so the rest of the cluster could lose its majority."""
     running = [host for host, survey in site.configured.items() if survey["unit"] == "active"]
     selected = [host for host in running if host in site.in_run]
@@ -332,7 +335,7 @@ def partial_decommission(site):
         )
 
 
-def left_behind(site, group):
+def left_behind(site: Site, group: str) -> set[str]:
     """Return the hosts that belong to the cluster, or might, but are only in the group with the 0.5 name."""
     if group in site.settings.unrelated_groups:
         return set()
@@ -342,37 +345,37 @@ def left_behind(site, group):
     return hosts  # release 0.5 deployed to all of them
 
 
-def _rename(group, hosts):
+def _rename(group: str, hosts: Iterable[str]) -> str:
     return (
         f"The {group} group ({listed(hosts)}) is ignored since release 0.6. Rename it to replicad_{group}, along with"
         f" its group_vars. If it has nothing to do with replicad, add {group} to replicad_unrelated_groups"
     )
 
 
-def old_token_groups(site):
+def old_token_groups(site: Site) -> Iterator[str]:
     """A half-renamed inventory must not revoke the tokens of the hosts that it leaves behind."""
     in_use = set(site.installed_principals.values())
-    if hosts := [host for host in left_behind(site, "journals") if journal_name(host) in in_use]:
+    if hosts := {host for host in left_behind(site, "journals") if journal_name(host) in in_use}:
         yield _rename("journals", hosts)
     if "archiver" in in_use and not site.group("archivers") and (hosts := left_behind(site, "archivers")):
         yield _rename("archivers", hosts)
 
 
-def old_groups(site):
+def old_groups(site: Site) -> Iterator[str]:
     """A half-renamed inventory must not leave hosts without upgrades and certificate renewals."""
     for group in CLIENT_GROUPS:
         if hosts := left_behind(site, group):
             yield _rename(group, hosts)
 
 
-def ignored_groups(site):
+def ignored_groups(site: Site) -> Iterator[str]:
     """An inventory for a new cluster may have been written from the 0.5 documentation."""
     for group in CLIENT_GROUPS:
         if site.groups.get(group) and not site.group(group) and group not in site.settings.unrelated_groups:
             yield _rename(group, site.groups[group])
 
 
-def old_group_vars(site):
+def old_group_vars(site: Site) -> Iterator[str]:
     """Ansible ignores the variables of a group that no longer exists, such as a token's stream limit."""
     inventory_dir = site.hostvars[next(iter(site.nodes))].get("inventory_dir")
     files = {path.stem: path for path in Path(f"{inventory_dir}/group_vars").glob("*")}
@@ -385,7 +388,7 @@ def old_group_vars(site):
             )
 
 
-def unreachable_nodes(site):
+def unreachable_nodes(site: Site) -> Iterator[str]:
     """A node that could not be inspected must not be changed."""
     for host in site.in_run:
         if host in site.nodes and host not in site.reached:
@@ -393,7 +396,7 @@ def unreachable_nodes(site):
             yield f"Cannot inspect {host}: {reason}\nTo continue without this host, add --limit 'all:!{host}'"
 
 
-def old_releases(site):
+def old_releases(site: Site) -> Iterator[str]:
     """An upgrade cannot skip a release."""
     for host, survey in site.reached.items():
         is_managed = host in site.members or host in site.group("gateways") or host in site.group("archivers")
@@ -401,7 +404,7 @@ def old_releases(site):
             yield f"{host} runs replicad {listed(old)}. Upgrade to {OLDEST_RELEASE} first, using its collection"
 
 
-def unusable_tls_keys(site):
+def unusable_tls_keys(site: Site) -> Iterator[str]:
     """The packages of release 0.5 used Debian's gRPC, which supports more key types than the bundled one."""
     if hosts := [host for host, survey in site.members.items() if survey["has_unusable_tls_key"]]:
         yield (
@@ -410,7 +413,7 @@ def unusable_tls_keys(site):
         )
 
 
-def no_room_for_index(site):
+def no_room_for_index(site: Site) -> Iterator[str]:
     """An upgraded node deletes its 0.5 search index and builds a larger one."""
     if site.settings.ignore_index_space:
         return
@@ -429,7 +432,7 @@ def no_room_for_index(site):
             )
 
 
-def unusable_directories(site):
+def unusable_directories(site: Site) -> Iterator[str]:
     """Custom directories must work inside the services' sandbox."""
     for host in site.in_run:
         survey = site.reached.get(host, {})
@@ -439,7 +442,7 @@ def unusable_directories(site):
             yield f"{host}: {survey['archive_dir_problem']}"
 
 
-def unencrypted_secrets(site):
+def unencrypted_secrets(site: Site) -> Iterator[str]:
     """New secrets are written in plain text, which a team that commits encrypted ones may not expect."""
     keys = [site.directory / name for name in ("ca.key", "ca-next.key", "id.key")]
     secrets = [path for path in (*keys, *site.token_files.values()) if path.exists()]

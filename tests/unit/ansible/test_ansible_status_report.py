@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import runpy
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-PLUGIN = Path(__file__).parents[3] / "ansible/plugins/filter/status_report.py"
-status_report = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()["status_report"]
+from tests.unit.ansible.collection import plugin
+
+status_report = plugin("filter.status_report").FilterModule().filters()["status_report"]
 
 NAMES = ("log-1", "log-2", "log-3")
 PEERS = [{"name": name, "host": name} for name in NAMES]

@@ -1,0 +1,102 @@
+"""Types of the dictionaries that the plugins exchange through Ansible, which passes only JSON values.
+
+Where ``total`` is false, {} stands for a node or host about which nothing is known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypedDict
+
+Json = dict[str, Any]  # a JSON or YAML object without a more specific type
+Variables = Mapping[str, Any]
+HostVars = Mapping[str, Variables]
+Groups = Mapping[str, list[str]]
+
+
+class Progress(TypedDict):
+    """A long operation on a node."""
+
+    work: str
+    done: int
+    total: int
+    unit: str
+    remaining_ms: float | None
+
+
+class StatusRow(TypedDict, total=False):
+    """The fields of `replicad-cli status --output json` that the plugins use. Most are null for an unreachable node."""
+
+    node: str
+    reachable: bool
+    role: str
+    state: str
+    health: str
+    note: str
+    version: str
+    epoch: int
+    log_id: str
+    size: int
+    lag: int
+    voter: bool
+    in_sync: bool
+    can_restart: bool
+    can_remove: bool
+    successor: str
+    certificate_expires_ms: int
+    erasures: int
+    erasures_digest: str
+    erasures_finished: int
+    progress: list[Progress]
+    consumers: list[Json]
+    verdict: dict[str, str]
+
+
+class Peer(TypedDict, total=False):
+    """A node of the inventory. The ``peers`` filter describes the fields."""
+
+    host: str
+    name: str
+    role: str
+    address: str
+    mutual_address: str
+    metrics_address: str
+    voter: bool
+    priority: int
+    public_key: str
+    former_keys: list[Json]
+    stage: str
+    rotating: bool
+    source_addresses: list[str]
+
+
+class Survey(TypedDict, total=False):
+    """The result of the host_info module, which describes the fields, or the survey module's ``error``."""
+
+    versions: dict[str, str]
+    unpacked: list[str]
+    held: list[str]
+    architecture: str
+    system_problem: str
+    has_pip_archiver: bool
+    has_unusable_tls_key: bool
+    config: str
+    ca: str
+    gateway_id_key: str
+    orders: list[str]
+    unit: str
+    has_unit: bool
+    status_text: str
+    has_firewall: bool
+    has_log: bool
+    log_id: str
+    old_index: dict[str, int]
+    principals: dict[str, str]
+    revoked: list[str]
+    has_history: bool
+    clients: dict[str, str]
+    client_addresses: dict[str, list[str]]
+    data_dir_problem: str
+    archive_dir_problem: str
+    free: int
+    error: str
