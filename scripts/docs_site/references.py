@@ -33,17 +33,15 @@ Blocks = Iterator[str]
 
 DIRECTORY = Path("docs/reference")
 MARKER = "<!-- make docs lists the generated references here -->"
-_TABLE = """\
-| Subject | Page |
-|---|---|
-| Commands for posting, reading, proofs and administration | [replicad-cli](reference/replicad-cli/README.md) |
-| Daemon and development cluster options | [replicad](reference/replicad.md) |
-| HTTP gateway options | [replicad-gateway](reference/replicad-gateway.md) |
-| Archiver commands | [replicad-archive](reference/replicad-archive.md) |
-| Node settings and their defaults | [Configuration keys](reference/configuration.md) |
-| The tokens file and settings for other services | [Other configuration files](reference/other-files.md) |
-| Diagnostic messages written to the journal | [Log events](reference/events.md) |
-| Client library classes, functions and exceptions | [Python API](reference/python/README.md) |
+_INDEX_ENTRIES = """\
+- [replicad-cli](reference/replicad-cli/README.md): commands for posting, reading, proofs and administration
+- [replicad](reference/replicad.md): daemon and development cluster options
+- [replicad-gateway](reference/replicad-gateway.md): HTTP gateway options
+- [replicad-archive](reference/replicad-archive.md): archiver commands
+- [Configuration keys](reference/configuration.md): node settings and their defaults
+- [Other configuration files](reference/other-files.md): the tokens file and settings for other services
+- [Log events](reference/events.md): diagnostic messages written to the journal
+- [Python API](reference/python/README.md): client library classes, functions and exceptions
 """
 _SYSTEMD = Path(__file__).resolve().parents[2] / "packaging/systemd"
 
@@ -61,7 +59,7 @@ def add_to(written: Pages) -> Pages:
         **_python_pages(),
     }
     generated = {DIRECTORY / name: "\n\n".join(blocks) + "\n" for name, blocks in blocks_by_name.items()}
-    return written | generated | {INDEX: written[INDEX].replace(MARKER, _TABLE)}
+    return written | generated | {INDEX: written[INDEX].replace(MARKER, _INDEX_ENTRIES)}
 
 
 # --- commands ---------------------------------------------------------------------------------------------------------

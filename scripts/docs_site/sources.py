@@ -84,7 +84,8 @@ class Navigation:
     def _list_index(self) -> None:
         index = self._pages[INDEX]
         whole_pages = {link.file for link in _links(INDEX, index) if not link.has_anchor}
-        for section in re.split(r"^(?=## )", index, flags=re.MULTILINE):
+        sections = re.split(r"^(?=## )", index, flags=re.MULTILINE)
+        for section in sections[1:]:  # the introduction's reading path repeats pages from the sections
             entries = []
             for link in _links(INDEX, section):
                 # Prefer a link to the whole page over a section link when choosing the page's title and position.
@@ -92,8 +93,8 @@ class Navigation:
                 if link.file in self.unlisted and not is_shortcut:
                     self.unlisted.remove(link.file)
                     entries.append(f"{link.text} </{_site_path(link.file)}>")
-            heading = re.match(r"## (.*)", section)
-            self.toctrees[HOME] += _toctree(entries, caption=heading[1] if heading else "")
+            heading = section.splitlines()[0].removeprefix("## ")
+            self.toctrees[HOME] += _toctree(entries, caption=heading)
 
     def _list_directory(self, readme: Path) -> None:
         entries = []

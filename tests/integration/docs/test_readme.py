@@ -1,4 +1,4 @@
-"""Run the commands and examples in docs/ exactly as written. test_tour.py covers README.md.
+"""Run the commands and examples in docs/ exactly as written. test_tour.py covers README.md and the walkthrough.
 
 Each page's ``sh`` and ``python`` blocks run in order, against a cluster that all pages share. An HTML comment above a
 block changes how it is handled:

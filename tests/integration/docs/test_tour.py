@@ -74,8 +74,9 @@ def check_the_story(said: str) -> None:
 
 
 def take_the_steps_of_the_readme(directory: Path) -> None:
-    """Run the README's commands in one shell, and check that each step shows what it claims."""
-    script = "".join(block.text for block in blocks(ROOT / "README.md") if block.is_run)
+    """Run the README and the walkthrough in one shell, and check that each step shows what it claims."""
+    pages = (ROOT / "README.md", ROOT / "docs/walkthrough.md")
+    script = "".join(block.text for page in pages for block in blocks(page) if block.is_run)
     ran = subprocess.run(
         ["bash", "-eo", "pipefail", "-c", f'{script}echo "killed $master"'],
         cwd=directory,

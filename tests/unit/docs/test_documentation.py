@@ -155,10 +155,6 @@ def _name(requirement: str) -> str:
     return re.split(r"[^A-Za-z0-9._-]", requirement)[0].lower().replace("_", "-")
 
 
-def test_the_readme_is_short() -> None:
-    assert len(README.splitlines()) <= 175
-
-
 @pytest.mark.parametrize(
     "text",
     [

@@ -72,7 +72,7 @@ def test_the_navigation_follows_the_links_of_the_index() -> None:
     decisions = Path("docs/adr/README.md")
     navigation = Navigation(
         {
-            INDEX: "## Use\n[Glossary](map.md#terms) [Decisions](adr/README.md)\n## Learn\n[Map](map.md)",
+            INDEX: "[First](map.md)\n## Use\n[Terms](map.md#terms) [Decisions](adr/README.md)\n## Learn\n[Map](map.md)",
             decisions: "[1](1.md) [elsewhere](../lost.md)",
             **dict.fromkeys(map(Path, ("docs/map.md", "docs/adr/1.md", "docs/lost.md")), ""),
         }
