@@ -371,12 +371,12 @@ def period(data: bytes) -> None:
 
 
 TARGETS = (
-    Target("text.period", period, (ValueError,), ("config.units.parse_period",), lambda: [b"7y", b"1.5h", b"400d"]),
+    Target("text.period", period, (ValueError,), ("text.units.parse_period",), lambda: [b"7y", b"1.5h", b"400d"]),
     Target(
         "text.config_file",
         config_file,
         (ConfigError,),
-        ("config.file.load_config", "config.units.parse_size", "config.units.parse_duration"),
+        ("config.file.load_config", "text.units.parse_size", "text.units.parse_duration"),
         _configs,
     ),
     Target(
@@ -387,7 +387,7 @@ TARGETS = (
             "security.tokens_file.load",
             "config.principals.parse_tokens",
             "config.file.parse_yaml",
-            "config.units.parse_time",
+            "text.units.parse_time",
         ),
         _tokens,
     ),
@@ -425,7 +425,7 @@ TARGETS = (
         ("security.fernet_keys.from_text", "files.read_with_stat"),
         lambda: [b",".join([b"A" * 43 + b"=", b"B" * 42 + b"A="])],
     ),
-    Target("text.cli_options", cli_options, (click.UsageError,), ("config.units.parse_filter_time",), _options),
+    Target("text.cli_options", cli_options, (click.UsageError,), ("text.units.parse_filter_time",), _options),
     Target(
         "text.cli_first_id",
         cli_first_id,
