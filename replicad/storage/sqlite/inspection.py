@@ -183,7 +183,7 @@ class Inspection:
                 if entries is None or not are_in_order(entries, offsets):
                     raise InvalidLogError(None, str(IdIndexCorruptionError(row)))
         for bucket, waiting in enumerate(self._waiting.by_bucket):
-            if waiting and not are_in_order(bytes(waiting), range(schedule.last_flush(bucket, size), size)):
+            if waiting and not are_in_order(waiting, range(schedule.last_flush(bucket, size), size)):
                 raise InvalidLogError(None, "the ID index journal does not match the log")
         if first := min(self._duplicates(self._waiting, progress), key=lambda fault: fault.offset, default=None):
             raise InvalidLogError(first.offset, first.reason)

@@ -36,7 +36,7 @@ class DuplicateCheck:
     def __init__(self, waiting: WaitingEntries, numbers: range) -> None:
         self._buckets = waiting.buckets
         self._numbers = numbers
-        copies = {bucket: bytes(waiting.by_bucket[bucket]) for bucket in numbers if waiting.by_bucket[bucket]}
+        copies = {bucket: waiting.by_bucket[bucket] for bucket in numbers if waiting.by_bucket[bucket]}
         self._size = waiting.size
         self._lists: defaultdict[int, list[EntryList]] = defaultdict(list)  # keyed by bucket
         for bucket, entries in copies.items():

@@ -56,13 +56,13 @@ class Lookup:
         self._tags = [hashed[BUCKET_BYTES:HASH_BYTES] for hashed in hashes]
         self._bucket_numbers = waiting.buckets.buckets_of(hashes)
         self._begin = 0
-        copies: dict[int, bytes] = {}  # bucket snapshots, because the writer mutates the originals
+        copies: dict[int, bytes] = {}  # the writer may replace a bucket before its entries are listed
         matching = []
         for index, bucket in enumerate(self._bucket_numbers):
             if self._tags[index] in waiting.by_bucket[bucket]:
                 matching.append(index)
                 if bucket not in copies:
-                    copies[bucket] = bytes(waiting.by_bucket[bucket])
+                    copies[bucket] = waiting.by_bucket[bucket]
         self._size = waiting.size
         self._matches: defaultdict[int, list[EntryList]] = defaultdict(list)  # keyed by index in ``hashes``
         for index in matching:

@@ -59,7 +59,7 @@ class WaitingEntries:
         self.filters: dict[int, GenerationFilters] = {}
         self.has_uncommitted = False
         self._schedule = self.buckets.schedule
-        self.by_bucket = [bytearray() for _ in range(self._schedule.buckets)]
+        self.by_bucket = [b""] * self._schedule.buckets
         self._locators_since_flush = b""  # accumulates the next journal row
         self._replay(connection, begin)
 
@@ -79,7 +79,7 @@ class WaitingEntries:
             locators = self._locators_in(flush, journal.get(flush, b""))
             self._add(locators or b"".join(stored_locators(connection, secret, start, flush)))
             for row in self._schedule.rows_at(flush):
-                self.by_bucket[row % self._schedule.buckets].clear()
+                self.by_bucket[row % self._schedule.buckets] = b""
             start = flush
         self._locators_since_flush = b"".join(stored_locators(connection, secret, start, self.size))
         self._add(self._locators_since_flush)
@@ -160,7 +160,7 @@ class WaitingEntries:
         for row in schedule.rows_at(flush):
             bucket = row % schedule.buckets
             waiting = self.by_bucket[bucket]
-            new_entries = bytes(waiting[change.written_bytes.get(bucket, 0) :])
+            new_entries = waiting[change.written_bytes.get(bucket, 0) :]
             change.written_bytes[bucket] = len(waiting)
             entries = stored.get(row, b"")
             if entries is None:  # writing a valid checksum would mask the loss of older entries
@@ -176,7 +176,7 @@ class WaitingEntries:
         """Remove the flushed entries from memory once the append's transaction has committed."""
         self.size = change.size  # must come first, so that a reader that misses an entry here expects it on disk
         for bucket, length in change.written_bytes.items():
-            del self.by_bucket[bucket][:length]
+            self.by_bucket[bucket] = self.by_bucket[bucket][length:]
         self.has_uncommitted = False
 
 
