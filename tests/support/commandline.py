@@ -16,6 +16,7 @@ from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
 PROGRAM = [sys.executable, "-m", "replicad.cli"]
+INHERITED = ("PATH", "HOME", "LANG", "COVERAGE_PROCESS_CONFIG")
 
 
 class CommandResult(NamedTuple):
@@ -42,7 +43,7 @@ class CommandLine:
     """Runs replicad-cli with a given environment. It inherits only the variables that Python needs."""
 
     def __init__(self, env: Mapping[str, str], *, cwd: Path | None = None, module: str = "replicad.cli") -> None:
-        inherited = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
+        inherited = {name: os.environ[name] for name in INHERITED if name in os.environ}
         self.env = {**inherited, "PYTHONPATH": str(ROOT), **env}
         self.cwd = cwd
         self._program = [sys.executable, "-m", module]

@@ -314,6 +314,7 @@ def cli(cluster: DevCluster, tmp_path: Path) -> CommandLine:
     return made
 
 
+@pytest.mark.real_startup
 def test_the_cli_generates_a_key_encrypts_and_decrypts(cli: CommandLine, tmp_path: Path) -> None:
     cli.succeeds("keys", "generate-fernet", "--out", "team.key")
     secret = SECRET.decode()

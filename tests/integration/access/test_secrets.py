@@ -34,6 +34,8 @@ from tests.support.rawlog import CALL_S, OPTIONS, path_of
 from tests.support.stored_blocks import stored_bytes
 from tests.support.waiting import eventually_true
 
+pytestmark = pytest.mark.real_startup
+
 EXPIRED = new_token()
 PAYLOAD = "the cargo leaves at dawn"
 

@@ -32,6 +32,8 @@ from tests.support.shared_clusters import SharedClusters
 from tests.support.tuned_node import READY_IMMEDIATELY, set_tuning
 from tests.support.waiting import PATIENCE_S
 
+pytestmark = pytest.mark.real_startup
+
 EXIT_OK, EXIT_USAGE, EXIT_CONFIG, EXIT_TRY_AGAIN = 0, 2, 3, 7
 LONG_S = 3600.0  # a node that waited so long for who waits would be found out by the deadline of a test
 ENOUGH = 200  # acknowledged before the node is stopped

@@ -40,6 +40,8 @@ from tests.support.rawlog import RawLog, new_id
 from tests.support.tuned_node import READY_IMMEDIATELY, set_tuning
 from tests.support.waiting import PATIENCE_S
 
+pytestmark = pytest.mark.real_startup
+
 WATCHDOG_S = 2.0
 EXAMPLE = Path(__file__).parents[3] / "packaging" / "examples" / "replicad.yaml"
 

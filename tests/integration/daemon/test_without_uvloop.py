@@ -10,6 +10,8 @@ from tests.support.commandline import CommandLine
 from tests.support.nodes import events, running_cluster
 from tests.support.programs import ROOT
 
+pytestmark = pytest.mark.real_startup
+
 
 def test_daemon_and_cli_run_on_asyncios_own_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     missing = tmp_path / "missing"
