@@ -34,8 +34,9 @@ RELEASE_READY := $(RELEASE_VENV)/.ready
 DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
-# The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
+# The parts of `make test-release`. With `make test`, `make test-extended` and `make test-cluster`, they run every test.
 RELEASE_TESTS := test-portability test-thorough test-fuzz test-faults test-sources test-archive test-recipes test-runtime test-hosts test-containers test-dist test-molecule
+COVERED_TESTS := $(addprefix tests/,unit scenario property smoke simulation integration)
 # Package tests that run on systemd hosts, and the subset that needs only one host.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
@@ -43,7 +44,7 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release molecule
-.PHONY: test test-simulation test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
+.PHONY: test test-extended coverage test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 # `make help` lists these first, followed by every other target that has a `##` description.
 EVERYDAY := run test check format test-cluster docs
@@ -88,13 +89,19 @@ $(ACTIONLINT_READY): requirements/actionlint.conda.txt
 run: $(RUN_READY)  ## start a local three-node cluster with a guided tour; Ctrl-C stops it
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, about three minutes (ARGS="..." is passed to pytest)
-	$(PY) $(PYTEST) $(ARGS)
+test: $(READY)  ## run the quick tests, about two minutes (ARGS="..." is passed to pytest)
+	$(PY) $(PYTEST) --part=quick $(ARGS)
 
-test-simulation: $(READY)  ## run the deterministic cluster simulations with fixed seeds
-	$(PY) $(PYTEST) tests/simulation $(ARGS)
+test-extended: $(READY)  ## run the other tests of `make check`, including property tests and simulations; three minutes
+	$(PY) $(PYTEST) --part=extended $(ARGS)
 
-test-portability:  ## run the tour, quick tests and simulations on the newest Python, unprivileged; needs micromamba
+# Measuring slows every process down, which can fail tests that check response times. Python 3.14 and later avoid this.
+coverage: $(READY)  ## report branch coverage under the tests of `make check` and `make test-cluster` (or ARGS); 30 minutes
+	rm -rf build/coverage
+	$(PY) -m coverage run $(PYTEST) --timeout=600 $(or $(ARGS),$(COVERED_TESTS)); status=$$?; \
+	    $(PY) -m coverage combine --quiet && $(PY) -m coverage report && $(PY) -m coverage html && exit $$status
+
+test-portability:  ## run the tour and the tests of `make check` on the newest Python, unprivileged; needs micromamba
 	ARGS="$(ARGS)" scripts/test_portability.sh $(TEST_PYTHON)
 
 test-cluster: $(READY)  ## run the integration tests with real clusters
@@ -137,7 +144,7 @@ test-recipes: $(READY)  ## test the transactional outbox, single sign-on and sec
 	PYTHON="$(PY)" scripts/install_recipes.sh
 	$(PY) $(PYTEST) tests/third_party/recipes $(ARGS)
 
-test-runtime: $(READY) deb  ## run the quick tests (or ARGS) on the bundled Python runtime
+test-runtime: $(READY) deb  ## run the tests of `make check` (or ARGS) on the bundled Python runtime
 	scripts/test_runtime.sh $(VENV) $(ARGS)
 
 test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 11, 12 and 13; needs root and micromamba
@@ -156,7 +163,7 @@ test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collectio
 test-molecule: molecule  ## run the Molecule scenarios (select with ARGS="default rotation"); needs root
 	PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" RELEASES="$(RELEASES)" scripts/test_molecule.sh $(ARGS)
 
-check: format-check lint types check-proto test test-simulation  ## check formatting, lint and types, then run the quick tests and simulations
+check: format-check lint types check-proto test test-extended  ## check formatting, lint and types, then run the quick and extended tests
 
 format: $(READY)  ## format the code
 	$(PY) -m ruff format

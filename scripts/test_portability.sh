@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Run `make run`, `make test` and the simulations as if from a source download: test_portability.sh PYTHON-VERSION
+# Run `make run`, `make test` and `make test-extended` as if from a source download: test_portability.sh PYTHON-VERSION
 #
 # They run as a non-root user, in a copy without .git whose path contains a space. Python is installed with micromamba.
-# If ARGS is set, it is passed to pytest through `make test` and the simulations are skipped.
+# If ARGS is set, it is passed to pytest through `make test` and the extended tests are skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=$1
@@ -29,5 +29,5 @@ unset MAKEFLAGS MAKELEVEL PYTHON VENV
 "${as_user[@]}" make run ARGS= </dev/null
 "${as_user[@]}" make test
 if [ -z "${ARGS-}" ]; then
-    "${as_user[@]}" make test-simulation
+    "${as_user[@]}" make test-extended
 fi

@@ -1,15 +1,16 @@
-"""Configure test order, timeouts, parallel scheduling and Hypothesis profiles for all suites."""
+"""Configure test selection and order, timeouts, parallel scheduling and Hypothesis profiles for all suites."""
 
 import gc
 import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 import replicad.client  # noqa: F401 - must precede grpc, whose fork handlers can crash a test that starts a process
+from tests.support.preloaded import ForkServers, preloaded_programs
 
 HERE = Path(__file__).parent
 
@@ -32,19 +33,36 @@ with suppress(ImportError):  # package builds run a subset of the tests without 
     settings.register_profile("thorough", deterministic, max_examples=400, stateful_step_count=30)
     settings.load_profile("quick")  # override with --hypothesis-profile=thorough
 
+#: `make test` leaves these to `make test-extended`, along with tests marked `extended`. They either explore random
+#: inputs or check the project's other files and tools. Listing them by path also saves the time to import them.
+EXTENDED_PATHS = (
+    "property",
+    "simulation",
+    "smoke/test_archive.py",
+    "unit/alerts",
+    "unit/ansible",
+    "unit/benchmarks",
+    "unit/dev",
+    "unit/docs",
+    "unit/packaging",
+)
+
 #: Long tests run first so that all CPUs finish at about the same time. Unlisted suites run after these.
 RUN_FIRST = ("smoke", "simulation", "property", "unit")
 CLUSTER_SUITES = ("smoke", "integration", "faults", "third_party")
+PRELOADED_SUITES = ("unit", "integration")  # see tests/support/preloaded.py
 PACKAGING = "packaging"
 RELEASES = ("bookworm", "trixie")
 
-#: Aborts a hung test in the quick suite. Tests that take over 4 s on an idle machine carry a `timeout` mark.
+#: Aborts a hung test in `make check`. Tests that take over 4 s on an idle machine carry a `timeout` mark.
 QUICK_TIMEOUT_S = 60
 #: These tests use up to 15 s of CPU time, which can take more than a minute on a slow or busy machine.
 CPU_BOUND_SUITES = ("simulation", "property")
 CPU_BOUND_TIMEOUT_S = 240
 #: The thorough profile runs 13 times as many examples.
 THOROUGH_TIMEOUT_S = 13 * CPU_BOUND_TIMEOUT_S
+
+_fork_servers = ForkServers()
 
 
 @pytest.fixture
@@ -62,6 +80,20 @@ def _small_wal(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Fork our programs from a preloaded process while a test and its fixtures run."""
+    directory = item.path.relative_to(HERE).parts[0]
+    if directory not in PRELOADED_SUITES or item.get_closest_marker("real_startup"):
+        return (yield)
+    with preloaded_programs(_fork_servers):
+        return (yield)
+
+
+def pytest_unconfigure() -> None:
+    _fork_servers.close()
+
+
 def _rank(item: pytest.Item) -> int:
     directory = item.path.relative_to(HERE).parts[0]
     if directory == PACKAGING:
@@ -75,12 +107,33 @@ def _is_thorough(config: pytest.Config) -> bool:
     return bool(config.getoption("hypothesis_profile", None) == "thorough")
 
 
-def _is_quick(item: pytest.Item) -> bool:
-    """Return whether the test is part of `make test` or `make test-simulation` and runs with their settings."""
+def _is_in_check(item: pytest.Item) -> bool:
+    """Return whether the test is part of `make check` and runs with its settings."""
     if item.get_closest_marker("slow") or _is_thorough(item.config):
         return False
-    paths = [*item.config.getini("testpaths"), "tests/simulation"]
-    return any(item.path.is_relative_to(HERE.parent / path) for path in paths)
+    return any(item.path.is_relative_to(HERE.parent / path) for path in item.config.getini("testpaths"))
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--part", choices=["quick", "extended"], help="select part of testpaths, unless paths are given")
+
+
+def _selected_part(config: pytest.Config) -> str | None:
+    return None if config.getoption("file_or_dir") else config.getoption("part")
+
+
+def _is_extended_path(path: Path) -> bool:
+    return any(path.is_relative_to(HERE / name) for name in EXTENDED_PATHS)
+
+
+def _part_of(item: pytest.Item) -> str:
+    return "extended" if item.get_closest_marker("extended") or _is_extended_path(item.path) else "quick"
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if _selected_part(config) == "quick" and _is_extended_path(collection_path):
+        return True
+    return None  # let other rules decide
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -93,6 +146,9 @@ def pytest_collection() -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if part := _selected_part(config):
+        config.hook.pytest_deselected(items=[item for item in items if _part_of(item) != part])
+        items[:] = [item for item in items if _part_of(item) == part]
     items.sort(key=_rank)  # the sort is stable, so the order within a directory is preserved
     if config.getoption("timeout") is None:
         for item in items:
@@ -100,7 +156,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 continue
             if _is_thorough(config) and item.path.is_relative_to(HERE / "property"):
                 item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
-            elif _is_quick(item):
+            elif _is_in_check(item):
                 is_cpu_bound = item.path.relative_to(HERE).parts[0] in CPU_BOUND_SUITES
                 item.add_marker(pytest.mark.timeout(CPU_BOUND_TIMEOUT_S if is_cpu_bound else QUICK_TIMEOUT_S))
 

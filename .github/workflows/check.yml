@@ -1,4 +1,4 @@
-# Quick checks that do not need the repository's history. .ci/run runs the larger suite.
+# These jobs run in parallel. .ci/run also tests the packages and the Ansible roles on Debian hosts.
 name: Check
 
 on:
@@ -32,6 +32,22 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make --keep-going check
+
+  integration:
+    name: make test-cluster
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          fetch-depth: 0 # the upgrade tests run the previous release
+          persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0e869d46889d02405 # v6.2.0
+        with:
+          python-version: "3.13"
+      # `make test-programs` requires Debian. Tests that need a missing program are skipped.
+      - run: sudo scripts/apt_install.sh faketime prometheus nginx-light
+      - run: make test-cluster
 
   packages:
     name: Install the packages on ${{ matrix.runner }}

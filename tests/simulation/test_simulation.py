@@ -21,7 +21,7 @@ from tests.simulation.run import Scenario, simulate
 from tests.simulation.world import World
 
 SEEDS_A_TEST = 50
-QUICK_TESTS = 1  # `make test-simulation` runs this many of them: 50 seeds
+QUICK_TESTS = 1  # `make check` runs this many of them: 50 seeds
 slow = pytest.mark.slow
 
 

@@ -156,6 +156,7 @@ runpy.run_module(sys.argv.pop(1), run_name="__main__")
 
 @root_only
 @pytest.mark.parametrize("command", ["replicad.cli doctor", "replicad --check-config"])
+@pytest.mark.extended
 def test_nothing_is_imported_as_the_owner_of_the_data_directory(node: DevNode, command: str) -> None:
     """That user cannot read a Python under /root. A new process is needed because this one has cached its imports."""
     SqliteStore(node.data_dir, cluster="dev", node=node.name).close()

@@ -139,6 +139,7 @@ CHANGES: dict[str, Callable[[Rows], object]] = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.extended
 def test_a_changed_file_is_named(archive: Archive, change: str) -> None:
     rewrite(archive.path(2), CHANGES[change])  # no hash protects the newest one
     assert [index for _, index in archive.problems()] == [2]

@@ -157,6 +157,7 @@ def test_output_for_a_closed_stderr_is_dropped_and_reaches_no_other_file() -> No
 
 
 @pytest.mark.parametrize("command", ["--help", "--version", "keys --help", "post --help"])
+@pytest.mark.extended
 def test_unwritable_help_fails_like_other_output(command: str) -> None:
     assert run_by_shell(f"{command} >/dev/full")[::2] == (
         11,
@@ -189,6 +190,7 @@ def test_an_output_failure_reports_that_the_action_was_done(tmp_path: Path) -> N
     )
 
 
+@pytest.mark.extended
 async def test_an_output_failure_after_a_post_reports_the_offset() -> None:
     async with ScriptedServer() as server:
         server.on_frame = lambda call, frame: call.accept(frame, first_offset=7)
@@ -234,11 +236,13 @@ def test_help_imports_neither_grpc_nor_rich() -> None:
     assert not {"grpc", "rich", "asyncio", "cryptography", "yaml"} & modules_after("--help")
 
 
+@pytest.mark.extended
 def test_posting_and_reading_import_neither_cryptography_nor_the_config() -> None:
     for command in ("post", "list", "tail"):
         assert not {"cryptography", "replicad.config.model"} & modules_after(command, "--help")
 
 
+@pytest.mark.extended
 def test_the_commands_that_finish_an_interrupted_upgrade_do_not_need_zstandard() -> None:
     """Between dpkg's steps unpack and configure, a new dependency is missing. Both commands use the client library."""
     for command in ("status", "switchover"):
@@ -247,6 +251,7 @@ def test_the_commands_that_finish_an_interrupted_upgrade_do_not_need_zstandard()
         assert "zstandard" not in modules
 
 
+@pytest.mark.extended
 def test_a_piped_command_does_not_import_rich() -> None:
     for command in ("post", "list", "tail", "status", "verify"):
         assert "rich" not in modules_after(command, "--help")

@@ -261,6 +261,7 @@ def test_a_missing_file_or_a_directory_is_reported_with_a_remedy(tmp_path: Path)
     ],
     ids=["empty", "comments", "list", "latin-1", "large", "deep", "complex key"],
 )
+@pytest.mark.extended
 def test_a_file_that_is_not_a_config_is_reported(content: bytes, beginning: str, tmp_path: Path) -> None:
     path = tmp_path / "replicad.yaml"
     path.write_bytes(content)

@@ -182,6 +182,7 @@ def test_pointers_select_the_key_and_the_headers() -> None:
     assert (entry.key, entry.headers) == ("x/9", {"long": "?" + "ü" * 2047})
 
 
+@pytest.mark.extended
 def test_brackets_take_little_more_time_than_strings() -> None:
     def seconds(unit: bytes) -> float:
         body, start = b'{"items": [[%b0]]}' % (unit * 30_000), time.process_time()

@@ -25,6 +25,7 @@ def test_tuning_can_be_set_before_grpc_is_imported(module: str) -> None:
 
 
 @pytest.mark.parametrize("module", COMMANDS)
+@pytest.mark.extended
 def test_a_command_runs_with_the_tuning(module: str) -> None:
     program = (
         f"import os, sys; sys.argv[1:] = ['--help']\n"

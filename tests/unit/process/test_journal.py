@@ -214,6 +214,7 @@ def logged_events() -> dict[str, set[str]]:
     return found
 
 
+@pytest.mark.extended
 def test_every_warning_and_error_is_documented() -> None:
     page = (PACKAGE.parent / "docs/reference/logged-warnings.md").read_text()
     explained = {event for cell in re.findall(r"(?m)^\| (.+?) \|", page) for event in re.findall(r"`([\w-]+)`", cell)}

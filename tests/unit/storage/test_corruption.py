@@ -223,6 +223,7 @@ def test_a_scrub_of_an_intact_log_finds_nothing(data_dir: Path) -> None:
     assert (look.fault, look.tree.root()) == (None, log.tree.root())
 
 
+@pytest.mark.extended
 def test_scrub_finds_corruption_and_a_copy_from_another_node_repairs_it(damaged: SqliteStore, data_dir: Path) -> None:
     look = scrub_all(damaged)
     assert look.fault is not None
@@ -249,6 +250,7 @@ def test_scrub_finds_corruption_and_a_copy_from_another_node_repairs_it(damaged:
     ],
     ids=["place", "gone", "name", "tile", "upper tile", "times"],
 )
+@pytest.mark.extended
 def test_derived_data_is_rebuilt_from_the_log(data_dir: Path, statement: str) -> None:
     log = LogMaker(prefix="replicad:test")  # the table ids has only reserved ids
     with closing(opened(data_dir)) as store:
@@ -510,6 +512,7 @@ def test_the_signed_root_decides_about_a_last_tile_with_a_wrong_checksum(data_di
 @pytest.mark.parametrize("step", [1, EVERYTHING])
 @pytest.mark.parametrize("length", [1, 64])
 @pytest.mark.parametrize("offset", [70, 100, 110, 299])
+@pytest.mark.extended
 def test_a_scrub_finds_a_forged_block_inside_another_and_a_copy_removes_it(
     data_dir: Path, offset: int, length: int, step: int
 ) -> None:
@@ -612,6 +615,7 @@ def test_an_intact_wal_is_used(killed: tuple[Path, LogMaker, int]) -> None:
 
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.7, 0.95])
 @pytest.mark.parametrize("within", [4, 9, 20, 1000])
+@pytest.mark.extended
 def test_a_flipped_bit_in_the_wal_never_drops_commits_silently(
     killed: tuple[Path, LogMaker, int], share: float, within: int
 ) -> None:

@@ -315,6 +315,7 @@ def original(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Original:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 100))])
+@pytest.mark.extended
 async def test_bit_flip_yields_correct_result_or_error_and_repair(
     original: Original, tmp_path: Path, seed: int
 ) -> None:
@@ -330,6 +331,7 @@ async def test_bit_flip_yields_correct_result_or_error_and_repair(
     ("table", "value"),
     [("state", b"the-greatest-id"), ("ids", b"00033"), ("ids_copy", b"00033"), ("batches", b"node-1"), ("tiles", b"")],
 )
+@pytest.mark.extended
 async def test_a_running_node_repairs_a_flipped_value_without_a_rebuild(
     original: Original, tmp_path: Path, table: str, value: bytes
 ) -> None:

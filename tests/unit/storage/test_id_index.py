@@ -112,6 +112,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Log]:
         "UPDATE meta SET value = 'another' WHERE key = 'id_secret'",
     ],
 )
+@pytest.mark.extended
 def test_corrupt_bucket_fails_its_lookups_until_it_is_rebuilt(log: Log, damage: str) -> None:
     log.add(GENERATION + ROUND + 10)
     log.sql(damage)
@@ -370,6 +371,7 @@ def test_scrub_step_reads_only_the_generations_of_its_records(log: Log, rows_rea
 
 
 @pytest.mark.parametrize(("limit_bytes", "unfiltered"), [(1 << 30, {4}), (40_000, {0, 1, 4}), (0, {0, 1, 2, 3, 4})])
+@pytest.mark.extended
 def test_new_ids_skip_the_generations_whose_filters_fit_in_memory(
     log: Log, rows_read: list[int], limit_bytes: int, unfiltered: set[int]
 ) -> None:

@@ -35,6 +35,7 @@ def log(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("replacement", [rebuilding, emptying])
+@pytest.mark.extended
 def test_a_connection_without_a_lock_prevents_the_swap_and_the_next_attempt(log: Path, replacement: Any) -> None:
     inode = log.stat().st_ino
     with ExitStack() as shell:

@@ -244,6 +244,7 @@ def test_a_start_reads_the_last_blocks_only(data_dir: Path, monkeypatch: pytest.
         "DELETE FROM state",
     ],
 )
+@pytest.mark.extended
 def test_corrupt_end_of_the_log_is_found_at_the_start(data_dir: Path, statement: str) -> None:
     log = LogMaker()
     store = open_store(data_dir)
@@ -280,6 +281,7 @@ def test_a_failed_append_changes_nothing_and_the_next_one_succeeds(store: Sqlite
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.extended
 def test_acknowledged_writes_survive_a_kill_and_the_log_continues(data_dir: Path) -> None:
     answered = 0
     for seed in range(5):
@@ -367,6 +369,7 @@ def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
     store.close()
 
 
+@pytest.mark.extended
 def test_a_wal_held_by_another_program_shrinks_on_release_without_writes(store: SqliteStore, data_dir: Path) -> None:
     log = LogMaker()
     store.append([log.append()], commit_size=0)

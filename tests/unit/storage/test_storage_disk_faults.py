@@ -107,6 +107,7 @@ def test_full_disk_rejects_appends_serves_reads_and_recovers(small_disk: Path, s
     assert verifies(data_dir, log)
 
 
+@pytest.mark.extended
 def test_write_rejected_for_lack_of_wal_index_space_is_absent_after_a_kill(tmp_path: Path) -> None:
     """The WAL is preallocated, but each start recreates its index, so the index runs out of space."""
     log = LogMaker()
@@ -138,6 +139,7 @@ def test_write_rejected_for_lack_of_wal_index_space_is_absent_after_a_kill(tmp_p
         assert verifies(data_dir, log)
 
 
+@pytest.mark.extended
 def test_appends_leave_space_to_checkpoint_a_wal_held_by_another_program(tmp_path: Path) -> None:
     """Otherwise the WAL could never shrink, not even after the program exits or the node restarts."""
     reserve_bytes = 16 << 20

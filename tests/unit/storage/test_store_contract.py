@@ -129,6 +129,7 @@ def test_appended_data_is_read_back_exactly_also_after_a_restart(opened: Opened,
     "size",
     [1, 255, 256, 257, 511, 512, 600, 65536, *(pytest.param(size, marks=pytest.mark.slow) for size in (65535, 65793))],
 )
+@pytest.mark.extended
 def test_a_restart_has_the_tree_at_every_kind_of_edge(opened: Opened, log: LogMaker, size: int) -> None:
     first = min(size, 200)
     opened.store.append(log.appends(first), commit_size=0)
@@ -373,6 +374,7 @@ def test_tiles_are_stored_unchanged(store: Store, log: LogMaker) -> None:
     assert tile_in(store, 2, 0) is None
 
 
+@pytest.mark.extended
 def test_the_root_at_every_size_matches_the_historical_root(store: Store, log: LogMaker) -> None:
     roots = {0: EMPTY_ROOT}
     for count in (1, 1, 253, 1, 1, 255, 100, 300, 1):
@@ -449,6 +451,7 @@ def test_a_last_epoch_without_an_epoch_record_is_reported(store: Store) -> None:
         for dropped in [(1,), (255, 1, 1), (300, 66000)]
     ],
 )
+@pytest.mark.extended
 def test_truncation_leaves_no_trace_of_the_removed_records(
     opened: Opened, counts: tuple[int, ...], dropped: tuple[int, ...]
 ) -> None:

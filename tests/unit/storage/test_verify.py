@@ -103,6 +103,7 @@ def test_an_empty_log_verifies(tmp_path: Path) -> None:
     assert (report.ok, report.records, report.epochs) == (True, 0, 0)
 
 
+@pytest.mark.extended
 def test_a_log_with_three_tile_levels_verifies(tmp_path: Path) -> None:
     log = LogMaker()
     store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
@@ -172,6 +173,7 @@ def test_a_log_with_three_tile_levels_verifies(tmp_path: Path) -> None:
         ("DELETE FROM state", None),
     ],
 )
+@pytest.mark.extended
 def test_a_changed_row_is_found_and_the_offset_named(directory: Path, statement: str, offset: int | None) -> None:
     change(directory, statement)
     report = verify(directory)
@@ -210,6 +212,7 @@ def test_the_counts_cover_only_the_verified_part(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))])
+@pytest.mark.extended
 def test_any_flipped_bit_in_any_value_is_found(directory: Path, seed: int) -> None:
     """For each column of each table, flip a random bit in one row."""
     rng = random.Random(seed)
@@ -464,6 +467,7 @@ def contents(data_dir: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in data_dir.iterdir() if not path.name.endswith("-shm")}
 
 
+@pytest.mark.extended
 def test_a_directory_after_kill_9_is_verified_with_its_wal_and_not_modified(killed: tuple[Path, int]) -> None:
     data_dir, size = killed
     before = contents(data_dir)

@@ -128,6 +128,7 @@ def test_reads_ignore_deleted_records_before_and_after_the_sweep(
 
 
 @pytest.mark.parametrize(("dropped", "kept"), [*SHAPES[:3], pytest.param(*SHAPES[3], marks=pytest.mark.slow)])
+@pytest.mark.extended
 def test_outdated_node_installs_log_base_and_verifies_with_retention_record(
     tmp_path: Path, dropped: tuple[int, ...], kept: tuple[int, ...]
 ) -> None:
@@ -200,6 +201,7 @@ def log_with_a_reserved_id_twice() -> LogBuilder:
 @pytest.mark.parametrize("tables", [("ids",), ("ids_copy",), ("ids", "ids_copy")])
 @pytest.mark.parametrize("record_id", ["replicad:a", "replicad:b"])
 @pytest.mark.parametrize("statement", ["DELETE FROM {}", 'UPDATE {} SET "offset" = 0'])
+@pytest.mark.extended
 def test_lost_reserved_id_below_a_retention_record_is_found_and_repaired(
     tmp_path: Path, statement: str, record_id: str, tables: tuple[str, ...]
 ) -> None:

@@ -224,6 +224,7 @@ def test_hints_say_why_a_condition_cannot_hold(log: SearchedLog) -> None:
     assert len(notes_of(log, " ".join(f'n:"{number}*"' for number in range(20)))) == 4
 
 
+@pytest.mark.extended
 def test_hints_do_not_contradict_results(log: SearchedLog) -> None:
     add(log, {"old": 1, "size": 5}, *[{"size": "large"}] * 130)
     log.limits = SearchLimits(call_work=1, pause_s=0)

@@ -145,6 +145,7 @@ def test_extract(log: SearchedLog) -> None:
         ("@event_time:2025-03-14", {"time": T}, "Mar 14 09:30:00 web-1 app: hi", "assumed_year"),
     ],
 )
+@pytest.mark.extended
 def test_partial_results_have_a_hint(log: SearchedLog, query: str, match: object, cause: object, code: str) -> None:
     post(log, match)
     assert hint_codes(log, query) == []

@@ -81,6 +81,7 @@ def test_text_without_words_or_with_too_many_is_rejected(text: str | list[str]) 
         check_texts(Filter.of(text=text).texts)
 
 
+@pytest.mark.extended
 def test_searches_agree_with_grep_except_for_separators(tmp_path: Path) -> None:
     """grep takes "_" for a letter, and wants the same separators between words. So it gets lines without these."""
     rng = random.Random(1)
@@ -158,6 +159,7 @@ def test_unrelated_files_in_the_index_directory_are_never_deleted(log: SearchedL
 
 
 @pytest.mark.parametrize("pattern", ["split.json", "meta.json", "*.term", "*.idx", "*.pos", "*.fast"])
+@pytest.mark.extended
 def test_bit_flip_or_truncation_triggers_index_rebuild(log: SearchedLog, pattern: str) -> None:
     rng = random.Random(pattern)
     flipped, truncated = (next(split.glob(pattern)) for split in rng.sample(files_of(log), 2))
@@ -267,6 +269,7 @@ def test_a_record_with_200000_different_words_is_found_by_each(tmp_path: Path) -
         assert (log.index.records, [log.search(Filter.of(text=text)) for text in ("0", "30d3f")]) == (2, [[1], [1]])
 
 
+@pytest.mark.extended
 def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
     def left_by_one_call(log: SearchedLog, match: Filter) -> int:
         return len(asyncio.run(one_call(log, pb.ListResponse(), match)))
@@ -292,6 +295,7 @@ def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
         (Filter(since_ms=300), list(range(300, 320))),
     ],
 )
+@pytest.mark.extended
 def test_the_prefilter_rules_out_records_by_each_condition(log: SearchedLog, match: Filter, passed: list[int]) -> None:
     [block] = log.store.blocks([range(256, 320)], max_bytes=1)
     assert [256 + index for index in sieve_of(condition_of(match))(BlockBytes(block), range(64))] == passed

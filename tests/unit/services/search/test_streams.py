@@ -168,6 +168,7 @@ def responses_beside(directory: Path, foreign_bytes: int, *, is_indexed: bool) -
 
 
 @pytest.mark.parametrize("is_indexed", [False, True])
+@pytest.mark.extended
 def test_page_boundaries_do_not_depend_on_foreign_lengths(tmp_path: Path, is_indexed: bool) -> None:
     expected = responses_beside(tmp_path / "empty", 0, is_indexed=False)
     for foreign_bytes in (900, 20_000):
