@@ -27,7 +27,10 @@ lock() { # lock NAME TITLE PIP-ARGUMENTS...
 "${PYTHON:-python3}" - >"$work/runtime.txt" <<'PYTHON'
 import tomllib
 with open("pyproject.toml", "rb") as file:
-    print("\n".join(tomllib.load(file)["project"]["dependencies"]))
+    project = tomllib.load(file)["project"]
+extras = project["optional-dependencies"]
+lines = project["dependencies"] + extras["server"] + extras["gateway"]
+print("\n".join(line for line in lines if not line.startswith("replicad[")))
 PYTHON
 lock dev "All packages to develop, test and run replicad." --group dev --requirement "$work/runtime.txt"
 lock docs "Tools that build the documentation, and what replicad imports." --group docs \

@@ -134,16 +134,21 @@ def test_every_decision_is_in_the_list_of_decisions() -> None:
 def test_every_requirement_is_pinned(file: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     groups = project["dependency-groups"]
-    wanted = [*groups["test"]]
+    wanted = [*project["project"]["dependencies"], *project["project"]["optional-dependencies"]["server"]]
     if file == "requirements/dev.txt":
-        wanted += [*project["project"]["dependencies"], *(item for item in groups["dev"] if isinstance(item, str))]
-    if file == "requirements/docs.txt":
-        wanted = [*project["project"]["dependencies"], *groups["docs"]]
+        wanted += [*groups["test"], *(item for item in groups["dev"] if isinstance(item, str))]
+    else:
+        wanted += groups["docs"]
     pins = [line for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
     assert all(re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.]+(; [a-z_]+ .+)?", pin) for pin in pins)
-    pinned = {(_name(pin), Requirement(pin).marker): Requirement(pin) for pin in pins}
     for item in map(Requirement, wanted):
-        assert item.specifier.contains(str(pinned[_name(item.name), item.marker].specifier).removeprefix("=="))
+        versions = [
+            str(pin.specifier).removeprefix("==")
+            for pin in map(Requirement, pins)
+            if _name(pin.name) == _name(item.name) and item.marker in (None, pin.marker)
+        ]
+        assert versions, item
+        assert all(map(item.specifier.contains, versions)), item
 
 
 def test_minimum_protobuf_matches_the_generated_code() -> None:

@@ -88,10 +88,11 @@ def pins(name: str) -> set[tuple[str, str]]:
 def test_packages_bundle_every_dependency_in_the_tested_version() -> None:
     project = tomllib.loads((PACKAGING.parent / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    for lock, lines in (("main", project["dependencies"] + extras["gateway"]), ("archive", extras["archive"])):
+    main = project["dependencies"] + extras["server"] + extras["gateway"]
+    for lock, lines in (("main", main), ("archive", extras["archive"])):
         bundled = pins(f"runtime/{lock}")
         assert bundled <= pins("dev"), "run packaging/runtime/lock.sh"
-        assert {canonicalize_name(Requirement(line).name) for line in lines} <= set(dict(bundled))
+        assert {canonicalize_name(Requirement(line).name) for line in lines} - {"replicad"} <= set(dict(bundled))
 
 
 def test_container_build_sees_the_same_sources() -> None:
