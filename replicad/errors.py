@@ -306,7 +306,7 @@ class ErrorVariant(StrEnum):
     OLD_RELEASE = "OLD_RELEASE"  # the node or its master does not support the method or part of the request
     EVENT_TIME_DIFFERS = "EVENT_TIME_DIFFERS"  # Unavailable: the nodes have different search.event_time settings
     STREAMS_DIFFER = "STREAMS_DIFFER"  # Unavailable: the token's streams changed partway through the results
-    QUERY_VERSION_DIFFERS = "QUERY_VERSION_DIFFERS"  # Unavailable: a search that began on 0.5 reached an upgraded node
+    QUERY_VERSION_DIFFERS = "QUERY_VERSION_DIFFERS"  # Unavailable: a search reached a node with newer matching rules
     INVALID_QUERY = "INVALID_QUERY"  # BadRequest: ``offset`` is the character index of the error in the query
 
 

@@ -219,7 +219,7 @@ def progress_lines(rows: Sequence[Row]) -> Iterator[str]:
     for status in statuses_of(rows):
         running = {progress.work: progress for progress in status.progress}
         if status.indexed is not None and status.commit_size - status.indexed > UNINDEXED_RECORDS:
-            # Nodes report no progress in release 0.5, or to principals that are limited to streams.
+            # Nodes report no progress to principals that are limited to streams.
             indexed = max(0, status.indexed - status.begin)
             running.setdefault("search_index", Progress("search_index", indexed, status.commit_size - status.begin))
         for work, progress in running.items():

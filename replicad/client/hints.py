@@ -16,7 +16,7 @@ from replicad.errors import ErrorVariant, OffsetExpired, ServiceError, Unavailab
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import CLOCKS, Filter, depends_on_query_version
+from replicad.wire.filters import CLOCKS, Filter
 from replicad.wire.hints import CAVEAT_CODES, Hint, HintCode, hint_json, hints_in
 
 PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot delay the result for long
@@ -28,9 +28,6 @@ ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
 _DERIVED_FIELDS = ("@event_time", "@undated", "@assumed_year", "@format", "@arrays", "@encrypted", "@unparsed")
 
 _STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
-_OLD_RELEASE = HintCode.OLD_RELEASE.hint(
-    "the node runs release 0.5, in which field values are case-sensitive and text logs have no fields or event times"
-)
 _UNDATED = HintCode.UNDATED.hint(
     "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
 )
@@ -73,7 +70,7 @@ class Explanation:
         streams: The streams that the result is limited to, taken from the filter or otherwise from the token. Empty if
             the result covers all records.
         hints: Advice on what the result may be missing, with machine-readable codes and values.
-        query_version: The node's matching rules: 0 for release 0.5, and 1 since release 0.6.
+        query_version: Identifies the node's rules for matching and field extraction.
         has_erasures: Whether the log has had any erasure, even outside the result's range and streams.
     """
 
@@ -101,11 +98,11 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
     """
     explanation = earlier or _decode(message)
     check_same_streams(message.streams, earlier=explanation.streams)
-    if message.query_version != explanation.query_version and depends_on_query_version(message):
+    if message.query_version != explanation.query_version:
         # A read can wait for an upgraded node to return, but an old one may never come back.
         is_older = message.query_version < explanation.query_version
         raise Unavailable(
-            "cannot continue the search here, because releases 0.5 and 0.6 match fields differently; run it again",
+            "cannot continue the search here, because the nodes' releases match fields differently; run it again",
             variant=ErrorVariant.OLD_RELEASE if is_older else ErrorVariant.QUERY_VERSION_DIFFERS,
         )
     if message.uses_event_time and tuple(message.event_time_fields) != explanation.event_time_fields:
@@ -138,8 +135,6 @@ def _decode(message: pb.Explanation) -> Explanation:
         streams=tuple(message.streams),
         query_version=message.query_version,
     )
-    if not message.query_version and depends_on_query_version(message):
-        node_hints.append(_OLD_RELEASE)
     return with_hints(explanation, [*map(_unknown_field_hint, message.unknown_fields), *node_hints])
 
 
@@ -167,7 +162,7 @@ def _without_refuted(explanation: Explanation, message: pb.Explanation) -> Expla
 
     def still_applies(hint: Hint) -> bool:
         if hint.text in explanation.node_notes and hint.code not in CAVEAT_CODES:
-            return any(_may_be_same(hint, later) for later in later_hints)
+            return any((hint.code, hint.values) == (later.code, later.values) for later in later_hints)
         return hint.code != HintCode.UNKNOWN_FIELD or hint.values["field"] in still_unknown
 
     remaining = replace_hints(explanation, filter(still_applies, explanation.hints))
@@ -183,14 +178,6 @@ def _with_caveats(explanation: Explanation, message: pb.Explanation) -> Explanat
     added = [hint for hint in hints_in(message) if hint.code in CAVEAT_CODES and hint not in explanation.hints]
     node_notes = (*explanation.node_notes, *(hint.text for hint in added))
     return with_hints(replace(explanation, node_notes=node_notes), added)
-
-
-def _may_be_same(first: Hint, second: Hint) -> bool:
-    if first.code and second.code:
-        return (first.code, first.values) == (second.code, second.values)
-    if first.code or second.code:
-        return True  # one is from a 0.5 node, so they cannot be compared; err on the side of keeping the hint
-    return first == second
 
 
 def _unknown_field_hint(field: pb.UnknownField) -> Hint:
@@ -247,15 +234,10 @@ def check_explained(match: pb.Filter, response: Response) -> None:
 
     A node that runs an older release may ignore part of the filter and return the wrong records.
     """
-    if not response.HasField("explanation"):
+    if not response.explanation.query_version:  # every supported release sets it
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
-    if match.extract and not response.explanation.query_version:
-        raise Unavailable(
-            "the node or its master runs release 0.5, which does not support extract; upgrade the nodes",
-            variant=ErrorVariant.OLD_RELEASE,
-        )
 
 
 def old_release_error() -> Unavailable:
@@ -264,8 +246,7 @@ def old_release_error() -> Unavailable:
     The error is retryable, because another node may already have been upgraded.
     """
     return Unavailable(
-        "the node or its master runs a release older than 0.5, which does not support queries, counts, streams or "
-        "event times; upgrade the nodes",
+        "the node or its master runs a release older than 0.6, which matches queries differently; upgrade the nodes",
         variant=ErrorVariant.OLD_RELEASE,
     )
 

@@ -27,7 +27,7 @@ def status_from_message(message: log_pb2.StatusResponse) -> Status:
     fields["wait_for"] = tuple(message.wait_for)
     fields["public_keys"] = tuple(message.public_keys)
     fields["nodes"] = tuple(map(_node_status, message.nodes))
-    fields["problems"] = tuple(map(problem_of, [*message.problems, *message.chores]))  # `chores` is sent only by 0.5
+    fields["problems"] = tuple(map(problem_of, message.problems))
     fields["consumers"] = tuple(map(consumer_of, message.consumers))
     fields["progress"] = tuple(map(_progress, message.progress))
     return Status(**fields)

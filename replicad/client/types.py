@@ -212,5 +212,5 @@ class Status(NamedTuple):
     erasures: int = 0  # erasure orders committed to the node's log
     erasures_digest: str = ""  # identifies those orders
     erasures_finished: int = 0  # how many of them the node has finished
-    progress: tuple[Progress, ...] = ()  # running long operations; 0.5 nodes report none
+    progress: tuple[Progress, ...] = ()  # running long operations
     id_filter_capacity: int = 0  # retained records that the node's memory suffices to deduplicate quickly; 0 if unknown

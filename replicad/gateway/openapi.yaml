@@ -928,7 +928,7 @@ components:
             type: object
             required: [code, text, values]
             properties:
-              code: {type: string, description: "A stable name, listed in docs/reference/search.md. Empty if the hint came from a 0.5 node."}
+              code: {type: string, description: "A stable name, listed in docs/reference/search.md."}
               text: {type: string, description: A human-readable message. Its wording may change.}
               values: {type: object, additionalProperties: {type: string}, description: Details that depend on the code.}
         unknown_fields: {type: array, items: {type: string}, description: Requested fields that do not occur in any recent record.}

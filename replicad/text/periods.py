@@ -33,10 +33,10 @@ class Periods:
 
     @property
     def bucket_ms(self) -> int:
-        """The width of the time buckets in which the node should count records.
+        """The width of the time buckets in which the search index counts records.
 
-        For calendar weeks and years, this is one day. Nodes running release 0.5 do not support those periods, so the
-        client requests daily counts and adds them up.
+        For calendar weeks and years, this is one day, because the index supports only buckets that are aligned to the
+        Unix epoch. The node adds up the daily counts.
         """
         return DAY_MS if self._years or self._origin_ms else self.every_ms
 

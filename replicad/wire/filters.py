@@ -6,7 +6,6 @@ builds a filter from external input must also validate its ``texts`` with :func:
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -24,8 +23,6 @@ from replicad.v1 import log_pb2 as pb
 CLOCK_NUMBERS = {"arrival": pb.CLOCK_ARRIVAL, "event": pb.CLOCK_EVENT}
 CLOCKS = {pb.CLOCK_UNSPECIFIED: "arrival"} | {number: name for name, number in CLOCK_NUMBERS.items()}
 
-#: Conditions in a canonical query that changed in release 0.6 but are not listed in ``Explanation.fields``.
-_CHANGED_CONDITION = re.compile(r'@(?:unparsed|format|arrays|assumed_year):|"\d{4}-\d\d-\d\d"|:\d+(?:\.\d+){3}')
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -50,7 +47,7 @@ class Filter:
     clock: str = "arrival"  # or "event"
     streams: Streams = ALL_STREAMS
     extract: str = ""  # adds fields to the matches instead of selecting them
-    checks_query_version: bool = field(default=True, compare=False)  # false for 0.5 clients
+    checks_query_version: bool = field(default=True, compare=False)  # false for some stock gRPC clients
 
     @classmethod
     def of(
@@ -157,14 +154,6 @@ class Filter:
 
 
 ALL_RECORDS = Filter()
-
-
-def depends_on_query_version(explanation: pb.Explanation) -> bool:
-    """Return whether nodes of releases 0.5 and 0.6 could answer the same request differently."""
-    if explanation.uses_event_time:
-        return True
-    has_payload_fields = not all(name.startswith("@header.") for name in explanation.fields)
-    return has_payload_fields or _CHANGED_CONDITION.search(explanation.query) is not None
 
 
 def _streams_of(message: pb.Filter) -> Streams:

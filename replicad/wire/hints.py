@@ -18,8 +18,7 @@ class Hint:
     The codes and their values are listed in docs/reference/search.md.
 
     Attributes:
-        code: A stable name, such as "unknown_field". Later releases may add codes. Empty if the hint came from a 0.5
-            node.
+        code: A stable name, such as "unknown_field". Later releases may add codes.
         text: A human-readable message. Its wording may change between releases.
         values: Machine-readable details, such as the "field" of an "unknown_field" hint.
     """
@@ -50,7 +49,6 @@ class HintCode(StrEnum):
     ID_WITHOUT_STREAM = "id_without_stream"
     MAYBE_ERASED = "maybe_erased"
     MAYBE_UNSEARCHABLE = "maybe_unsearchable"
-    OLD_RELEASE = "old_release"
     OTHER_CLOCK = "other_clock"
     RECORDS_DELETED = "records_deleted"
     STALE = "stale"
@@ -78,12 +76,7 @@ CAVEAT_CODES = (
 
 
 def hints_in(message: pb.Explanation) -> list[Hint]:
-    """Return the search hints in a node's response.
-
-    Nodes running release 0.5 send only plain-text ``notes``, which are converted to hints with an empty code.
-    """
-    if not message.hints:
-        return [Hint("", note) for note in message.notes]
+    """Return the search hints in a node's response."""
     return [Hint(hint.code, hint.text, dict(sorted(hint.values.items()))) for hint in message.hints]
 
 

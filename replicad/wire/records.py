@@ -141,12 +141,12 @@ def encode_list_response(commit_size: int, blocks: Sequence[EncodedBlock] = (), 
 def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
     """Decode a ListResponse message. Return the commit size and the records, grouped by consecutive offsets.
 
-    Raises PeerError if the message is malformed, or Unavailable if the node runs a release older than 0.5.
+    Raises PeerError if the message is malformed, or Unavailable if the node is too old to send blocks.
     """
     response = parse_peer(log_pb2.ListResponse, data)
     if response.records:
         raise Unavailable(
-            "the node runs a replicad release older than 0.5; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE
+            "the node runs a replicad release older than 0.6; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE
         )
     commit_size = response.commit_size
     try:

@@ -182,8 +182,7 @@ class FaultCluster:
             clock = {"FAKETIME_TIMESTAMP_FILE": str(self._clock(name)), "FAKETIME_CACHE_DURATION": "1"}
             env |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_DONT_FAKE_MONOTONIC": "1", **clock}
             env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # otherwise timed waits return immediately and threads spin
-        tuning = SEARCH_TUNING if self._code[name] == ROOT else {}  # release 0.5 lacks these settings
-        set_tuning(node.config_file, tuning | (RETENTION_TUNING if self.has_retention else {}))
+        set_tuning(node.config_file, SEARCH_TUNING | (RETENTION_TUNING if self.has_retention else {}))
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 self.network.command(name, *NODE_PROGRAM, "--config", str(node.config_file)),

@@ -158,7 +158,7 @@ class Workload:
             except OffsetExpired:
                 since = None
             except (VerificationError, NotFound) as error:
-                begin = re.search(r"not in the log (?:at or after|from) offset (\d+)", str(error))  # 0.5 says "from"
+                begin = re.search(r"not in the log at or after offset (\d+)", str(error))
                 if not (begin and history.safe[message_id] < int(begin[1])):
                     raise Violation(f"a receipt or a checkpoint was refused: {error}") from error
             except ServiceError:

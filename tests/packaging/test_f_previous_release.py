@@ -16,10 +16,8 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
 
 def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuration(
-    lab: ReleaseLab, repository: Repository, release: str
+    lab: ReleaseLab, repository: Repository
 ) -> None:
-    if release == "bullseye":
-        pytest.skip("release 0.5 does not support Debian 11")
     previous = BUILD / "deb-previous"
     if not previous.exists():
         pytest.skip("build/deb-previous does not exist; run: packaging/build-previous.sh")
@@ -42,15 +40,13 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     assert host.ssh("cat /etc/replicad.yaml").stdout == text
     host.ssh("replicad-cli post 'after the upgrade'")
     wait_for_index(host)
-    assert host.output("find /var/lib/replicad/search -maxdepth 1 -type f") == ""  # the old index is gone
     assert host.output("replicad-cli count 777") == "1"
-    host.ssh("apt-get autoremove --yes && python3 -c 'import replicad.client'")  # users' programs keep their library
 
     shutil.copytree(previous, host.root / "root/old")
     go_back = readme_block("apt install --allow-downgrades", page="docs/operate/upgrade.md")
     host.ssh(f"set -e; cd old; {go_back.replace('apt install', 'apt install --yes')}")
     assert host.output("replicad --version") == before[1]
-    assert host.output(f"readlink /proc/{properties(host, 'replicad')['MainPID']}/exe").startswith("/usr/bin/python3")
+    host.ssh(f"test /proc/{properties(host, 'replicad')['MainPID']}/exe -ef /usr/lib/replicad/bin/python3")  # restarted
     assert "after the upgrade" in host.output("replicad-cli list")
     wait_for_index(host)
     assert host.output("replicad-cli count 777") == "1"

@@ -1,5 +1,5 @@
 ---
-- name: Deploy two clusters from one fleet directory with release 0.5
+- name: Deploy two clusters with the previous release
   hosts: log-1
   any_errors_fatal: true
   gather_facts: false
@@ -17,16 +17,16 @@
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
         playbook: deploy
-        fleet: staging-0.5
+        fleet: staging
         playbook_collections: "{{ lab_previous }}/.config"
         extra_vars:
+          replicad_fleet_dir: "{{ lab_dir }}/staging"
           replicad_deb_dir: "{{ lab_project }}/build/deb-previous"
 
     - name: Deploy production
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
         playbook: deploy
-        fleet: production-0.5
         playbook_collections: "{{ lab_previous }}/.config"
         extra_vars:
           replicad_deb_dir: "{{ lab_project }}/build/deb-previous"
@@ -41,6 +41,5 @@
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
         playbook: rotate_keys
-        fleet: production-0.5
         playbook_collections: "{{ lab_previous }}/.config"
         extra_vars: {node: log-1}

@@ -1,27 +1,14 @@
 ---
-- name: Split the shared fleet directory, which is also the recovery from a lost one
+- name: Recover from a lost fleet directory
   hosts: log-1
   any_errors_fatal: true
   gather_facts: false
   tasks:
-    - name: Use the old group names
-      ansible.builtin.include_tasks: tasks/run.yml
-      vars:
-        playbook: upgrade
-        fleet: production-0.5
-        rejection: Rename master to replicad_master
-
-    - name: Upgrade with the shared directory
-      ansible.builtin.include_tasks: tasks/run.yml
-      vars:
-        playbook: upgrade
-        rejection: is shared with another cluster (test-1)
-
     - name: Set the directory aside
       ansible.builtin.shell: |
         set -e
         cd {{ lab_dir | quote }}
-        mv fleet shared
+        mv fleet former
       delegate_to: localhost
       changed_when: true
 
@@ -38,23 +25,12 @@
         extra_vars:
           replicad_new_fleet: true
           replicad_new_id_key: true
-          replicad_unrelated_groups: [gateways]
 
-    - name: Give staging new secrets
-      ansible.builtin.include_tasks: tasks/run.yml
-      vars:
-        playbook: deploy
-        fleet: staging
-        extra_vars:
-          replicad_fleet_dir: "{{ lab_dir }}/staging"
-          replicad_new_fleet: true
-          replicad_new_id_key: true
-
-    - name: Check that the shared token is revoked
+    - name: Check that the former token is revoked
       replicad.cluster.cli:
         arguments: [list]
         addresses: ["198.18.34.{{ item }}:50052"]
-        token: "{{ lookup('ansible.builtin.file', lab_dir ~ '/shared/operator.token') }}"
+        token: "{{ lookup('ansible.builtin.file', lab_dir ~ '/former/operator.token') }}"
         success_codes: [4]
       loop: [11, 12, 13]
 
@@ -76,13 +52,6 @@
         playbook: backup
         extra_vars:
           replicad_backup_dir: "{{ lab_dir }}/backups"
-
-    - name: Check that the unrelated gateways group received nothing
-      ansible.builtin.shell: |
-        set -e
-        test ! -e /etc/replicad-gateway
-      delegate_to: test-1
-      changed_when: true
 
 - name: Keep two clusters with the same name apart
   hosts: log-1

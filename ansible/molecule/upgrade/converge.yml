@@ -1,7 +1,4 @@
 ---
-- name: Prepare the archivers
-  ansible.builtin.import_playbook: trust_controller.yml
-
 - name: Deploy the previous release with its own collection
   hosts: replicad_master
   gather_facts: false
@@ -9,8 +6,6 @@
     - name: Deploy
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        fleet: previous
         playbook: deploy
         playbook_collections: "{{ lab_previous }}/.config"
-        playbook_inventories: "{{ fleet_inventories }}"
         playbook_arguments: ["--extra-vars={{ {'replicad_deb_dir': lab_project ~ '/build/deb-previous'} | to_json }}"]

@@ -17,12 +17,11 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy
-        expected_texts: [this archiver still runs release 0.5]
 
     - name: Record the verifier's state and the archived files
       ansible.builtin.shell: |
         set -e
-        test ! -e /usr/lib/replicad
+        test "$(dpkg-query --show --showformat='${Version}' replicad-archive)" = {{ versions.old }}
         systemctl start replicad-archive-verify
         cd /var/lib/replicad-archive-verify
         cp -p *.policy earlier.policy
@@ -61,7 +60,11 @@
   gather_facts: false
   tasks:
     - name: Leave too little room for the runtime
-      ansible.builtin.shell: mkdir /usr/lib/replicad && mount -t tmpfs -o size=10M tmpfs /usr/lib/replicad
+      ansible.builtin.shell: |
+        set -e
+        cp -a /usr/lib/replicad /root/runtime
+        mount -t tmpfs -o "size=$(($(du -sm /root/runtime | cut -f1) + 10))M" tmpfs /usr/lib/replicad
+        cp -a /root/runtime/. /usr/lib/replicad
       changed_when: true
 
     - name: Upgrade
@@ -72,7 +75,7 @@
         expected_texts: [No space left on device]
 
     - name: Check that the old programs still work, and make room
-      ansible.builtin.shell: replicad --version && replicad-cli --version && umount /usr/lib/replicad
+      ansible.builtin.shell: replicad --version && replicad-cli --version && umount --lazy /usr/lib/replicad
       changed_when: true
 
 - name: Upgrade to a version that does not start
@@ -194,23 +197,19 @@
       vars:
         versions_expected: {log-1: new, log-2: new, log-3: new}
 
-- name: Check that the packaged archivers have replaced the old ones
+- name: Check that the archivers were restarted and kept their state
   hosts: replicad_archivers
   gather_facts: false
   tasks:
-    - name: Check the files, the units and the old library
+    - name: Check the files and the units
       ansible.builtin.shell: |
         set -ex
-        test ! -e /opt/replicad-archive
-        test "$(command -v replicad-archive)" = /usr/bin/replicad-archive
-        test -z "$(find /etc/systemd/system -maxdepth 1 -type f -name 'replicad-archive*')"
         test -e /etc/systemd/system/multi-user.target.wants/replicad-archive.service
         test -e /etc/systemd/system/timers.target.wants/replicad-archive-verify.timer
         test "/proc/$(systemctl show --value --property=MainPID replicad-archive)/exe" -ef /usr/lib/replicad/bin/python3
         systemctl is-active replicad-archive-verify.timer
         sha256sum --check /root/before
         systemctl start replicad-archive-verify
-        python3 -c 'import replicad.client'
       changed_when: false
 
 - name: Update to a new package revision
@@ -260,17 +259,6 @@
         that: played.changes == [0, 0, 0, 0]
         fail_msg: "{{ played.text }}"
         quiet: true
-
-    - name: Check that release 0.5 is rejected even on request
-      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      vars:
-        playbook: upgrade
-        playbook_arguments:
-          - "--extra-vars={{ {'replicad_deb_dir': lab_project ~ '/build/deb-previous'} | to_json }}"
-          - --extra-vars=replicad_downgrade=true
-        playbook_fails: true
-        unchanged: true
-        expected_texts: [this collection installs only 0.6 or later]
 
     - name: Check that an older revision is rejected by default
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml

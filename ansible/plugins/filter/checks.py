@@ -26,12 +26,6 @@ def group_problems(groups: Groups) -> list[str]:
     masters = set(groups.get(MASTER, []))
     workers = set(groups.get(WORKERS, []))
     ungrouped = nodes - masters - workers
-    if ungrouped & {*groups.get("master", []), *groups.get("workers", [])}:
-        return [
-            "The inventory uses the group names of release 0.5. Rename master to replicad_master and workers to"
-            " replicad_workers. Add the same prefix to the cluster's gateways, archivers, journals and scrapers groups,"
-            " and to their files in group_vars"
-        ]
     if ungrouped:
         return [f"{listed(ungrouped)} is in the replicad group but not in {MASTER} or {WORKERS}. Add it to one of them"]
     if not nodes or (masters | workers) - nodes:

@@ -2,8 +2,6 @@
 
 All of a host's packages depend on the exact version of replicad-runtime, so they are always installed together. Adding
 one in a newer version would upgrade and restart the node without the checks of the upgrade playbook.
-
-Hosts that still run release 0.5 can be managed and upgraded, but 0.5 packages are never installed.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from ..module_utils.host import RUNTIME, version_numbers
+from ..module_utils.host import OLDEST_RELEASE, RUNTIME, is_supported
 from ..module_utils.shapes import Json, Survey
 from .checks import listed
 
@@ -21,7 +19,6 @@ GROUP_PACKAGES = {
     "replicad_gateways": ("replicad-gateway",),
     "replicad_archivers": ("replicad-archive",),
 }
-FIRST_WITH_RUNTIME = [0, 6]
 
 
 @dataclass
@@ -52,8 +49,6 @@ def package_plan(
     """
     is_upgrade = state == "latest"
     needed = {name for group in groups for name in GROUP_PACKAGES.get(group, ())}
-    if host["has_pip_archiver"] and not is_upgrade:
-        needed.discard("replicad-archive")
     packages = [name for names in GROUP_PACKAGES.values() for name in names if name in {*needed, *host["unpacked"]}]
     plan = Plan(
         packages,
@@ -79,7 +74,7 @@ def _choose_sources(plan: Plan, host: Survey, *, deb_dir: str, version: str, is_
     kept_version = "" if is_upgrade else plan.installed
     names = [RUNTIME, *plan.packages]
     upgrade_first = f"Run replicad.cluster.upgrade, which also installs {listed(plan.missing)}"
-    if " " in kept_version or _predates_runtime(kept_version):
+    if " " in kept_version:
         raise ValueError(f"replicad {kept_version} is installed. {upgrade_first}")
     if deb_dir:
         files = _local_files(deb_dir, names, host["architecture"])
@@ -133,15 +128,10 @@ def _is_truncated(path: Path) -> bool:
 
 
 def _reject_old_release(version: str, source: str) -> None:
-    if _predates_runtime(version):
+    if not is_supported(version):
         raise ValueError(
-            f"{source} selects replicad {version}, but this collection installs only 0.6 or later. To return to 0.5,"
-            ' see "Downgrade" in docs/operate/upgrade.md'
+            f"{source} selects replicad {version}, but this collection installs only {OLDEST_RELEASE} or later"
         )
-
-
-def _predates_runtime(version: str) -> bool:
-    return bool(version) and version_numbers(version) < FIRST_WITH_RUNTIME
 
 
 def _debs(directory: str, name: str, architecture: str) -> list[Path]:

@@ -119,7 +119,7 @@ class Cluster:
         return latest
 
     def catch_up_counters(self, rows: list[StatusRow]) -> dict[str, int]:
-        """Return counters that rise while these nodes catch up, using only fields that release 0.5 also reports."""
+        """Return counters that rise while these nodes catch up."""
         counters = {}
         for row in rows:
             if row["reachable"] and row["lag"]:

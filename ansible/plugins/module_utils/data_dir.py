@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import re
-import shutil
 import sqlite3
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path, PurePath
 
 UNKNOWN_LOG = "unknown"  # a log exists or has existed, but its ID could not be read
@@ -15,16 +14,6 @@ def data_dir_of(config: str) -> str:
     """Return the data_dir setting from the contents of a configuration file, or ""."""
     match = re.search(r"^data_dir: *(.*?) *(?: #.*)?$", config, re.MULTILINE)
     return str(PurePath(match[1].strip("'\""))) if match else ""
-
-
-def old_index_of(data_dir: Path) -> dict[str, int]:
-    """Return the size of a release 0.5 search index and the free space on its disk, or {} if there is no such index."""
-    directory = data_dir / "search"
-    size_bytes = 0
-    for path in (*directory.glob("*.db"), *directory.glob("*.open")):
-        with suppress(FileNotFoundError):  # the running node renames and deletes these files
-            size_bytes += path.stat().st_size
-    return {"size_bytes": size_bytes, "free_bytes": shutil.disk_usage(directory).free} if size_bytes else {}
 
 
 def log_id_of(database: Path) -> str:

@@ -17,11 +17,10 @@ TOKENS = "/etc/replicad/tokens.yaml"
 CA = "/etc/replicad/ca.crt"
 UNIT = "replicad.service"
 RUNTIME = "replicad-runtime"
-OLD_LIBRARY = "python3-replicad"  # from release 0.5; left installed because users' programs may import it
-PACKAGES = (RUNTIME, OLD_LIBRARY, "replicad", "replicad-cli", "replicad-gateway", "replicad-archive")
+PACKAGES = (RUNTIME, "replicad", "replicad-cli", "replicad-gateway", "replicad-archive")
 BUNDLED_PYTHON = "/usr/lib/replicad/bin/python3"
 USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"}  # RFC 5280, section 4.2.1.12
-OLDEST_RELEASE = "0.5"  # the oldest release that this one can upgrade from and interoperate with
+OLDEST_RELEASE = "0.6"  # the oldest release that this one can upgrade from and interoperate with
 RUNNING = ("active", "reloading")
 _PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
 
@@ -120,8 +119,7 @@ def run_module(options: Json, work: Callable[..., Mapping[str, object]], *, need
     from ansible.module_utils.common.respawn import has_respawned, respawn_module  # noqa: PLC0415
 
     module = AnsibleModule(options, supports_check_mode=True)
-    # A task-level ansible_python_interpreter would be overridden by --extra-vars, so respawn instead. Release 0.5 does
-    # not bundle Python, but its packages install python3-cryptography.
+    # A task-level ansible_python_interpreter would be overridden by --extra-vars, so respawn instead.
     if needs_cryptography and Path(BUNDLED_PYTHON).exists() and not has_respawned():
         respawn_module(BUNDLED_PYTHON)
     os.umask(0o022)  # with a hardened umask, the service could not enter the directories that we create

@@ -79,7 +79,6 @@ class Survey(TypedDict, total=False):
     architecture: str
     system_problem: str
     has_pip_archiver: bool
-    has_unusable_tls_key: bool
     config: str
     ca: str
     gateway_id_key: str
@@ -90,10 +89,8 @@ class Survey(TypedDict, total=False):
     has_firewall: bool
     has_log: bool
     log_id: str
-    old_index: dict[str, int]
     principals: dict[str, str]
     revoked: list[str]
-    has_history: bool
     clients: dict[str, str]
     client_addresses: dict[str, list[str]]
     data_dir_problem: str

@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-import base64
 import re
 import shutil
 
 from ..module_utils import credentials
-from ..module_utils.data_dir import data_dir_of, log_id_of, old_index_of
+from ..module_utils.data_dir import data_dir_of, log_id_of
 from ..module_utils.erasures import ARCHIVER_ERASURES, NODE_ERASURES, order_digests
 from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
@@ -38,7 +37,6 @@ held: {description: The packages that are on hold., type: list}
 architecture: {description: "The Debian architecture, such as amd64.", type: str}
 system_problem: {description: Why the operating system is not supported; empty if it is., type: str}
 has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
-has_unusable_tls_key: {description: Whether the bundled gRPC cannot use the node's TLS key., type: bool}
 config: {description: The contents of the node's configuration file; empty if it is missing., type: str}
 ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
 gateway_id_key: {description: The fingerprint of the gateway's ID key; empty if there is no key., type: str}
@@ -49,10 +47,8 @@ status_text: {description: The unit's status line., type: str}
 has_firewall: {description: Whether replicad-firewall.service is installed., type: bool}
 has_log: {description: Whether the data directory contains a log., type: bool}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
-old_index: {description: A 0.5 search index's C(size_bytes) and its disk's C(free_bytes); else empty., type: dict}
 principals: {description: "The name of each installed token, by fingerprint.", type: dict}
 revoked: {description: The fingerprints of revoked tokens and CAs., type: list}
-has_history: {description: Whether the node keeps a credential history yet., type: bool}
 clients: {description: "Credential fingerprints for the gateway, archiver and journal uploader.", type: dict}
 client_addresses: {description: The node addresses that the gateway and the archiver use., type: dict}
 data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
@@ -60,8 +56,6 @@ archive_dir_problem: {description: Why the archiver cannot use O(archive_dir); r
 free: {description: The percentage of free space on the data disk; returned only if O(data_dir) exists., type: int}
 """
 OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
-# The DER object identifiers of rsaEncryption, P-256 and P-384, which replicad/security/certificates.py accepts.
-USABLE_KEY_OIDS = ("06092a864886f70d010101", "06082a8648ce3d030107", "06052b81040022")
 NO_UNIT = {"ActiveState": "inactive", "LoadState": "not-found", "StatusText": ""}
 
 
@@ -78,7 +72,6 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "architecture": architecture,
         "system_problem": system_problem(host, architecture),
         "has_pip_archiver": host.path("/opt/replicad-archive/pyvenv.cfg").exists(),
-        "has_unusable_tls_key": has_unusable_key(host.text("/etc/replicad/tls.crt")),
         "config": host.text(CONFIG),
         "ca": host.text(CA),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
@@ -89,10 +82,8 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "has_firewall": host.path("/etc/systemd/system/replicad-firewall.service").exists(),
         "has_log": (directory / "log.db").exists(),
         "log_id": log_id_of(configured_dir / "log.db") or log_id_of(directory / "log.db"),
-        "old_index": old_index_of(configured_dir),
         "principals": credentials.principals_of(host.text(TOKENS)),
         "revoked": sorted(credentials.revoked_credentials(host)),
-        "has_history": host.path(credentials.HISTORY).exists(),
         "clients": _clients(host),
         "client_addresses": _client_addresses(host),
         "data_dir_problem": data_dir_problem(host, data_dir),
@@ -104,15 +95,6 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         disk = shutil.disk_usage(directory)
         info["free"] = 100 * disk.free // (disk.used + disk.free)  # like df, excludes blocks reserved for root
     return info
-
-
-def has_unusable_key(pem: str) -> bool:
-    """Return whether the first certificate has an unsupported key type. The host may not have an X.509 parser."""
-    match = re.search("-----BEGIN CERTIFICATE-----([^-]+)", pem)
-    try:
-        return bool(match and not any(bytes.fromhex(oid) in base64.b64decode(match[1]) for oid in USABLE_KEY_OIDS))
-    except ValueError:  # a corrupt file, which deploy replaces
-        return False
 
 
 def _clients(host: Host) -> dict[str, str]:

@@ -6,9 +6,8 @@ from __future__ import annotations
 import re
 import subprocess
 import time
-from pathlib import PurePath
 
-from ..module_utils.host import BUNDLED_PYTHON, OLD_LIBRARY, RUNTIME, Host, ModuleError, run_module
+from ..module_utils.host import RUNTIME, Host, ModuleError, run_module
 from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
@@ -56,11 +55,6 @@ def packages(host: Host, *, names: list[str], state: str, downgrade: bool, remed
     if state == "present":
         installed = {name for name, (status, _) in host.packages(names).items() if status == "installed"}
         names = [name for name in names if name not in installed]
-    # dpkg continues after a failure, so with a full disk it would replace the programs of release 0.5 with links to a
-    # runtime that is not there. Pre-Depends would prevent that too, but would break `dpkg --install *.deb`.
-    runtime = [name for name in names if PurePath(name).name.startswith(RUNTIME)]
-    if runtime and host.packages([OLD_LIBRARY]) and not host.path(BUNDLED_PYTHON).exists():
-        _install(host, runtime, downgrade=downgrade, remedy=remedy)
     return {"changed": bool(names) and _install(host, names, downgrade=downgrade, remedy=remedy)}
 
 
@@ -90,7 +84,7 @@ def _remove(host: Host, names: list[str], *, purge: bool) -> bool:
     known = host.packages()
     unpacked = {name for name, (status, _) in known.items() if status != "config-files"}
     removed = set(names)
-    if unpacked <= {*names, RUNTIME, OLD_LIBRARY}:
+    if unpacked <= {*names, RUNTIME}:
         removed.add(RUNTIME)
     removed &= set(known) if purge else unpacked
     if removed and not host.check_mode:

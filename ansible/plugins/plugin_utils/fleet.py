@@ -47,7 +47,7 @@ def _read_record(path: Path, required: Iterable[str]) -> Json:
 
 
 def fleet_cluster(fleet_dir: str | Path) -> Json:
-    """Return the cluster record, or {} if the directory is new or from release 0.5. Raises ValueError."""
+    """Return the cluster record, or {} if the directory has none. Raises ValueError."""
     return _read_record(Path(fleet_dir) / CLUSTER_FILE, required=("cluster", "log_id", "addresses", "fingerprints"))
 
 

@@ -29,8 +29,8 @@ from .site import Site, is_generated
 
 Rule = Callable[[Site], Iterable[str]]
 
-_TOKENS = (rules.stale_tokens, rules.revoked_tokens, rules.old_token_groups, rules.old_group_vars)
-_FLEET = (rules.shared_fleet, rules.stale_ca, rules.stale_signing_keys, rules.stale_orders, rules.old_groups)
+_TOKENS = (rules.stale_tokens, rules.revoked_tokens)
+_FLEET = (rules.stale_ca, rules.stale_signing_keys, rules.stale_orders)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _NODES = (*_CLIENTS, rules.changed_id_key, rules.removed_nodes, rules.old_releases, rules.unusable_directories)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
@@ -41,7 +41,7 @@ class Policy:
     """How the check treats one playbook."""
 
     rejects: tuple[Rule, ...] = ()
-    warns: tuple[Rule, ...] = (rules.ignored_groups,)
+    warns: tuple[Rule, ...] = ()
     generates: tuple[
         str, ...
     ] = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
@@ -51,7 +51,7 @@ class Policy:
 POLICIES = {
     "deploy": Policy((*_ROLLING, rules.changed_nodes), generates=("operator", "archiver", "id_key")),
     "restore": Policy((*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver")),
-    "upgrade": Policy((*_ROLLING, rules.unusable_tls_keys, rules.no_room_for_index)),
+    "upgrade": Policy(_ROLLING),
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
@@ -60,11 +60,11 @@ POLICIES = {
     "tokens": Policy(_TOKENS, warns=_FLEET, generates=("operator",)),
     "erase": Policy((*_NODES, rules.unreachable_nodes, rules.wrong_log, rules.incomplete_erasure)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
-    "prometheus": Policy((*_FLEET, rules.revoked_tokens, rules.old_group_vars), updates_fleet=False),
+    "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
     "decommission": Policy(
         (
             rules.unreachable_nodes,
-            rules.old_groups,
+            rules.old_releases,
             rules.foreign_clients,
             rules.moved_clients,
             rules.partial_decommission,
@@ -118,8 +118,7 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     inherited = _inherited_secrets(site)
     changed = _generate_secrets(site, policy, generated, check_mode=check_mode)
     log_id = _log_id(site, may_change=site.settings.new_log and rules.wrong_log in policy.rejects)
-    # A 0.5 directory is adopted only after it has been compared with a node, and never while it is shared.
-    if site.members and not any(rules.shared_fleet(site)):
+    if site.members:
         changed |= _record(site, policy, log_id, inherited, check_mode=check_mode)
 
     wanted = site.wanted_principals()
@@ -176,20 +175,17 @@ def _log_id(site: Site, *, may_change: bool) -> str:
 
 
 def _inherited_secrets(site: Site) -> set[str]:
-    """Return the fingerprints of the nodes' secrets that a new or 0.5 directory takes over, and may then replace."""
-    tokens = {key for key, name in site.installed_principals.items() if is_generated(name)}
-    if site.settings.new_fleet:
-        return tokens | {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
-    if site.record or any(rules.stale_tokens(site)):
+    """Return the fingerprints of the nodes' secrets that a new directory takes over, and may then replace."""
+    if not site.settings.new_fleet:
         return set()
-    return tokens
+    tokens = {key for key, name in site.installed_principals.items() if is_generated(name)}
+    return tokens | {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
 
 
 def _record(site: Site, policy: Policy, log_id: str, inherited: set[str], *, check_mode: bool) -> bool:
     """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
     fingerprints = site.known_secrets() | inherited
     recovered = rules.newer_node_records(site) if site.settings.new_fleet else {}
-    clients = {group: sorted({*site.group(group), *rules.left_behind(site, group)}) for group in rules.CLIENT_GROUPS}
     addresses = {node["name"]: node["address"] for node in site.nodes.values()}
     if site.node_records and not site.settings.new_hosts:
         addresses = site.record.get("addresses", {}) | addresses
@@ -198,7 +194,6 @@ def _record(site: Site, policy: Policy, log_id: str, inherited: set[str], *, che
         "log_id": log_id,
         "addresses": addresses,
         "former_addresses": sorted(site.known_addresses() - set(addresses.values())),
-        "clients": clients,
         "fingerprints": sorted(fingerprints - {""}),
         "revoked": [key for key in _revoked(site, policy) if key.startswith("token-")],
     }

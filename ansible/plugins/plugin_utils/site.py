@@ -32,9 +32,7 @@ class Settings:
     new_id_key: bool = False
     cancel_erasures: bool = False
     roll_anyway: bool = False
-    ignore_index_space: bool = False
     reinstate: list[str] = field(default_factory=list)
-    unrelated_groups: list[str] = field(default_factory=list)
 
 
 class Site:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
-from ..filter.journals import journal_name
 from ..module_utils import erasures
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
 from ..module_utils.data_dir import UNKNOWN_LOG
@@ -17,10 +16,7 @@ from ..module_utils.shapes import Json
 from . import fleet
 from .site import Site, is_generated
 
-CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
 GUIDE = "docs/operate/fleet.md"
-INDEX_GROWTH = 4  # the index size relative to release 0.5; the benchmark measures 3.1
-INDEX_HEADROOM_BYTES = 512 << 20  # with the default limits.disk_reserve, indexing pauses below this much free space
 SEPARATE = (
     "Each cluster needs its own fleet directory, not a copy: set replicad_fleet_dir to this cluster's directory or to"
     " a new one"
@@ -40,7 +36,13 @@ def wrong_cluster(site: Site) -> Iterator[str]:
             " Correct replicad_fleet_dir, replicad_cluster or the addresses, or exclude these hosts with --limit. To"
             " reuse a host, first decommission and purge it with its own inventory"
         )
-    elif site.node_records and not site.settings.new_hosts:
+    elif site.node_records and not site.record and not site.settings.new_fleet:
+        yield (
+            f"{site.directory / fleet.CLUSTER_FILE} is missing. Restore it. If the directory was last used with release"
+            " 0.5, run deploy with the 0.6 collection first. To rebuild the file from the nodes, add"
+            " -e replicad_new_fleet=true"
+        )
+    elif site.record and site.node_records and not site.settings.new_hosts:
         yield from _other_hosts(site)
     elif site.configured and not site.node_records and not site.settings.new_fleet:
         yield (
@@ -52,26 +54,16 @@ def wrong_cluster(site: Site) -> Iterator[str]:
 
 def _other_hosts(site: Site) -> Iterator[str]:
     """Empty hosts have no keys to compare, and cloned ones have the same keys, so the addresses must match too."""
-    override = "add -e replicad_new_hosts=true"
-    if site.record:
-        known = {
-            address
-            for name, address in site.record["addresses"].items()
-            if site.node_records.get(name, {}).get("stage") != "left"
-        }
-        if not any(node["address"] in known for node in site.nodes.values()):
-            yield (
-                f"The fleet directory {site.directory} belongs to the cluster on {listed(known)}. {SEPARATE}. If that"
-                f" same cluster has moved to this inventory's addresses, {override}"
-            )
-    else:
-        # Release 0.5 recorded only the nodes' source addresses.
-        matches = any(node["address"].rpartition(":")[0] in node["source_addresses"] for node in site.nodes.values())
-        if not site.configured and not matches:
-            yield (
-                f"The fleet directory {site.directory} belongs to an existing cluster, but no reachable host is one of"
-                f" its nodes. {SEPARATE}. If you are rebuilding that same cluster, {override}"
-            )
+    known = {
+        address
+        for name, address in site.record["addresses"].items()
+        if site.node_records.get(name, {}).get("stage") != "left"
+    }
+    if not any(node["address"] in known for node in site.nodes.values()):
+        yield (
+            f"The fleet directory {site.directory} belongs to the cluster on {listed(known)}. {SEPARATE}. If that"
+            " same cluster has moved to this inventory's addresses, add -e replicad_new_hosts=true"
+        )
 
 
 def mixed_fleet_directories(site: Site) -> Iterator[str]:
@@ -84,22 +76,6 @@ def mixed_fleet_directories(site: Site) -> Iterator[str]:
     if len(directories) > 1:
         uses = listed(f"{host} uses {directory}" for directory, host in directories.items())
         yield f"The hosts use different fleet directories: {uses}. Set replicad_fleet_dir in the vars of the all group"
-
-
-def shared_fleet(site: Site) -> Iterator[str]:
-    """Release 0.5 let two clusters share a fleet directory, and therefore their secrets."""
-    if site.record or not site.node_records:
-        return
-    names = {node["name"] for node in site.nodes.values()}
-    for host in site.configured:
-        names.update(fleet.records_of(site.configs[host]))
-    others = [name for name, record in site.node_records.items() if name not in names and not record.get("stage")]
-    if others:
-        yield (
-            f"{site.directory} is shared with another cluster ({listed(others)}), whose operator token also works on"
-            f' this one. Follow "Split a shared directory" in {GUIDE}. If those nodes no longer exist, move their files'
-            f" out of {site.directory}/nodes"
-        )
 
 
 def _stale(site: Site, what: str) -> str:
@@ -116,9 +92,6 @@ def stale_tokens(site: Site) -> Iterator[str]:
     # A token that another node has revoked only shows that a node missed the rotation.
     known = site.known_secrets() | site.revoked
     names = {name for key, name in site.installed_principals.items() if is_generated(name) and key not in known}
-    if not site.record and not any(survey["has_history"] for survey in site.configured.values()):
-        # A 0.5 directory has no fingerprints, so a deleted file has to be taken as a deliberate revocation.
-        names &= set(site.wanted_principals().values())
     if names:
         yield _stale(site, f"the current token of {listed(names)}")
 
@@ -214,7 +187,7 @@ def incomplete_erasure(site: Site) -> Iterator[str]:
         yield f"An erasure needs all nodes and archivers, but this run cannot reach {listed(missing)}"
     for host in site.group("archivers"):
         if host in site.reached and "replicad-archive" not in site.reached[host]["versions"]:
-            yield f"{host} has no archiver of release 0.6 or later. Run replicad.cluster.upgrade or deploy first"
+            yield f"{host} has no archiver. Run replicad.cluster.deploy first"
 
 
 def changed_id_key(site: Site) -> Iterator[str]:
@@ -335,59 +308,6 @@ def partial_decommission(site: Site) -> Iterator[str]:
         )
 
 
-def left_behind(site: Site, group: str) -> set[str]:
-    """Return the hosts that belong to the cluster, or might, but are only in the group with the 0.5 name."""
-    if group in site.settings.unrelated_groups:
-        return set()
-    hosts = set(site.groups.get(group, [])) - set(site.group(group))
-    if site.record or site.is_new:
-        return hosts & set(site.record.get("clients", {}).get(group, []))
-    return hosts  # release 0.5 deployed to all of them
-
-
-def _rename(group: str, hosts: Iterable[str]) -> str:
-    return (
-        f"The {group} group ({listed(hosts)}) is ignored since release 0.6. Rename it to replicad_{group}, along with"
-        f" its group_vars. If it has nothing to do with replicad, add {group} to replicad_unrelated_groups"
-    )
-
-
-def old_token_groups(site: Site) -> Iterator[str]:
-    """A half-renamed inventory must not revoke the tokens of the hosts that it leaves behind."""
-    in_use = set(site.installed_principals.values())
-    if hosts := {host for host in left_behind(site, "journals") if journal_name(host) in in_use}:
-        yield _rename("journals", hosts)
-    if "archiver" in in_use and not site.group("archivers") and (hosts := left_behind(site, "archivers")):
-        yield _rename("archivers", hosts)
-
-
-def old_groups(site: Site) -> Iterator[str]:
-    """A half-renamed inventory must not leave hosts without upgrades and certificate renewals."""
-    for group in CLIENT_GROUPS:
-        if hosts := left_behind(site, group):
-            yield _rename(group, hosts)
-
-
-def ignored_groups(site: Site) -> Iterator[str]:
-    """An inventory for a new cluster may have been written from the 0.5 documentation."""
-    for group in CLIENT_GROUPS:
-        if site.groups.get(group) and not site.group(group) and group not in site.settings.unrelated_groups:
-            yield _rename(group, site.groups[group])
-
-
-def old_group_vars(site: Site) -> Iterator[str]:
-    """Ansible ignores the variables of a group that no longer exists, such as a token's stream limit."""
-    inventory_dir = site.hostvars[next(iter(site.nodes))].get("inventory_dir")
-    files = {path.stem: path for path in Path(f"{inventory_dir}/group_vars").glob("*")}
-    for group in ("master", "workers", *CLIENT_GROUPS):
-        is_renamed = site.group(group) and not site.groups.get(group) and group not in site.settings.unrelated_groups
-        if is_renamed and group in files and f"replicad_{group}" not in files:
-            yield (
-                f"{files[group]} no longer applies to any host. Rename it to replicad_{files[group].name}, or add"
-                f" {group} to replicad_unrelated_groups"
-            )
-
-
 def unreachable_nodes(site: Site) -> Iterator[str]:
     """A node that could not be inspected must not be changed."""
     for host in site.in_run:
@@ -400,36 +320,11 @@ def old_releases(site: Site) -> Iterator[str]:
     """An upgrade cannot skip a release."""
     for host, survey in site.reached.items():
         is_managed = host in site.members or host in site.group("gateways") or host in site.group("archivers")
-        if is_managed and (old := {version for version in survey["versions"].values() if not is_supported(version)}):
+        old = {version for version in survey["versions"].values() if not is_supported(version)}
+        if survey["has_pip_archiver"]:  # its units in /etc would silently override the packaged ones
+            old.add("0.5")
+        if is_managed and old:
             yield f"{host} runs replicad {listed(old)}. Upgrade to {OLDEST_RELEASE} first, using its collection"
-
-
-def unusable_tls_keys(site: Site) -> Iterator[str]:
-    """The packages of release 0.5 used Debian's gRPC, which supports more key types than the bundled one."""
-    if hosts := [host for host, survey in site.members.items() if survey["has_unusable_tls_key"]]:
-        yield (
-            f"This release cannot use the TLS key type of {listed(hosts)}. Set replicad_tls_certificate and"
-            " replicad_tls_key to an RSA, ECDSA P-256 or ECDSA P-384 pair, and run replicad.cluster.deploy first"
-        )
-
-
-def no_room_for_index(site: Site) -> Iterator[str]:
-    """An upgraded node deletes its 0.5 search index and builds a larger one."""
-    if site.settings.ignore_index_space:
-        return
-    for host, survey in site.members.items():
-        index = survey["old_index"]
-        if not index or host not in site.in_run:
-            continue
-        needed_bytes = (INDEX_GROWTH - 1) * index["size_bytes"] + INDEX_HEADROOM_BYTES
-        if index["free_bytes"] < needed_bytes:
-            yield (
-                f"{host} has {index['free_bytes'] >> 20} MiB free on its data disk but needs {needed_bytes >> 20} MiB,"
-                f" because its search index ({index['size_bytes'] >> 20} MiB) may become {INDEX_GROWTH} times"
-                " larger. Grow the disk, or index less data with replicad_search; see docs/operate/upgrade.md. To"
-                " upgrade anyway, add -e replicad_ignore_index_space=true. The node then indexes only what fits, so"
-                " searches are slower but still complete"
-            )
 
 
 def unusable_directories(site: Site) -> Iterator[str]:

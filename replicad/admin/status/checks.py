@@ -15,6 +15,7 @@ A worker's health is DEGRADED if it responds to the master but is too slow to st
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 
 from replicad.admin.status import retention
@@ -340,6 +341,9 @@ def _no_failover(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
     versions = sorted({status.version for status in statuses_of(rows)})
+    if old := [version for version in versions if re.match(r"0\.[0-5]\.", version)]:
+        summary = f"Release {', '.join(old)} is no longer supported, so this status may be incomplete"
+        return Verdict(Condition.WARNING, "unsupported_version", summary, "upgrade the older nodes to 0.6 first")
     if len(versions) == 1:
         return None
     summary = f"The nodes run different versions ({', '.join(versions)}): {_STILL_ACCEPTS}"

@@ -41,7 +41,7 @@ from replicad.client.types import OnProgress
 from replicad.errors import BadRequest, OffsetExpired, PeerError
 from replicad.log.limits import MAX_UINT32
 from replicad.text.json_text import time_text
-from replicad.text.periods import WEEK_MS, YEAR_MS, Periods, period_start_ms
+from replicad.text.periods import WEEK_MS, YEAR_MS
 from replicad.text.units import parse_period
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -239,10 +239,6 @@ async def _count_once(
     request: pb.CountRequest, call: _CountCall, kept: slice, on_progress: OnProgress, max_value_chars: int
 ) -> Counts:
     sums = _Sums(request, max_value_chars)
-    every_ms = request.every_ms
-    if every_ms:
-        request = copy(request)
-        request.every_ms = Periods(every_ms).bucket_ms
     first = await call(request)
     offsets = _offsets_of(request, first)
     explanation = with_stale_hint(explanation_of(first.explanation), first)
@@ -264,7 +260,9 @@ async def _count_once(
     await asyncio.sleep(0)  # yield to other tasks, because both steps are slow with many rows
     rows = sums.rows(ranking[kept])
     by = tuple(request.by)
-    return Counts(sums.total, rows, len(ranking), by, every_ms, offsets, first.stale, explanation, sums.missing())
+    return Counts(
+        sums.total, rows, len(ranking), by, request.every_ms, offsets, first.stale, explanation, sums.missing()
+    )
 
 
 def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) -> range:
@@ -319,7 +317,7 @@ class _Sums:
         for row in response.rows:
             value = row.value if row.HasField("value") else None
             second_value = row.second_value if row.HasField("second_value") else None
-            key = (period_start_ms(row.time_ms, every_ms=self._request.every_ms), (value, second_value)[:field_count])
+            key = (row.time_ms, (value, second_value)[:field_count])
             if key not in self._counts:
                 self._value_chars += len(value or "") + len(second_value or "")
             self._counts[key] += row.count

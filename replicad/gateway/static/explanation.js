@@ -52,9 +52,7 @@ export function showScope(streams) {
 /** Merge the hints of two pages. A tentative hint is kept only if both pages report it. */
 export function mergeHints(earlier, later) {
   const subjects = new Set(later.map(subjectOf));
-  const hasUncoded = later.some(({ code }) => !code); // a 0.5 node sends wrong_type without its code
-  const mayBeRepeated = (hint) => subjects.has(subjectOf(hint)) || (hasUncoded && hint.code === "wrong_type");
-  const kept = earlier.filter((hint) => !isTentative(hint) || mayBeRepeated(hint));
+  const kept = earlier.filter((hint) => !isTentative(hint) || subjects.has(subjectOf(hint)));
   return distinct([...kept, ...later.filter((hint) => !isTentative(hint))]);
 }
 

@@ -110,7 +110,7 @@ class ErasureService(Service):
         elif eraser.finished < len(config.orders):
             text = f"{eraser.finished} of {len(config.orders)} erasures are finished"
             details = [eraser.progress, "reads are rejected" if eraser.blocks_reads else ""]
-            remedy = "ensure that all nodes are running release 0.6 or later and have reloaded the same erasures_file"
+            remedy = "ensure that all nodes are running and have reloaded the same erasures_file"
             problem = Problem(Reason.ERASURE_PENDING.value, "; ".join(filter(None, [text, *details])), remedy)
             yield problem.with_values(reads="rejected") if eraser.blocks_reads else problem
         if self._copies:

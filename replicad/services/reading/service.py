@@ -158,7 +158,7 @@ class ReadingService(Service):
 def _reject_old_client(request: pb.ListRequest | pb.TailRequest) -> None:
     """Raise BadRequest if the client is too old to decode blocks. Such a client would otherwise see an empty log."""
     if not request.blocks:
-        raise BadRequest("clients older than replicad 0.5 are no longer supported; upgrade the client")
+        raise BadRequest("clients older than replicad 0.6 are no longer supported; upgrade the client")
 
 
 def _has_only_system_records(batches: Sequence[Batch]) -> bool:

@@ -46,7 +46,6 @@ from replicad.services.search.caveat_search import CaveatSearch
 from replicad.services.search.collectors import FieldSummary, FirstMatch, Grouping, PageFiller, Tally
 from replicad.services.search.execution import CollectorT, SearchLimits
 from replicad.services.search.index import SearchIndex
-from replicad.services.search.legacy_notes import legacy_note
 from replicad.services.search.process import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.services.search.recent_fields import RecentFields, Unmet
 from replicad.services.search.searching import Searching
@@ -188,7 +187,7 @@ def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, 
     # If no value of a field is readable, the wrong_type hint says so, with the same values as unreadable_values.
     hints = [hint for hint in question.hints if all(hint.values != other.values for other in type_hints)]
     hints += list(dict.fromkeys(type_hints))[:MAX_HINTS]
-    explanation.notes[:] = map(legacy_note, hints)
+    explanation.notes[:] = [hint.text for hint in hints]
     del explanation.hints[:]
     for hint in hints:
         explanation.hints.add(code=hint.code, text=hint.text, values=hint.values)

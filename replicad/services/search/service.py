@@ -29,7 +29,6 @@ from replicad.services.service import Service, run_together
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public, rpcs
-from replicad.wire.filters import depends_on_query_version
 from replicad.wire.pages import Page
 from replicad.wire.v1.log_pb2 import StatusResponse
 
@@ -174,7 +173,7 @@ class SearchService(Service):
             searched = range(start, response.next_offset)
         response.has_more = bool(unsearched)
         if not request.filter.checks_query_version and _is_part_of_result(request, response):
-            self._check_same_query_version(response)
+            self._check_same_query_version()
         response.stale = self._reader.is_stale(request.level)
         if isinstance(response, pb.ListResponse):
             _trace_page(call, response)
@@ -182,13 +181,13 @@ class SearchService(Service):
             call.trace.returned(response.total, [searched], only_system=False)
         return response.SerializeToString()
 
-    def _check_same_query_version(self, response: _Response) -> None:
-        """Raise Unavailable if the client could combine this response with a differing one from a 0.5 node."""
-        old_nodes = self._runtime.monitor.nodes_without(QUERY_VERSION_GROUP)
-        if old_nodes and depends_on_query_version(response.explanation):
+    def _check_same_query_version(self) -> None:
+        """Raise Unavailable if the client could combine this response with one that follows other matching rules."""
+        monitor = self._runtime.monitor
+        if others := [*monitor.nodes_without(QUERY_VERSION_GROUP), *monitor.nodes_that_differ(QUERY_VERSION_GROUP)]:
             raise Unavailable(
-                f"release 0.5 on {', '.join(old_nodes)} matches fields differently, and this client could mix the"
-                " results; query a 0.5 node, upgrade the client, or retry once all nodes are upgraded",
+                f"the release on {', '.join(others)} matches fields differently, and this client could mix the"
+                " results; retry once all nodes are upgraded",
                 variant=ErrorVariant.OLD_RELEASE,
             )
 

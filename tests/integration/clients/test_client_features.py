@@ -208,8 +208,7 @@ async def test_cli_explains_its_results(cluster: DevCluster, client: AsyncClient
     start = ("--from", str((await client.post(event)).offset))
     cli = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=cluster.master.address)
     table = cli.run("list", "-verb:get", "AND", "mira", "--fields", "user.name,@event_time", *start)
-    is_previous = (await client.status()).version != __version__
-    assert "runs release 0.5" in table.err if is_previous else table.err == ""
+    assert table.err == ""
     assert table.out == "mira\t2023-07-10T12:05:00.000Z\n"
     assert "user.name\t1\tmira\n" in cli.run("fields", "verb:delete").out
 

@@ -267,4 +267,4 @@ async def test_a_node_sends_coded_hints_alongside_notes(log: PublicLog) -> None:
     page = await log.call("List", filter={"streams": ["typo"]})
     [hint] = page.explanation.hints
     assert (hint.code, dict(hint.values)) == ("empty_stream", {"stream": "typo"})
-    assert page.explanation.notes == ["the log has no committed record in the stream typo; check its name"]
+    assert page.explanation.notes == ["stream typo contains no committed records; check the stream name"]

@@ -6,11 +6,13 @@ import shutil
 import sys
 from pathlib import Path
 
+import grpc
 import pytest
 
 from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.dev.status import status_of
+from replicad.wire import rpcs
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
@@ -71,7 +73,7 @@ def test_large_erasure_survives_master_crash_backup_rebuild_and_catch_up(tmp_pat
 
 
 @pytest.mark.slow
-def test_order_waits_for_previous_release_whose_clients_are_then_refused(tmp_path: Path) -> None:
+def test_erasure_spans_both_releases(tmp_path: Path) -> None:
     previous = tmp_path / "previous"
     if why := previous_release(previous):
         pytest.skip(why)
@@ -88,22 +90,18 @@ def test_order_waits_for_previous_release_whose_clients_are_then_refused(tmp_pat
         distribute(cluster, order, [new])
         eventually_true(
             lambda: "has not been confirmed by node-1" in repr(status_of(cluster.layout, new).problems),
-            what="the order waits for the old node",
+            what="the order waits for the old node's file",
         )
         assert all(b"canary" in stored_bytes(node.data_dir) for node in cluster.nodes)
-        (tmp_path / "policy").write_text(old_cli.run("policy").out)
-        audit = ("checkpoint", "--policy", str(tmp_path / "policy"), "--state", str(tmp_path / "state"))
-        assert old_cli.run(*audit).code == 0
 
-        cluster.stop(old.name)
         distribute(cluster, order, [old])
-        cluster.start(old.name, timeout_s=PATIENCE_S)
         wait_finished(cluster)
         assert not any(b"canary" in stored_bytes(node.data_dir) for node in cluster.nodes)
-        for command in (("status",), audit):
-            refused = old_cli.run(*command)
-            assert refused.code != 0, command
-            assert "upgrade the client" in refused.out + refused.err
+        assert [row["erasures"] for row in old_cli.objects("status")] == [1, 1]
+
+        # A client that does not know about erasure would overlook or undo it.
+        with grpc.insecure_channel(new.address) as channel, pytest.raises(grpc.RpcError, match="upgrade the client"):
+            channel.unary_unary(rpcs.FULL_STATUS.path)(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
 
 
 @pytest.mark.slow

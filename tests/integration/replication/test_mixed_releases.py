@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from functools import partial
 from pathlib import Path
 
@@ -10,33 +11,43 @@ import grpc
 import pytest
 
 from replicad import __version__
-from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
 from tests.support.nodes import PATIENT, TOKEN, edit_config, reload, running_cluster, verify_node
-from tests.support.waiting import PATIENCE_S
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+WITH_OTHER_RULES = """\
+from replicad.__main__ import main
+from replicad.config import digests
+digests.QUERY_VERSION += 1
+raise SystemExit(main())
+"""
 
 
-def check_mixed_queries(cluster: DevCluster) -> None:
-    """Check that no client combines the field matching of the old node-1 with that of the new node-2."""
-    addresses = [node.address for node in cluster.nodes]
-    with Client(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        counts = client.count("user:anna", level="linearizable")
-        assert (counts.total, counts.explanation.query_version) == (1, 1)
-    with Client(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        assert [record.extracted for record in client.list(text="anna", extract="=(?P<a>.*)")] == [{"a": "Anna"}]
-
-    with grpc.insecure_channel(addresses[1]) as channel:
+def count_in_parts(address: str, match: pb.Filter) -> int:
+    """Count like a stock gRPC client that continues a result, and return the total after the first record."""
+    with grpc.insecure_channel(address) as channel:
         method = channel.unary_unary(rpcs.COUNT.path, pb.CountRequest.SerializeToString, pb.CountResponse.FromString)
         count = partial(method, metadata=(("authorization", f"Bearer {TOKEN}"),), timeout=PATIENCE_S)
-        match = pb.Filter(query="user:anna")
-        whole = count(pb.CountRequest(filter=match))
-        assert whole.total == 1
-        with pytest.raises(grpc.RpcError, match="could mix the results"):
-            count(pb.CountRequest(filter=match, from_offset=1, before_offset=whole.size, min_offset=whole.size - 1))
+        size = count(pb.CountRequest(filter=match, level=pb.LEVEL_LINEARIZABLE)).size
+        return int(count(pb.CountRequest(filter=match, from_offset=1, before_offset=size, min_offset=size - 1)).total)
+
+
+def check_mixed_queries(cluster: DevCluster, *clis: CommandLine) -> None:
+    """Check that the nodes of both releases give the same results to the clients of both, and to stock gRPC clients."""
+    for node in cluster.nodes:
+        for cli in clis:
+            options = ("--address", node.address, "--level", "linearizable")
+            [record] = cli.objects("list", "user:anna", "--extract", "=(?P<a>.*)", *options)
+            assert record["extracted"] == {"a": "Anna"}
+            [counts] = cli.objects("count", "user:anna", "--every", "1y", *options)
+            assert [(row["time"][4:10], row["count"]) for row in counts["rows"]] == [("-01-01", 1)]
+            assert "stream typo contains no" in cli.run("count", "--stream", "typo", *options).err
+
+        assert count_in_parts(node.address, pb.Filter(query="user:anna")) == 1
 
 
 def test_rolling_upgrade(tmp_path: Path) -> None:
@@ -57,9 +68,8 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             assert [record["id"] for record in records] == ["old-master", "new-master"]
 
         new_cli.succeeds("post", "-w", "all", "user=Anna")
-        check_mixed_queries(cluster)
+        check_mixed_queries(cluster, new_cli, old_cli)
 
-        # The releases report this problem in different fields of the status.
         for member in cluster.nodes:
             edit_config(member, limits={"payload": "2MiB"})
         asyncio.run(reload(cluster, "node-1", "node-2"))
@@ -73,3 +83,20 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
         new_cli.succeeds("post", "-w", "all", "upgraded")
         assert len(old_cli.objects("list", "user:anna", "--last", "1")) == 1
     assert verify_node(cluster, cluster.node("node-1")).ok
+
+
+def test_client_that_could_mix_matching_rules_is_rejected(tmp_path: Path) -> None:
+    def is_rejected() -> bool:
+        try:
+            count_in_parts(cluster.master.address, pb.Filter())
+        except grpc.RpcError as error:
+            return "could mix the results" in str(error)
+        return False
+
+    with running_cluster(tmp_path, nodes=2, settings=PATIENT, start=["node-1"]) as cluster:
+        DevCluster(cluster.layout, command=[sys.executable, "-c", WITH_OTHER_RULES]).start(
+            "node-2", timeout_s=PATIENCE_S
+        )
+        CommandLine.of(cluster).succeeds("post", "-w", "all", "x")
+        eventually_true(is_rejected, what="node-1 has learned of the difference")
+        assert count_in_parts(cluster.master.address, pb.Filter(checks_query_version=True)) == 1

@@ -13,7 +13,7 @@ import pytest
 
 from replicad.client.hints import explanation_of
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import Hint, HintCode, hint_json
+from replicad.wire.hints import HintCode, hint_json
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 
@@ -241,10 +241,9 @@ def test_field_hint_is_shown_once_and_cleared_by_page_without_it(page: Browser, 
 
     script = """return import(new URL("explanation.js", document.querySelector("script[type=module]").src))
         .then(({ mergeHints }) => mergeHints(...arguments))"""
-    uncoded = hint_json(Hint("", "from a 0.5 node"))
     wrong_type = hint_json(HintCode.WRONG_TYPE.hint("no number", field="n", type="number"))
-    merged = page.driver.execute_script(script, [*hints(5, "a", "b"), wrong_type], [*hints(9, "a", "c"), uncoded])
-    assert merged == [*hints(5, "a"), wrong_type, uncoded]
+    merged = page.driver.execute_script(script, [*hints(5, "a", "b"), wrong_type], [*hints(9, "a", "c"), wrong_type])
+    assert merged == [*hints(5, "a"), wrong_type]
     assert page.driver.execute_script(script, [wrong_type], []) == []
 
 

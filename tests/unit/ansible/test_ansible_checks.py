@@ -60,7 +60,7 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({"replicad_workers": NAMES}, {}, "n1 is in both replicad_master and replicad_workers"),
         ({"replicad": [*NAMES, "n9"]}, {}, "n9 is in the replicad group but not"),
         ({"replicad_workers": ["n2", "n3", "n4"]}, {}, "needs a replicad group whose children"),
-        ({"replicad_workers": [], "workers": ["n2", "n3"]}, {}, "the group names of release 0.5"),
+        ({"replicad_workers": [], "workers": ["n2", "n3"]}, {}, "n2, n3 is in the replicad group but not"),
         ({}, {"fleet_dir": "fleet"}, "Set an absolute path"),
         ({}, {"sources": ["/srv"]}, "would read /srv/fleet as an inventory"),
         ({}, {"sources": ["/srv"], "ignored": ["^fleet$"]}, ""),

@@ -10,7 +10,6 @@ import pytest
 from tests.unit.ansible.collection import plugin
 
 NODE = dict.fromkeys(("replicad-runtime", "replicad", "replicad-cli"), "0.6.0-1")
-OLD_NODE = dict.fromkeys(("python3-replicad", "replicad", "replicad-cli"), "0.5.0")
 DEB = b"!<arch>\n" + b"%-48s%-10d`\nodd\n" % (b"member", 3) * 3
 WITH_ARCHIVER = ["replicad", "replicad_archivers"]
 
@@ -34,7 +33,6 @@ def plan(deb_dir: Path | str, versions: dict[str, str], **changes: Any) -> dict[
         "held": [],
         "architecture": "amd64",
         "system_problem": "",
-        "has_pip_archiver": False,
     }
     return dict(plugin("filter.packages").package_plan(host | changes, deb_dir=str(deb_dir), **arguments))
 
@@ -69,10 +67,9 @@ def test_mixed_versions_in_the_directory_are_rejected(debs: Path) -> None:
     assert "contains versions 0.5.0, 0.6.0-2" in plan(debs, {})["problem"]
 
 
-@pytest.mark.parametrize("versions", [NODE, OLD_NODE])
-def test_deploy_never_upgrades_a_node(debs: Path, versions: dict[str, str]) -> None:
-    assert copied(plan(debs, versions)) == set()
-    assert "Run replicad.cluster.upgrade" in plan(debs, versions, groups=WITH_ARCHIVER)["problem"]
+def test_deploy_never_upgrades_a_node(debs: Path) -> None:
+    assert copied(plan(debs, NODE)) == set()
+    assert "Run replicad.cluster.upgrade" in plan(debs, NODE, groups=WITH_ARCHIVER)["problem"]
 
 
 def test_an_added_package_gets_the_installed_version(debs: Path) -> None:
@@ -83,12 +80,6 @@ def test_an_added_package_gets_the_installed_version(debs: Path) -> None:
 def test_upgrade_includes_packages_that_were_installed_by_hand(debs: Path) -> None:
     versions = NODE | {"replicad-gateway": "0.6.0-1"}
     assert copied(plan(debs, versions, state="latest")) == set(versions)
-
-
-def test_only_an_upgrade_replaces_the_old_archiver(debs: Path) -> None:
-    archiver = {"groups": WITH_ARCHIVER, "has_pip_archiver": True}
-    assert copied(plan(debs, OLD_NODE, **archiver)) == set()
-    assert copied(plan(debs, OLD_NODE, state="latest", **archiver)) == {*NODE, "replicad-archive"}
 
 
 @pytest.mark.parametrize(("version", "problem"), [("0.5.0", "only 0.6 or later"), ("0.6.0", "as in 0.6.0-1")])

@@ -127,12 +127,6 @@ class Cluster:
     def copy_fleet(self) -> Path:
         return Path(shutil.copytree(self.fleet, self.root / "copy"))
 
-    def forget_history(self) -> None:
-        """Leave only the files that release 0.5 writes."""
-        (self.fleet / "cluster.yml").unlink(missing_ok=True)
-        for host in self.hosts.values():
-            host.path(credentials.HISTORY).unlink()
-
 
 def files_in(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
@@ -186,10 +180,7 @@ def test_gateway_cannot_use_another_fleet_or_serve_two_clusters(cluster: Cluster
     cluster.rejects("deploy", "web uses /staging")
 
 
-@pytest.mark.parametrize("is_from_0_5", [False, True])
-def test_missing_log_blocks_changes_but_not_revocation_or_restore(cluster: Cluster, is_from_0_5: bool) -> None:
-    if is_from_0_5:
-        cluster.forget_history()
+def test_missing_log_blocks_changes_but_not_revocation_or_restore(cluster: Cluster) -> None:
     cluster.lose_log()
     for playbook in ("tokens", "restore", "decommission", "status"):
         assert not cluster.check(playbook).new_log
@@ -367,59 +358,14 @@ def test_id_key_changes_only_on_request(cluster: Cluster) -> None:
     cluster.check("tokens")
 
 
-def test_0_5_fleet_is_adopted_only_if_it_matches_the_nodes(cluster: Cluster) -> None:
+def test_missing_cluster_record_is_rebuilt_only_on_request(cluster: Cluster, tmp_path: Path) -> None:
     expected = fleet.fleet_cluster(cluster.fleet)
-    cluster.forget_history()
-    stale = cluster.copy_fleet()
-    assert cluster.check("upgrade").changed
+    (cluster.fleet / "cluster.yml").unlink()
+    for playbook in preflight.POLICIES:
+        cluster.rejects(playbook, "cluster.yml is missing")
+    Cluster(tmp_path / "empty", cluster.fleet).rejects("deploy", "cluster.yml is missing", new_log=True)
+    assert cluster.check("deploy", new_fleet=True).changed
     assert fleet.fleet_cluster(cluster.fleet) == expected
-    (stale / "operator.token").write_text("an-older-operator-token")
-    cluster.fleet = stale
-    cluster.rejects("tokens", "out of date")
-    (stale / "operator.token").unlink()
-    cluster.check("tokens")
-    cluster.check("tokens")  # as after an interruption
-
-
-def test_0_5_fleet_is_not_adopted_by_empty_hosts_with_the_same_names(cluster: Cluster, tmp_path: Path) -> None:
-    cluster.forget_history()
-    staging = Cluster(tmp_path / "staging", cluster.fleet)
-    staging.rejects("deploy", "belongs to an existing cluster", cluster="staging", new_log=True)
-    staging.check("restore", new_hosts=True)
-
-
-def test_shared_0_5_fleet_allows_revocations_but_is_not_adopted(cluster: Cluster) -> None:
-    cluster.forget_history()
-    fleet.record_event(cluster.fleet, "staging-1", "key", "other")
-    assert "shared with another cluster" in cluster.install_tokens().warnings[0]
-    cluster.rejects("deploy", r"shared with another cluster \(staging-1\)")
-
-
-@pytest.mark.parametrize("is_from_0_5", [False, True])
-@pytest.mark.parametrize("group", ["gateways", "archivers", "journals", "scrapers"])
-def test_half_renamed_inventory_drops_no_host(cluster: Cluster, group: str, is_from_0_5: bool) -> None:
-    cluster.groups[f"replicad_{group}"] = ["web"]
-    cluster.install_tokens("journals" if group == "journals" else "deploy")
-    if is_from_0_5:
-        cluster.forget_history()
-    cluster.groups[group] = cluster.groups.pop(f"replicad_{group}")
-    if group in ("archivers", "journals"):
-        cluster.rejects("tokens", f"Rename it to replicad_{group}")
-    else:
-        cluster.check("tokens")
-    cluster.rejects("deploy", f"Rename it to replicad_{group}")
-    cluster.check("deploy", unrelated_groups=[group])
-
-
-def test_unrelated_group_only_causes_a_warning(cluster: Cluster) -> None:
-    cluster.groups["gateways"] = ["web"]
-    assert "is ignored" in cluster.check("deploy").warnings[0]
-
-
-def test_group_vars_must_be_renamed_with_their_group(cluster: Cluster) -> None:
-    cluster.groups["replicad_journals"] = ["web"]
-    (cluster.root / "group_vars/journals").mkdir(parents=True)
-    cluster.rejects("journals", "group_vars/journals no longer applies")
 
 
 def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
@@ -435,37 +381,20 @@ def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
     cluster.rejects("deploy", "The cluster has the nodes n1, n2, but the inventory has n1")
 
 
-def test_unusable_tls_key_blocks_only_the_upgrade(cluster: Cluster) -> None:
-    site = cluster.site()
-    site.reached["n2"]["has_unusable_tls_key"] = True
-    preflight.preflight(site, "deploy")
-    with pytest.raises(ValueError, match="TLS key type of n2"):
-        preflight.preflight(site, "upgrade")
-
-
-@pytest.mark.parametrize("name", ["0000000001-abc.db", "0000000002.open"])
-def test_upgrade_requires_room_for_the_larger_index(cluster: Cluster, name: str) -> None:
-    index = cluster.hosts["n1"].path("/srv/log/search")
-    (index / "draft").mkdir(parents=True)
-    (index / name).write_bytes(b"small")
-    cluster.check("upgrade")
-
-    os.truncate(index / name, shutil.disk_usage(index).free)  # a sparse file
-    cluster.rejects("upgrade", r"^n1 has \d+ MiB free .* -e replicad_ignore_index_space=true")
-    cluster.check("upgrade", ignore_index_space=True)
-    cluster.check("upgrade", limit=["n2"])
-    cluster.check("deploy")
-
-    (index / name).rename(index / "draft/segment.idx")  # an index in the new format does not grow
-    cluster.check("upgrade")
-
-
 def test_upgrade_cannot_skip_a_release(cluster: Cluster) -> None:
     site = cluster.site(limit=["n1"])
-    site.reached["n1"]["versions"] = {"replicad": "0.5.0", "replicad-cli": "0.10.0"}
-    site.reached["n2"]["versions"] = {"replicad": "0.4.9"}
-    with pytest.raises(ValueError, match=r"^n2 runs replicad 0\.4\.9\. Upgrade to 0\.5 first"):
+    site.reached["n1"]["versions"] = {"replicad": "0.6.0-1", "replicad-cli": "0.10.0"}
+    site.reached["n2"]["versions"] = {"replicad": "0.5.9"}
+    with pytest.raises(ValueError, match=r"^n2 runs replicad 0\.5\.9\. Upgrade to 0\.6 first"):
         preflight.preflight(site, "upgrade")
+
+
+def test_archiver_of_release_0_5_is_not_overlooked(cluster: Cluster) -> None:
+    marker = cluster.hosts["n1"].path("/opt/replicad-archive/pyvenv.cfg")
+    marker.parent.mkdir(parents=True)
+    marker.touch()
+    for playbook in ("deploy", "upgrade", "decommission"):
+        cluster.rejects(playbook, r"^n1 runs replicad 0\.5\. Upgrade to 0\.6 first")
 
 
 @pytest.mark.parametrize(

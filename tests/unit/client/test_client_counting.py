@@ -12,6 +12,7 @@ import pytest
 from replicad.client import BadRequest, CountRow, Field, OffsetExpired, PeerError
 from replicad.client.read.counting import MAX_ROWS, count_all, count_request, recent_fields, with_deleted_hint
 from replicad.text.json_text import time_text
+from replicad.text.periods import period_start_ms
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, timestamp_of
 
@@ -39,7 +40,7 @@ class Log:
         counts = Counter((offset - offset % every, self.values[offset]) for offset in range(start, stop))
         rows = [pb.CountRow(time_ms=time_ms, value=value, count=count) for (time_ms, value), count in counts.items()]
         return pb.CountResponse(
-            explanation=pb.Explanation(),
+            explanation=pb.Explanation(query_version=1),
             rows=rows,
             total=stop - start,
             next_offset=stop,
@@ -134,7 +135,9 @@ async def test_deleted_records_that_might_match_produce_hint(
 @pytest.mark.parametrize(("next_offset", "has_more"), [(0, True), (3, False), (7, False), (7, True)])
 async def test_a_node_that_stalls_or_ends_elsewhere_fails_the_count(next_offset: int, has_more: bool) -> None:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
-        return pb.CountResponse(explanation=pb.Explanation(), size=6, next_offset=next_offset, has_more=has_more)
+        return pb.CountResponse(
+            explanation=pb.Explanation(query_version=1), size=6, next_offset=next_offset, has_more=has_more
+        )
 
     with pytest.raises(PeerError):
         await count_all(BY_USER, call)
@@ -198,8 +201,8 @@ async def test_years_and_weeks_follow_the_calendar(every: str, expected: dict[st
     async def count(request: pb.CountRequest) -> pb.CountResponse:
         times_ms = [1000 * int(datetime.fromisoformat(time).timestamp()) for time in times]
         return pb.CountResponse(
-            explanation=pb.Explanation(),
-            rows=[pb.CountRow(time_ms=ms - ms % request.every_ms, count=1) for ms in times_ms],
+            explanation=pb.Explanation(query_version=1),
+            rows=[pb.CountRow(time_ms=period_start_ms(ms, every_ms=request.every_ms), count=1) for ms in times_ms],
         )
 
     counts = await count_all(count_request(Filter(), every=every), count)

@@ -19,7 +19,9 @@ from tests.support.scraping import samples_in
 async def scrape(query: str, groups: dict[str | None, int], *, stale: bool = False) -> str:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
         rows = [pb.CountRow(value=value, count=count) for value, count in groups.items() if request.by]
-        return pb.CountResponse(explanation=pb.Explanation(), total=sum(groups.values()), rows=rows, stale=stale)
+        return pb.CountResponse(
+            explanation=pb.Explanation(query_version=1), total=sum(groups.values()), rows=rows, stale=stale
+        )
 
     options = count_options(make_mocked_request("GET", f"/v1/count?format=prometheus&{query}"))
     return (await count_metrics(call, options)).decode()
@@ -50,7 +52,7 @@ async def test_slow_grouping_falls_back_to_the_total() -> None:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
         if request.by:
             await asyncio.Event().wait()
-        return pb.CountResponse(explanation=pb.Explanation(), total=7)
+        return pb.CountResponse(explanation=pb.Explanation(query_version=1), total=7)
 
     options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=ip"))
     text = await count_metrics(call, options, grouping_s=0)

@@ -22,7 +22,6 @@ from replicad.security.certificates import Files
 from tests.support.certificates import TlsIdentity, identity_of, issue_client, issue_node, new_ca, now
 from tests.support.commandline import CommandLine
 from tests.support.directories import share_with_group
-from tests.unit.ansible.collection import plugin
 
 NOW = datetime.now(UTC)
 
@@ -274,7 +273,6 @@ def test_key_types_that_fail_grpc_handshakes_are_rejected(tmp_path: Path) -> Non
         file.write_bytes(pem + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
         with nullcontext() if is_usable else pytest.raises(ConfigError, match="not supported by gRPC"):
             certificates.load_client(str(file), str(file), str(file), now_s=NOW.timestamp())
-        assert plugin("modules.host_info").has_unusable_key(pem.decode()) != is_usable  # the upgrade's preflight check
 
 
 def test_names_are_selected_by_type_and_optionally_only_for_servers(tmp_path: Path) -> None:

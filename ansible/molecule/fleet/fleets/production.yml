@@ -8,6 +8,3 @@ replicad:
       hosts:
         log-2:
         log-3:
-gateways: # routers, which have nothing to do with replicad
-  hosts:
-    test-1:

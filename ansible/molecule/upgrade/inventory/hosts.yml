@@ -5,7 +5,6 @@ all:
     replicad_tokens: [{name: anna, roles: [reader], certificate: anna, streams: [billing]}]
     replicad_audit_events: [reads]
     replicad_archive_every: 5s
-    replicad_archive_pip_args: --cert /etc/ssl/controller.crt # for release 0.5
     versions:
       old: "{{ (lookup('fileglob', lab_project ~ '/build/deb-previous/replicad_*.deb') | basename).split('_')[1] }}"
       new: "{{ (lookup('fileglob', lab_project ~ '/build/deb/replicad_*.deb') | basename).split('_')[1] }}"

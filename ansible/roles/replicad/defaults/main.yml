@@ -66,7 +66,6 @@ replicad_sync_timeout: 600
 # Rolling changes.
 replicad_downgrade: false
 replicad_roll_anyway: false
-replicad_ignore_index_space: false
 replicad_majority_timeout: 60
 
 # Preflight check overrides.
@@ -77,7 +76,6 @@ replicad_new_id_key: false
 replicad_cancel_erasures: false
 replicad_new_log: false
 replicad_reinstate: []
-replicad_unrelated_groups: []
 
 # Monitoring.
 replicad_metrics_listen_address: 127.0.0.1

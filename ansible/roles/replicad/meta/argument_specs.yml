@@ -310,10 +310,6 @@ argument_specs:
         description: Whether to restart a node even if the cluster loses its majority. Posts are then blocked until it is back.
         type: bool
         default: false
-      replicad_ignore_index_space:
-        description: Whether replicad.cluster.upgrade may upgrade a 0.5 node whose disk has no room for the larger search index.
-        type: bool
-        default: false
       replicad_cancel_erasures:
         description: Allows the erase playbook to remove erasure orders that are not committed yet. Pass it with -e for one run.
         type: bool
@@ -346,11 +342,6 @@ argument_specs:
         default: false
       replicad_reinstate:
         description: Principals whose revoked tokens may become valid again. Use the name ca.crt for a removed CA.
-        type: list
-        elements: str
-        default: []
-      replicad_unrelated_groups:
-        description: Inventory groups that have a name from release 0.5, such as gateways, but serve another purpose.
         type: list
         elements: str
         default: []

@@ -14,7 +14,7 @@
     ca: "{{ replicad_ca if replicad_key is defined else omit }}"
     tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_key is defined else omit }}"
     revoked: "{{ replicad_preflight.revoked }}"
-    orders: "{{ replicad_orders if replicad_installs_orders else omit }}"
+    orders: "{{ replicad_orders if replicad_orders_file is exists else omit }}"
     config: "{{ lookup('ansible.builtin.template', 'replicad.yaml.j2') }}"
     reload: "{{ replicad_reloads | default(false) }}"
 

@@ -73,11 +73,9 @@ replicad_archiver_token: "rpcd_{{ lookup('ansible.builtin.file', replicad_archiv
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
 replicad_id_key: "{{ lookup('ansible.builtin.file', replicad_id_key_file) | trim if replicad_id_key_file is exists else '' }}"
 
-# The erasure orders, one per line. Release 0.5, which has no runtime package, would reject them.
+# The erasure orders, one per line.
 replicad_orders_file: "{{ replicad_fleet_dir }}/erasures.jsonl"
 replicad_orders: "{{ query('ansible.builtin.file', replicad_orders_file)[0].splitlines() }}"
-replicad_installs_orders: >-
-  {{ replicad_orders_file is exists and ('replicad-runtime' in replicad_host.versions or 'replicad' not in replicad_host.versions) }}
 
 replicad_config:
   cluster: "{{ replicad_cluster }}"

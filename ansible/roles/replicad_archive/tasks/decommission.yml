@@ -1,9 +1,5 @@
 ---
 # Remove the archiver from this host, but keep the archive and the policies needed to verify it.
-- name: Remove the 0.5 archiver
-  ansible.builtin.include_tasks: remove_pip_archiver.yml
-  when: replicad_host.has_pip_archiver
-
 - name: Remove the archiver's package
   replicad.cluster.packages:
     names: [replicad-archive]

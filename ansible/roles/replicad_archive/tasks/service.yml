@@ -37,34 +37,24 @@
   diff: false
   register: replicad_archive_settings
 
-- name: Configure the packaged units
-  when: replicad_archive_is_packaged
-  block:
-    - name: Create the drop-in directories
-      ansible.builtin.file:
-        path: "{{ replicad_archive_file | dirname }}"
-        state: directory
-        mode: "0755"
-      loop: "{{ replicad_archive_drop_ins | list }}"
-      loop_control:
-        loop_var: replicad_archive_file
+- name: Create the drop-in directories
+  ansible.builtin.file:
+    path: "{{ replicad_archive_file | dirname }}"
+    state: directory
+    mode: "0755"
+  loop: "{{ replicad_archive_drop_ins | list }}"
+  loop_control:
+    loop_var: replicad_archive_file
 
-    - name: Write the drop-ins
-      ansible.builtin.copy:
-        content: "# Written by Ansible. Changes are overwritten by the next run.\n{{ replicad_archive_drop_ins[replicad_archive_file] }}"
-        dest: "{{ replicad_archive_file }}"
-        mode: "0644"
-      loop: "{{ replicad_archive_drop_ins | list }}"
-      loop_control:
-        loop_var: replicad_archive_file
-      register: replicad_archive_units
-
-- name: Report that the archiver has not been upgraded
-  ansible.builtin.debug:
-    msg: >-
-      WARNING: this archiver still runs release 0.5. Changes to its target, consumer, lock or schedule take effect only
-      after replicad.cluster.upgrade
-  when: not replicad_archive_is_packaged
+- name: Write the drop-ins
+  ansible.builtin.copy:
+    content: "# Written by Ansible. Changes are overwritten by the next run.\n{{ replicad_archive_drop_ins[replicad_archive_file] }}"
+    dest: "{{ replicad_archive_file }}"
+    mode: "0644"
+  loop: "{{ replicad_archive_drop_ins | list }}"
+  loop_control:
+    loop_var: replicad_archive_file
+  register: replicad_archive_units
 
 # Exit code 6 means that the consumer already exists and its position has moved.
 - name: Add the consumer
@@ -75,11 +65,6 @@
     success_codes: [0, 6]
   delegate_to: "{{ inventory_hostname if replicad_archive_is_node else replicad_peers[0].host }}"
   changed_when: replicad_archive_settings is changed
-  when: replicad_archive_is_packaged
-
-- name: Remove the 0.5 archiver
-  ansible.builtin.include_tasks: remove_pip_archiver.yml
-  when: replicad_archive_is_packaged and replicad_host.has_pip_archiver
 
 # The service signals readiness once it has gained access to both the cluster and the target.
 - name: Start or restart the archiver

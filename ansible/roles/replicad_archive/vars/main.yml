@@ -3,8 +3,6 @@
 replicad_archive_dir: /etc/replicad-archive
 replicad_archive_is_node: "{{ 'replicad' in group_names }}"
 replicad_archive_is_bucket: "{{ replicad_archive_target is match('s3://') }}"
-# Until it is upgraded, a 0.5 archiver keeps its units and receives only new addresses and credentials.
-replicad_archive_is_packaged: "{{ 'replicad-archive' in replicad_host.versions }}"
 replicad_archive_writable: |
   [Service]
   ReadWritePaths=

@@ -1,6 +1,0 @@
----
-replicad:
-  children:
-    master:
-      hosts:
-        test-1:
