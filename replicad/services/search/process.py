@@ -170,6 +170,9 @@ class _Process:
             except OSError:
                 ours.close()
                 raise
+        # Reap the process as soon as it exits. The pool may not look at it for minutes, or ever again after close().
+        with suppress(RuntimeError):  # the system's thread limit was reached, so leave it to the pool
+            threading.Thread(target=self._popen.wait, name="search-reaper", daemon=True).start()
         ours.settimeout(hang_s)
         self._channel = Channel(ours)
         self._hang_s = hang_s

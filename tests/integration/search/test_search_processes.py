@@ -91,6 +91,15 @@ def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list
     assert (len(failures), log.index.suspects) == (1, set(log.index.splits))
 
 
+def test_process_that_exits_while_the_pool_is_unused_is_reaped(failures: list[ProcessFailed]) -> None:
+    with closing(ProcessPool(hang_s=PATIENCE_S, on_failure=failures.append)) as pool:
+        pid = pool.run(os.getpid)
+        os.kill(pid, signal.SIGKILL)
+        eventually_true(lambda: not Path(f"/proc/{pid}").exists(), what="the zombie is gone")
+        pool.stop_idle()
+    assert ["was killed" in str(failure) for failure in failures] == [True]
+
+
 def test_query_fails_clearly_if_no_process_can_start(log: SearchedLog) -> None:
     log.add(ORDINARY)
     with patch("subprocess.Popen", side_effect=BlockingIOError), pytest.raises(Unavailable, match="not be started"):
