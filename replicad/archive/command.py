@@ -23,7 +23,7 @@ from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
 from replicad.archive.verify import COLD, UNERASED, UNREADABLE, ArchiveProblem, VerifyOptions
 from replicad.cli import main as cli_main
-from replicad.cli.errors import TERMINATED, Failure
+from replicad.cli.errors import TERMINATED, Failure, missing_extra_failure
 from replicad.cli.options import (
     CommandGroup,
     FilePath,
@@ -97,8 +97,7 @@ def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Tar
     libraries = ["pyarrow", "boto3"] if is_bucket else ["pyarrow"]
     missing = [library for library in libraries if find_spec(library) is None]
     if missing:
-        text = f"{PROGRAM} needs {' and '.join(missing)}"
-        raise Failure(text, exit_code=ExitCode.CONFIG, remedy="pip install 'replicad[archive]'")
+        raise missing_extra_failure(missing, "archive")
     has_other_scheme = not is_bucket and ":/" in url
     if url in ("", "s3://") or has_other_scheme:
         raise click.UsageError(f"Invalid TARGET {url!r}; specify a directory or s3://BUCKET/PREFIX.")

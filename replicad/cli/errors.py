@@ -43,6 +43,7 @@ from replicad.errors import (
 from replicad.errors import ExitCode as Exit
 from replicad.log.streams import STREAM_VARIABLE, stream_of
 from replicad.net import tls_errors
+from replicad.process.libraries import extra_of, install_remedy, missing_text
 from replicad.text.json_text import to_json
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow
@@ -289,6 +290,8 @@ def expected_failure(exc: BaseException) -> Failure | None:
             failure = Failure(f"invalid response from a node: {exc}", exit_code=Exit.FAILED, remedy=_remedy(exc))
         case ReplicadError() if not isinstance(exc, InvariantError):
             failure = Failure(str(exc), exit_code=exc.exit_code)
+        case ModuleNotFoundError(name=str(module)) if extra := extra_of(module):
+            failure = missing_extra_failure([module], extra)
         case click.UsageError():
             help_page = f"{exc.ctx.command_path if exc.ctx else 'replicad-cli'} --help"
             failure = Failure(_on_one_line(exc).rstrip("."), exit_code=Exit.USAGE, remedy=help_page)
@@ -301,6 +304,11 @@ def expected_failure(exc: BaseException) -> Failure | None:
         case OSError():
             failure = Failure(str(exc), exit_code=Exit.FAILED)
     return failure
+
+
+def missing_extra_failure(modules: list[str], extra: str) -> Failure:
+    """Return the Failure for a command that needs these modules of an extra."""
+    return Failure(missing_text(modules, extra), exit_code=Exit.CONFIG, remedy=install_remedy(extra))
 
 
 def verification_failure(error: VerificationError, *, remedy: str = "") -> Failure:

@@ -149,7 +149,12 @@ class Commands(StrictGroup):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        command: click.Command = importlib.import_module(f"replicad.cli.{COMMANDS[cmd_name].module}").command
+        try:
+            command: click.Command = importlib.import_module(f"replicad.cli.{COMMANDS[cmd_name].module}").command
+        except ModuleNotFoundError:
+            if ctx.resilient_parsing:  # a missing extra must not print an error during shell completion
+                return None
+            raise
         if not gc.isenabled():  # __main__.py disabled it to speed up imports
             gc.freeze()  # imported objects are permanent, so exclude them from collections
             gc.enable()

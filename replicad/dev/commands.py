@@ -138,7 +138,7 @@ _dir_option = click.option(
 )
 @click.option("--no-gateway", is_flag=True, help="Do not start the HTTP gateway.")
 @click.option(
-    "--archive", type=_directory, metavar="DIR", help="Archive the log to this directory; requires replicad[archive]."
+    "--archive", type=_directory, metavar="DIR", help="Archive the log to this directory; requires the archive extra."
 )
 @click.pass_obj
 def dev(launch: Launch, /, *, no_gateway: bool, **options: Any) -> int:

@@ -14,7 +14,7 @@ from replicad.dev import process
 from replicad.dev.cluster import READY_TIMEOUT_S, STOP_TIMEOUT_S
 from replicad.dev.layout import DevNode, Layout, free_ports
 from replicad.errors import ExitCode, OperatorError
-from replicad.process.libraries import missing_gateway_library
+from replicad.process.libraries import missing_extra
 
 DEFAULT_PORT = 8080
 
@@ -29,7 +29,7 @@ def running_gateway(
 
     Setting ``ends_with_parent`` requires a fork, so in that case call this function before gRPC starts its threads.
     """
-    if missing := missing_gateway_library():
+    if missing := missing_extra("gateway"):
         say(f"no HTTP gateway: {missing}")
         yield ""
         return

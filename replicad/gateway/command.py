@@ -1,4 +1,4 @@
-"""The ``replicad-gateway`` command: options, startup errors and exit codes. Importable without aiohttp."""
+"""The ``replicad-gateway`` command: options, startup errors and exit codes. Importable without any extra."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import click
 
 from replicad import __version__
 from replicad.address import DEFAULT_ADDRESS, is_local, is_loopback, split_address
-from replicad.errors import OperatorError, ReplicadError
+from replicad.errors import ExitCode, ReplicadError
 from replicad.files import fill_standard_streams
 from replicad.gateway.settings import Settings
 from replicad.gateway.tuning import GatewayTuning
@@ -23,9 +23,8 @@ from replicad.net import event_loop, grpc_tuning
 from replicad.process import streams
 from replicad.process.command import invoke
 from replicad.process.hangup import EarlySighup
-from replicad.process.libraries import missing_gateway_library
+from replicad.process.libraries import missing_extra
 from replicad.process.logger import set_up_logging
-from replicad.process.systemd import Notifier
 from replicad.text.units import parse_size
 
 
@@ -36,13 +35,16 @@ def main(argv: Sequence[str] | None = None, tuning: GatewayTuning | None = None)
     grpc_tuning.tune(os.environ)
     try:
         settings: Settings = invoke(command, sys.argv[1:] if argv is None else argv)
-        if missing := missing_gateway_library():
-            raise OperatorError(missing)
+        if missing := missing_extra("gateway"):
+            streams.print_error(f"replicad-gateway: {missing}")
+            return ExitCode.CONFIG
         from replicad.gateway.service import serve  # noqa: PLC0415 - imports aiohttp
 
         set_up_logging(program="replicad-gateway")
         event_loop.run(serve(settings, hangup, tuning or GatewayTuning()))
     except ReplicadError as exc:
+        from replicad.process.systemd import Notifier  # noqa: PLC0415 - imports sdnotify
+
         streams.print_error(f"replicad-gateway: {exc}")
         Notifier().status(f"not started: {exc}")
         return exc.exit_code

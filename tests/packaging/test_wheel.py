@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -13,7 +14,10 @@ import pytest
 
 from replicad import __version__
 from tests.packaging.user import DIST, clone_in, readme_block, readme_command, run, start
+from tests.support.client_only import check_client_only
+from tests.support.nodes import PATIENT, running_cluster
 from tests.support.ports import free_base_port
+from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
@@ -21,6 +25,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
 WHEEL = f"replicad-{__version__}-py3-none-any.whl"
 SDIST = f"replicad-{__version__}.tar.gz"
 PAGE = "docs/operate/packages.md"
+[OLDEST_GRPCIO] = re.findall(r'"grpcio>=([0-9.]+),<2"', (ROOT / "pyproject.toml").read_text())
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "$REPLICAD_HTTP/v1/messages"'
 WRONG = """\
@@ -94,10 +99,17 @@ def test_pipx_runs_it_without_an_installation(directory: Path) -> None:
 def test_pipx_and_pip_install_a_clone(tmp_path: Path) -> None:
     clone = clone_in(tmp_path)
     run("python3.11 -m venv tools && tools/bin/pip install pipx", tmp_path)
-    pipx, *install = readme_block("--spec . ", page=PAGE).splitlines()
+    pipx, *install = readme_block("--spec '.[", page=PAGE).splitlines()
     try_cluster(f"env PIPX_HOME={tmp_path}/pipx {tmp_path}/tools/bin/{pipx}", clone)
     run(f"cd clone; {'; '.join(install)}", tmp_path)
     assert run("replicad-venv/bin/replicad --version", tmp_path) == f"replicad {__version__}\n"
+
+
+@pytest.mark.parametrize("grpcio", [f"grpcio=={OLDEST_GRPCIO}", "grpcio"], ids=["oldest", "newest"])
+def test_clients_work_without_any_extra(grpcio: str, directory: Path) -> None:
+    run(f"python3.11 -m venv client && client/bin/pip install ./{WHEEL} {grpcio}", directory)
+    with running_cluster(directory / "cluster", tls=True, settings=PATIENT) as cluster:
+        check_client_only([str(directory / "client/bin/python"), "-I"], cluster)
 
 
 def test_the_sdist_installs_with_types(directory: Path) -> None:

@@ -448,4 +448,4 @@ def test_without_the_extra_the_error_says_how_to_install_it(
 ) -> None:
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     assert command.main(["run", "archive"]) == 3
-    assert capsys.readouterr().err == "error: replicad-archive needs pyarrow\ntry: pip install 'replicad[archive]'\n"
+    assert "(missing: pyarrow)\ntry: pip install '.[archive]'" in capsys.readouterr().err

@@ -63,8 +63,8 @@ with running_gateway(None, say=print) as url:
 """
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert ran.returncode == 3
-    assert "replicad[gateway]" in ran.stdout
-    assert "replicad[gateway]" in ran.stderr
+    assert "pip install '.[gateway]'" in ran.stdout
+    assert "pip install '.[gateway]'" in ran.stderr
 
 
 @pytest.mark.parametrize(
