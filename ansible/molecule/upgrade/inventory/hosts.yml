@@ -16,7 +16,9 @@ all:
             log-1: {ansible_host: 198.18.40.11, lab_release: bookworm}
         replicad_workers:
           hosts:
-            log-2: {ansible_host: 198.18.40.12, lab_release: trixie}
+            log-2:
+              ansible_host: 198.18.40.12
+              lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"
             log-3: {ansible_host: 198.18.40.13, lab_release: bookworm}
     replicad_gateways:
       hosts:
