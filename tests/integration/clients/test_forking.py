@@ -74,6 +74,13 @@ def test_with_grpcs_fork_handlers_on_the_parent_has_a_helper_too(host: Host) -> 
     assert host.run("-c", program).stdout.split() == [each.id for each in host.records()]
 
 
+def test_grpc_loads_without_its_private_api(host: Host) -> None:
+    remove = "grpc.__version__ = '1.99.0'; del grpc._cython.cygrpc.CallDetails"
+    assert (
+        host.run("-c", f"from replicad.client import os_fork; import grpc; {remove}; os_fork._load_grpc()").stderr == ""
+    )
+
+
 def test_a_program_that_imports_grpc_first_is_warned_when_it_forks(host: Host) -> None:
     program = (
         "import os, grpc, replicad.client\n"
