@@ -100,8 +100,10 @@ def test_erasure_spans_both_releases(tmp_path: Path) -> None:
         assert [row["erasures"] for row in old_cli.objects("status")] == [1, 1]
 
         # A client that does not know about erasure would overlook or undo it.
-        with grpc.insecure_channel(new.address) as channel, pytest.raises(grpc.RpcError, match="upgrade the client"):
-            channel.unary_unary(rpcs.FULL_STATUS.path)(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
+        with grpc.insecure_channel(new.address) as channel:
+            status: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
+            with pytest.raises(grpc.RpcError, match="upgrade the client"):
+                status(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
 
 
 @pytest.mark.slow
