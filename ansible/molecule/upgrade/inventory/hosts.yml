@@ -5,7 +5,6 @@ all:
     replicad_tokens: [{name: anna, roles: [reader], certificate: anna, streams: [billing]}]
     replicad_audit_events: [reads]
     replicad_archive_every: 5s
-    replicad_archive_pip_args: --cert /etc/ssl/controller.crt # for release 0.5
     versions:
       old: "{{ (lookup('fileglob', lab_project ~ '/build/deb-previous/replicad_*.deb') | basename).split('_')[1] }}"
       new: "{{ (lookup('fileglob', lab_project ~ '/build/deb/replicad_*.deb') | basename).split('_')[1] }}"
@@ -17,7 +16,9 @@ all:
             log-1: {ansible_host: 198.18.40.11, lab_release: bookworm}
         replicad_workers:
           hosts:
-            log-2: {ansible_host: 198.18.40.12, lab_release: trixie}
+            log-2:
+              ansible_host: 198.18.40.12
+              lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"
             log-3: {ansible_host: 198.18.40.13, lab_release: bookworm}
     replicad_gateways:
       hosts:
