@@ -24,6 +24,12 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster
         yield shared_clusters
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _stop_unused_clusters(clusters: SharedClusters) -> Iterator[None]:
+    yield
+    clusters.stop_unused()
+
+
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
     """Additional configuration for every node. Modules can override this fixture."""

@@ -52,6 +52,7 @@ class SharedClusters:
     def __init__(self, new_directory: Callable[[], Path]) -> None:
         self._new_directory = new_directory
         self._shared: dict[tuple[int, bool], SharedCluster] = {}  # keyed by (node count, TLS)
+        self._taken: set[tuple[int, bool]] = set()  # since the last call to stop_unused
 
     def __enter__(self) -> Self:
         return self
@@ -80,7 +81,18 @@ class SharedClusters:
             reset_cluster(shared.cluster, shared.configs, settings or {})
             on_failure.pop_all()
         self._shared[nodes, tls] = shared
+        self._taken.add((nodes, tls))
         return shared.cluster
+
+    def stop_unused(self) -> None:
+        """Stop the clusters that have not been taken since the previous call.
+
+        In half a minute, an idle cluster's heartbeats use as much CPU time as starting a new cluster does.
+        """
+        unused = self._shared.keys() - self._taken
+        self._taken.clear()
+        for key in unused:
+            self._shared.pop(key).cleanup.close()
 
     def _start(self, *, nodes: int, tls: bool) -> SharedCluster:
         cleanup = ExitStack()
