@@ -9,6 +9,7 @@ import resource
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from typing import Any
 
 from replicad.address import join_address
 from replicad.errors import BusyError
@@ -20,6 +21,8 @@ HELD_PORT_S = 70.0  # maximum wait for is_held() to clear; a closed connection h
 
 CHECK_INTERVAL_S = 1.0
 
+_ANY_IPV4 = "0.0.0.0"  # noqa: S104 - used only if the operator requested all addresses
+_ANY_IPV6 = "::"
 _LISTEN = "0A"  # TCP_LISTEN in include/net/tcp_states.h
 
 
@@ -43,15 +46,11 @@ def max_connections(sockets: int) -> int:
 def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
     """Return a socket that listens on the first address that ``host`` resolves to.
 
-    The host "::" means all IPv4 and IPv6 addresses, and works even on a machine without IPv6.
-
     Raises BusyError on failure. The message tells the operator to change the config setting named by ``key``.
     """
-    if host == "::" and not socket.has_dualstack_ipv6():
-        host = "0.0.0.0"  # noqa: S104 - the caller requested all addresses
     try:
-        family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
-        server = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
+        family, address = _bind_address(host, port)
+        server = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=address[0] == _ANY_IPV6)
     except OSError as exc:
         raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change {key}") from exc
     server.setblocking(False)
@@ -64,13 +63,24 @@ def bind_error(host: str, port: int) -> int:
     The probe socket never listens, so it cannot prevent a server from starting at the same time.
     """
     try:
-        family, kind, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-        with socket.socket(family, kind) as probe:
+        family, address = _bind_address(host, port)
+        with socket.socket(family, socket.SOCK_STREAM) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind(address)
     except OSError as exc:
         return exc.errno or errno.EINVAL
     return 0
+
+
+def _bind_address(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...]]:
+    """Return the socket family and address to bind. Raises OSError.
+
+    As in gRPC, either wildcard means all IPv4 and IPv6 addresses, and works even on a machine without IPv6.
+    """
+    if host in (_ANY_IPV4, _ANY_IPV6):
+        host = _ANY_IPV6 if socket.has_dualstack_ipv6() else _ANY_IPV4
+    family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
+    return family, address
 
 
 def is_held(host: str, port: int) -> bool:

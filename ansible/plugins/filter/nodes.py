@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable
+import socket
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import yaml
@@ -20,6 +22,8 @@ MUTUAL_PORT = 50152
 METRICS_PORT = 9469
 PRIORITY = 1
 GATEWAY_PORT = 8443
+
+CONNECT_TIMEOUT_S = 5
 
 MASTER = "replicad_master"
 WORKERS = "replicad_workers"
@@ -96,6 +100,22 @@ def gateways(groups: Groups, hostvars: HostVars) -> list[str]:
         if not has_own_tls and on_network(variables.get("replicad_gateway_listen_address", "::")):
             found.append(f"{_address(host, variables)}:{variables.get('replicad_gateway_port', GATEWAY_PORT)}")
     return found
+
+
+def unreachable(addresses: Sequence[str]) -> list[str]:
+    """Return the HOST:PORT addresses to which the controller cannot connect."""
+    with ThreadPoolExecutor(max_workers=len(addresses) or 1) as pool:
+        results = pool.map(_can_connect, addresses)
+    return [address for address, is_reachable in zip(addresses, results, strict=True) if not is_reachable]
+
+
+def _can_connect(address: str) -> bool:
+    host, _, port = address.rpartition(":")
+    try:
+        socket.create_connection((host.strip("[]"), int(port)), timeout=CONNECT_TIMEOUT_S).close()
+    except OSError:
+        return False
+    return True
 
 
 def _address(host: str, variables: Variables) -> str:
@@ -203,6 +223,7 @@ class FilterModule:
             "rolling_order": rolling_order,
             "leading_host": leading_host,
             "gateways": gateways,
+            "unreachable": unreachable,
             "config_entries": config_entries,
             "node_names": node_names,
             "is_encrypted": is_encrypted,

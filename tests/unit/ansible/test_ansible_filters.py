@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -211,3 +212,11 @@ def test_the_leading_host_is_the_first_other_one_that_may_be_elected() -> None:
 def test_a_rolling_change_ends_with_the_group_master() -> None:
     assert filters.rolling_order(GROUPS, "log-2") == ["log-3", "log-1"]
     assert filters.rolling_order({"replicad_master": ["log-1"]}, "log-1") == ["!all"]
+
+
+def test_only_addresses_that_refuse_a_connection_are_unreachable() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        open_address, closed_address = (f"127.0.0.1:{each.getsockname()[1]}" for each in (server, closed))
+        assert filters.unreachable([open_address, closed_address]) == [closed_address]
+    assert filters.unreachable([]) == []

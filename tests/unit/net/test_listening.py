@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import resource
 import socket
 
@@ -30,3 +31,13 @@ def test_wildcard_address_falls_back_to_ipv4_without_ipv6(monkeypatch: pytest.Mo
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
     with listening.listening_socket("::", 0, key="--listen") as server:
         assert server.family == socket.AF_INET
+
+
+@pytest.mark.skipif(listening.bind_error("::1", 0) != 0, reason="needs IPv6")
+@pytest.mark.parametrize("wildcard", ["0.0.0.0", "::"])  # noqa: S104 - nothing is served
+def test_either_wildcard_covers_ipv4_and_ipv6(wildcard: str) -> None:
+    with listening.listening_socket(wildcard, 0, key="--listen") as server:
+        for host in ("127.0.0.1", "::1"):
+            socket.create_connection((host, server.getsockname()[1])).close()
+    with listening.listening_socket("::1", 0, key="--listen") as server:
+        assert listening.bind_error(wildcard, server.getsockname()[1]) == errno.EADDRINUSE

@@ -91,7 +91,7 @@ argument_specs:
         type: int
         default: 50152
       replicad_listen_address:
-        description: Address on which the node listens.
+        description: Address on which the node listens. The default means all IPv4 and IPv6 addresses.
         type: str
         default: 0.0.0.0
       replicad_deb_dir:

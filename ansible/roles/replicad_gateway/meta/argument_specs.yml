@@ -7,7 +7,7 @@ argument_specs:
       replicad_limits.payload.
     options:
       replicad_gateway_listen_address:
-        description: Address on which the gateway listens.
+        description: Address on which the gateway listens. The default means all IPv4 and IPv6 addresses.
         type: str
         default: 0.0.0.0
       replicad_gateway_port:
