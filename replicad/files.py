@@ -123,13 +123,13 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
     sync_directory(path.parent)
 
 
-def take_lock(path: Path) -> int:
+def take_lock(path: Path, *, protects: Path) -> int:
     """Acquire an exclusive lock on a file, waiting if necessary. Close the returned descriptor to release the lock.
 
     The file is created if it does not exist. It is never deleted; otherwise two processes could each lock a different
     file at the same path.
 
-    Raises OSError.
+    Raises OSError. If the lock file cannot be created, the error names ``protects``, the path that the user knows.
     """
     flags = os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW
     try:
@@ -139,6 +139,8 @@ def take_lock(path: Path) -> int:
             os.fchown(descriptor, directory.st_uid, directory.st_gid)
     except FileExistsError:
         descriptor = os.open(path, flags)
+    except OSError as exc:
+        raise OSError(exc.errno, exc.strerror, str(protects)) from exc
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
     except BaseException:

@@ -107,7 +107,7 @@ class Auditor:
             ServiceError: The cluster is unavailable.
         """
         # If two runs overlapped, the slower one could replace the saved checkpoint with an older one.
-        lock = take_lock(self._lock_file)
+        lock = take_lock(self._lock_file, protects=self.state_file)
         try:
             return self._check_and_save()
         finally:

@@ -386,7 +386,7 @@ def append_orders(path: Path, pairs: Collection[Pair], status: Status, *, by: st
 
     Raises ConfigError or OSError.
     """
-    lock = take_lock(path.with_name(f".{path.name}.lock"))
+    lock = take_lock(path.with_name(f".{path.name}.lock"), protects=path)
     try:
         orders = current_orders(path, status)
         new = sorted(pair for pair in pairs if not orders.covers("", offset=pair[0], time_ms=pair[1]))

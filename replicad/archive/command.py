@@ -27,6 +27,7 @@ from replicad.cli.errors import TERMINATED, Failure, missing_extra_failure
 from replicad.cli.options import (
     CommandGroup,
     FilePath,
+    OutputPath,
     Session,
     common_options,
     epilog,
@@ -341,7 +342,7 @@ Examples:
     metavar="FILE",
     help="The config of a node to restore. Its keys are trusted as if passed with --policy.",
 )
-@click.option("--out", type=FilePath(), required=True, metavar="FILE", help="The backup file to create.")
+@click.option("--out", type=OutputPath(), required=True, metavar="FILE", help="The backup file to create.")
 @_policy_option
 @click.option("--log", metavar="FOLDER", help="The history to restore, if there are several for this cluster.")
 @click.option("--before", "before_offset", type=offset, metavar="N", help="Use only files that start below offset N.")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from replicad.admin.proof_files import write_file
-from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
+from replicad.cli.options import OutputPath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
@@ -44,14 +44,14 @@ Examples:
 @config_option("Config of the node to back up.")
 @click.option(
     "--out",
-    type=FilePath(),
+    type=OutputPath(),
     required=True,
     metavar="PATH",
     help="File to create, or a directory in which to create CLUSTER-NODE-TIME.backup.",
 )
 @click.option(
     "--checkpoint-out",
-    type=FilePath(),
+    type=OutputPath(),
     metavar="FILE",
     help="Also write the backup's checkpoint to FILE, and fail if there is no checkpoint.",
 )

@@ -12,7 +12,7 @@ from replicad.admin.proof_files import read_policy
 from replicad.admin.status import fetch_statuses
 from replicad.cli.connect import DEFAULT_TIMEOUT, node_addresses, run_with_client
 from replicad.cli.errors import Failure, verification_failure
-from replicad.cli.options import FilePath, Session, common_options, epilog, period, timeout_option
+from replicad.cli.options import OutputPath, Session, common_options, epilog, period, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import cosigners_option, policy_option
 from replicad.client import AsyncClient, Checkpoint, Status
@@ -48,7 +48,7 @@ Examples:
 @policy_option("Verify the signatures against this policy.")
 @click.option(
     "--state",
-    type=FilePath(),
+    type=OutputPath(),
     metavar="FILE",
     help="Check that the log extends the checkpoint in FILE, then save the new checkpoint there. Requires --policy.",
 )

@@ -12,7 +12,16 @@ from replicad.admin.erasure import Pair, Selection, Terms, append_orders, curren
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
 from replicad.cli.filters import QUERY_HELP, QueryCommand, filter_options
 from replicad.cli.listing import KEY_FILE_HELP
-from replicad.cli.options import FilePath, Session, common_options, epilog, key_file_option, offset, timeout_option
+from replicad.cli.options import (
+    FilePath,
+    OutputPath,
+    Session,
+    common_options,
+    epilog,
+    key_file_option,
+    offset,
+    timeout_option,
+)
 from replicad.cli.output import Output, OutputClosed, confirm
 from replicad.client import AsyncClient, Record, Status
 from replicad.client.streams import filter_of
@@ -67,7 +76,7 @@ Examples:
     metavar="FILE",
     help="Select the records in a CSV file of OFFSET,TIME rows, such as the result of SQL on the archive.",
 )
-@click.option("--file", type=FilePath(), metavar="FILE", help="The order file to append to; created if necessary.")
+@click.option("--file", type=OutputPath(), metavar="FILE", help="The order file to append to; created if necessary.")
 @click.option("--reason", metavar="TEXT", help="A reference, such as a ticket number. It stays in the log.")
 @click.option("--dry-run", is_flag=True, help="Only show the matching records.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")

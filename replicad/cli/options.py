@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import click
 
 from replicad.address import DEFAULT_ADDRESS
-from replicad.files import DEFAULT_CONFIG
+from replicad.files import DEFAULT_CONFIG, is_dir, our_user, unwritable
 from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 from replicad.log.streams import STREAM_VARIABLE, Streams, stream_fault, stream_in_environment
 from replicad.text.units import DAY_S, parse_duration, parse_filter_time, parse_period, parse_size
@@ -45,6 +45,26 @@ class FilePath(click.Path):
         if text.endswith(os.sep) and not self._may_be_new and not os.path.isdir(text):  # noqa: PTH112 - raw string
             self.fail(f"the directory {text} does not exist; create it, or omit the trailing {os.sep}", param, ctx)
         return super().convert(value, param, ctx)
+
+
+class OutputPath(FilePath):
+    """A file that the command writes after a slow or irreversible step, so its directory is checked in advance."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = super().convert(value, param, ctx)
+        if os.path.lexists(path):
+            return path
+        directory = path.absolute().parent
+        try:
+            if not is_dir(directory):
+                self.fail(
+                    f"{path}: the directory {directory} does not exist; create it, or correct the path", param, ctx
+                )
+        except OSError as exc:
+            self.fail(unwritable(path, exc, remedy="choose another directory"), param, ctx)
+        if not os.access(directory, os.W_OK):
+            self.fail(f"{path}: user {our_user()} cannot write to {directory}; choose another directory", param, ctx)
+        return path
 
 
 @dataclass(slots=True)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from replicad.admin.proof_files import write_file
-from replicad.cli.options import FilePath, offset
+from replicad.cli.options import FilePath, OutputPath, offset
 from replicad.cli.output import Output
 from replicad.errors import CommandRejected, ExitCode
 from replicad.log.voters import MAX_VOTERS
@@ -50,7 +50,7 @@ def record_options(function: _Function) -> _Function:
         ),
         click.option(
             "--payload-out",
-            type=FilePath(),
+            type=OutputPath(),
             metavar="FILE",
             help="Write the record's payload to FILE. Encrypted payloads are written as ciphertext.",
         ),

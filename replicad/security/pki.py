@@ -435,11 +435,10 @@ def _pem(certificate: x509.Certificate) -> bytes:
 @contextlib.contextmanager
 def _locked(directory: Path) -> Iterator[None]:
     """Hold an exclusive lock on the directory, blocking until it is available. Raises OperatorError."""
-    lock = directory / ".lock"
     try:
-        descriptor = take_lock(lock)
+        descriptor = take_lock(directory / ".lock", protects=directory)
     except OSError as exc:
-        raise _write_error(lock, exc) from exc
+        raise _write_error(Path(exc.filename or directory), exc) from exc
     try:
         yield
     finally:

@@ -206,16 +206,15 @@ def _last_line(node: yaml.Node) -> int:
 @contextlib.contextmanager
 def _locked(path: Path) -> Iterator[None]:
     """Lock the tokens file for editing. A separate lock file is needed because every edit replaces ``path``."""
-    lock = path.with_name(f".{path.name}.lock")
     try:
-        descriptor = take_lock(lock)
+        descriptor = take_lock(path.with_name(f".{path.name}.lock"), protects=path)
     except FileNotFoundError as exc:
         raise OperatorError(
             f"{path}: parent directory does not exist; create it with `mkdir -p {path.parent}`"
         ) from exc
     except OSError as exc:
         raise OperatorError(
-            f"{path}: file cannot be changed ({exc.strerror}: {lock}); run this command as the file's owner"
+            f"{exc.filename or path}: file cannot be changed ({exc.strerror}); run this command as the file's owner"
         ) from exc
     try:
         yield

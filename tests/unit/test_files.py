@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.files import access_of_others, exists, is_dir, is_file, our_user, unreadable
+from replicad.files import access_of_others, exists, is_dir, is_file, our_user, take_lock, unreadable
 from tests.support.programs import ROOT
 
 DENIED = PermissionError(errno.EACCES, os.strerror(errno.EACCES))
@@ -93,3 +93,10 @@ def test_no_module_uses_the_methods_of_path_that_hide_errors() -> None:
     call = re.compile(r"\.(exists|is_dir|is_file)\(\)")
     modules = [path for path in ROOT.glob("replicad/**/*.py") if call.search(path.read_text())]
     assert modules == [], "use exists, is_dir and is_file of replicad.files"
+
+
+def test_a_lock_that_cannot_be_created_is_reported_as_the_file_that_it_protects(tmp_path: Path) -> None:
+    orders = tmp_path / "missing" / "orders"
+    with pytest.raises(FileNotFoundError) as raised:
+        take_lock(orders.with_name(".orders.lock"), protects=orders)
+    assert raised.value.filename == str(orders)

@@ -12,6 +12,7 @@ from packaging.requirements import Requirement
 
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import cli
+from replicad.cli.options import OutputPath
 from replicad.errors import SERVICE_ERRORS, ExitCode
 from replicad.log.record import LEAF_HEAD
 from replicad.process.events import EVENTS
@@ -72,8 +73,9 @@ def commands(page: Path) -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_every_command_on_a_page_has_valid_options(page: Path) -> None:
+def test_every_command_on_a_page_has_valid_options(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands are parsed here; tests/integration/docs/test_readme.py runs those that need one machine only."""
+    monkeypatch.delattr(OutputPath, "convert")  # output directories exist only on the reader's machine
     for arguments in commands(page):
         parse_command(["0" if argument == "$offset" else argument for argument in arguments])
 

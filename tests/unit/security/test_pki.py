@@ -269,10 +269,10 @@ def test_a_directory_without_a_ca_gets_no_lock_file(tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
 def test_a_lock_created_by_root_gets_the_directory_owner(tmp_path: Path) -> None:
     os.chown(tmp_path, 65534, 65534)
-    os.close(take_lock(tmp_path / ".lock"))
+    os.close(take_lock(tmp_path / ".lock", protects=tmp_path))
     found = (tmp_path / ".lock").stat()
     assert (found.st_uid, found.st_gid, found.st_mode & 0o777) == (65534, 65534, 0o600)
-    os.close(take_lock(tmp_path / ".lock"))
+    os.close(take_lock(tmp_path / ".lock", protects=tmp_path))
 
 
 def test_a_certificate_without_names_is_not_renewed(ca: Authority, directory: Path) -> None:

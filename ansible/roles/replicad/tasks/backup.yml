@@ -8,6 +8,21 @@
 - name: Copy the log
   when: not ansible_check_mode
   block:
+    # This comes first, so that a wrong path fails before a copy that can take hours.
+    - name: Create the backup and checkpoint directories on the controller
+      ansible.builtin.file:
+        path: "{{ replicad_directory }}"
+        state: directory
+        mode: "0700"
+      loop: ["{{ replicad_backup_path }}", "{{ replicad_checkpoint_dir }}"]
+      loop_control:
+        loop_var: replicad_directory
+      delegate_to: localhost
+      become: false
+      vars: &controller
+        ansible_python_interpreter: "{{ ansible_playbook_python }}"
+        ansible_become: false # an inventory variable would override the keyword
+
     - name: Remove leftovers from interrupted runs
       ansible.builtin.include_tasks: remove_temp_copies.yml
 
@@ -25,31 +40,11 @@
         background: true
       register: replicad_backup_result
 
-    - name: Create the backup directory on the controller
-      ansible.builtin.file:
-        path: "{{ replicad_backup_path }}"
-        state: directory
-        mode: "0700"
-      delegate_to: localhost
-      become: false
-      vars: &controller
-        ansible_python_interpreter: "{{ ansible_playbook_python }}"
-        ansible_become: false # an inventory variable would override the keyword
-
     - name: Fetch the copy
       replicad.cluster.transfer:
         direction: download
         remote: "{{ replicad_backup_file }}"
         local: "{{ replicad_backup_part }}"
-
-    - name: Create the checkpoint directory on the controller
-      ansible.builtin.file:
-        path: "{{ replicad_checkpoint_dir }}"
-        state: directory
-        mode: "0700"
-      delegate_to: localhost
-      become: false
-      vars: *controller
 
     - name: Save the checkpoint and policy separately from the backup
       ansible.builtin.copy:
