@@ -21,6 +21,9 @@ from __future__ import annotations
 from enum import IntEnum, StrEnum
 from typing import Any, ClassVar
 
+# A program cannot tell whether Ansible manages its host, where a manually renewed certificate would be overwritten.
+HOW_TO_RENEW = "with `replicad-cli pki renew`, your own CA or, if you use Ansible, the deploy playbook"
+
 
 class Applied(StrEnum):
     """Whether a message is in the log after its post failed.

@@ -49,6 +49,7 @@ from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ping
 from replicad.core.rollback import RollbackDetector
 from replicad.core.settings import LONG_AGO, NEVER, CoreSettings
+from replicad.errors import HOW_TO_RENEW
 from replicad.log.state import NO_STAMPS, Membership, Stamps
 
 LINK_PING = 0  # the ping number used by the monitor; Instances numbers its pings from 1
@@ -438,7 +439,7 @@ class Monitor:
             remedy = f"check the data disk on {node} with `journalctl -k` and `iostat -x 1`"
             yield Problem(reason.value, f"its disk is {disk.state}: {disk.detail}", remedy)
         if self._has_expired:
-            remedy = "run `replicad-cli pki renew` and copy the new files to the nodes; also check the clock"
+            remedy = f"check the clock, and renew the certificate {HOW_TO_RENEW}"
             text = "new connections fail: its node or CA certificate has expired"
             yield Problem(Reason.CERTIFICATE_EXPIRED.value, text, remedy)
         if callers := self.observed.failed_callers(node, settings):

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from replicad.address import join_address
-from replicad.errors import OperatorError
+from replicad.errors import HOW_TO_RENEW, OperatorError
 from replicad.gateway.api import Api
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.connections import Listener
@@ -107,7 +107,7 @@ def _warn_of_expiry(settings: Settings, meter: GatewayMeter) -> None:
     expires_s = meter.certificate_expires_s
     if expires_s and expires_s - time.time() < WARN_BEFORE_S:
         text = f"{settings.tls_cert} is valid only until {certificates.day(expires_s)}"
-        _log.warning("certificate_expiry", f"{text}; renew it, replace the file, and reload the gateway")
+        _log.warning("certificate_expiry", f"{text}; renew it {HOW_TO_RENEW}, then reload the gateway")
 
 
 def _server_tls(settings: Settings, meter: GatewayMeter) -> ssl.SSLContext | None:

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from enum import Enum
 
+from replicad.errors import HOW_TO_RENEW
+
 
 class TlsFailure(Enum):
     """A cause of connection failure, with its description (``meaning``) and advice for the client (``remedy``)."""
@@ -18,7 +20,7 @@ class TlsFailure(Enum):
     )
     EXPIRED = (
         "its certificate has expired",
-        "renew the node's certificate with `replicad-cli pki renew` or your own CA",
+        f"renew the node's certificate {HOW_TO_RENEW}",
     )
     UNTRUSTED = (
         "its certificate is not from a CA in the bundle, or has expired",

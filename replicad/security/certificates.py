@@ -33,7 +33,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID, PublicKeyAlgorithmOID
 
-from replicad.errors import CertificateDateError, ConfigError, KeyFileError
+from replicad.errors import HOW_TO_RENEW, CertificateDateError, ConfigError, KeyFileError
 from replicad.security.key_files import CERTIFICATES_BYTES, read_file, read_private
 
 CHAIN_MAX = 8  # path length from a node's certificate to its CA; usually two, or three with an intermediate
@@ -118,7 +118,10 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
     """
     faults: list[str] = []
     path: list[x509.Certificate] = []
-    remedy = f"create a certificate with `replicad-cli pki issue node {name} --host HOST`, or have your CA issue one"
+    remedy = (
+        f"create a certificate with `replicad-cli pki issue node {name} --host HOST`, or have your CA issue one;"
+        " with Ansible, run the deploy playbook"
+    )
     certificate_pem, key_pem, chain = _read_key_pair("tls.", files, remedy, faults, env)
     ca_pem, cas = _read_certificates(
         "tls.ca", files.ca, "copy the CA certificate (ca.crt from `replicad-cli pki init`) to this path", faults
@@ -374,7 +377,7 @@ def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator
     for certificate in path:
         subject = certificate.subject.rfc4514_string()
         if now_s > not_after_s(certificate):
-            yield f"{subject!a} expired on {day(not_after_s(certificate))}; renew it with `replicad-cli pki renew`"
+            yield f"{subject!a} expired on {day(not_after_s(certificate))}; renew it {HOW_TO_RENEW}"
         elif now_s < not_before_s(certificate):
             start = day(not_before_s(certificate))
             yield f"{subject!a} is not valid before {start}; if this host's clock is behind, set it with timedatectl"

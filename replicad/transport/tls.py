@@ -23,7 +23,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.model import Tls as TlsConfig
 from replicad.core.health import Problem, Reason, rejected_files
-from replicad.errors import CertificateDateError, ConfigError, Unauthorized
+from replicad.errors import HOW_TO_RENEW, CertificateDateError, ConfigError, Unauthorized
 from replicad.process.logger import Logger
 from replicad.security import certificates
 from replicad.security.certificates import Files, Identity
@@ -218,7 +218,7 @@ class NodeTls:
         notice = expiry_notice(self.identity.expires_s - now_s, self._config)
         if notice is not None and now_s - self._warned_s >= notice.every_s:
             self._warned_s = now_s
-            text = f"{self._config.certificate}: {self._expiry_text()}; renew it and replace the file"
+            text = f"{self._config.certificate}: {self._expiry_text()}; renew it {HOW_TO_RENEW}"
             if notice.level == "info":
                 self._log.info("certificate_expiry", text)
             elif notice.level == "warning":

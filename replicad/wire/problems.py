@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from replicad.core.health import Problem, Reason
+from replicad.errors import HOW_TO_RENEW
 from replicad.wire.v1 import log_pb2
 
 
@@ -36,7 +37,7 @@ def quarantined(records: int, *, node: str) -> Problem:
 
 def certificate_expiry(text: str, *, expires_ms: int) -> Problem:
     """Return a ``Problem`` for a certificate that has expired or will expire soon."""
-    remedy = "renew the certificate and replace the file; see docs/operate/tls.md"
+    remedy = f"renew the certificate {HOW_TO_RENEW}; see docs/operate/tls.md"
     return Problem(Reason.CERTIFICATE_EXPIRY.value, text, remedy).with_values(expires_ms=expires_ms)
 
 

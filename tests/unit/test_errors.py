@@ -1,4 +1,4 @@
-"""Test that errors survive pickling."""
+"""Test that errors survive pickling, and that shared remedies are used."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pickle
 import pytest
 
 from replicad.errors import (
+    HOW_TO_RENEW,
     SERVICE_ERRORS,
     Applied,
     ConfigError,
@@ -17,6 +18,7 @@ from replicad.errors import (
     PromiseLostError,
     ReplicadError,
 )
+from tests.support.programs import ROOT
 
 ERRORS = [
     *(kind("why", offset=7, nodes=2, master="b", retry_after_s=1.5, id="x") for kind in SERVICE_ERRORS.values()),
@@ -39,3 +41,9 @@ def test_pickling_keeps_the_post_details_of_an_error() -> None:
     error = SERVICE_ERRORS["UNAVAILABLE"]("closed")
     error.applied = Applied.UNKNOWN
     assert pickle.loads(pickle.dumps(error)).applied is Applied.UNKNOWN  # noqa: S301 - our own
+
+
+def test_only_the_pki_commands_recommend_pki_renew_without_the_playbook() -> None:
+    assert "playbook" in HOW_TO_RENEW
+    sources = [path for path in ROOT.glob("replicad/**/*.py") if "pki renew" in path.read_text()]
+    assert {path.name for path in sources} == {"errors.py", "pki.py"}

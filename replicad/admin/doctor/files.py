@@ -13,7 +13,15 @@ from pathlib import Path
 from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
 from replicad.config.file import CREDENTIAL_STORES, load_as_unit
 from replicad.config.model import Config, Tls
-from replicad.errors import ConfigError, CorruptionError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
+from replicad.errors import (
+    HOW_TO_RENEW,
+    ConfigError,
+    CorruptionError,
+    DataDirectoryError,
+    DiskFullError,
+    KeyFileError,
+    StorageError,
+)
 from replicad.files import exists, has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, erasures_file, signing_key, tokens_file
@@ -184,7 +192,7 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
         if tls.expiry_notice(identity.expires_s - now_s, section):
-            yield warning("certificate", f"{until} and expires soon", "renew it with `replicad-cli pki renew`")
+            yield warning("certificate", f"{until} and expires soon", f"renew it {HOW_TO_RENEW}")
         else:
             yield ok("certificate", until)
 
@@ -207,7 +215,8 @@ def _tokens(config: Config) -> list[Finding]:
     valid = {principal.name for principal in principals if not principal.expired(now_s)}
     if expired := sorted({principal.name for principal in principals} - valid):
         remedy = (
-            "issue a new token with `replicad-cli tokens create NAME`, or remove the entry with `tokens revoke NAME`"
+            "issue a new token with `replicad-cli tokens create NAME`, or remove the entry with `tokens revoke NAME`;"
+            " with Ansible, edit replicad_tokens and run the tokens playbook"
         )
         return [warning("tokens", f"{config.tokens_file}: all tokens have expired for {', '.join(expired)}", remedy)]
     return [ok("tokens", f"{config.tokens_file} defines {count_text(len(valid), 'principal')}")]
