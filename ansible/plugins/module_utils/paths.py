@@ -38,16 +38,17 @@ def data_dir_problem(host: Host, directory: str) -> str:
     configured = data_dir_of(host.text(CONFIG))
     if configured == str(PurePath(directory)):
         return ""
-    # A node that later starts with an abandoned log could vote, and lose records.
-    if configured and host.path(f"{configured}/log.db").exists():
-        return (
-            f"its log is in {configured}, but replicad_data_dir is {directory}. Correct the variable. To move the log,"
-            f" stop {UNIT}, move the directory, and run replicad.cluster.deploy with --limit for this host"
-        )
     if problem := directory_problem(host, directory, variable="replicad_data_dir", user="replicad"):
         return problem
     # deploy takes ownership of the directory, and decommission can delete everything in it.
     names = {path.name for path in host.path(directory).glob("*")} - {"lost+found"}
     if names and not names & {"log.db", "lock"}:
         return f"{directory} contains other files. Set replicad_data_dir to a dedicated directory"
+    # A node that later starts with an abandoned log could vote, and lose records. This check comes last,
+    # because its advice must not send the log to a directory that the other checks reject.
+    if configured and host.path(f"{configured}/log.db").exists():
+        return (
+            f"its log is in {configured}, but replicad_data_dir is {directory}. Correct the variable. To move the log,"
+            f" stop {UNIT}, move the directory, and run replicad.cluster.deploy with --limit for this host"
+        )
     return ""

@@ -32,7 +32,8 @@ Rule = Callable[[Site], Iterable[str]]
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens)
 _FLEET = (rules.stale_ca, rules.stale_signing_keys, rules.stale_orders)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
-_NODES = (*_CLIENTS, rules.changed_id_key, rules.removed_nodes, rules.old_releases, rules.unusable_directories)
+_VARIABLES = (rules.renamed_nodes, rules.unusable_directories)
+_NODES = (*_CLIENTS, *_VARIABLES, rules.changed_id_key, rules.removed_nodes, rules.old_releases)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 
 
@@ -57,7 +58,7 @@ POLICIES = {
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
     "add_worker": Policy((*_NODES, rules.wrong_log)),
     "remove_worker": Policy((*_NODES, rules.wrong_log)),
-    "tokens": Policy(_TOKENS, warns=_FLEET, generates=("operator",)),
+    "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "erase": Policy((*_NODES, rules.unreachable_nodes, rules.wrong_log, rules.incomplete_erasure)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
@@ -72,7 +73,7 @@ POLICIES = {
         ),
     ),
     "backup": Policy(warns=(rules.wrong_log,), updates_fleet=False),
-    "status": Policy(warns=(*_TOKENS, *_FLEET, rules.wrong_log), updates_fleet=False),
+    "status": Policy(warns=(*_TOKENS, *_FLEET, rules.renamed_nodes, rules.wrong_log), updates_fleet=False),
 }
 
 
@@ -100,8 +101,12 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     if site.settings.cancel_erasures and playbook != "erase" and rules.stale_orders in policy.rejects:
         raise ValueError("replicad_cancel_erasures applies only to replicad.cluster.erase. Unset it for this playbook")
     generated = _generated_principals(site, policy)
-    # For the wrong cluster, the other rules would only suggest harmful overrides.
-    problems = _apply(site, (rules.mixed_fleet_directories, rules.wrong_cluster)) or _apply(site, policy.rejects)
+    # For the wrong cluster or a wrong variable, the other rules would only suggest harmful remedies.
+    problems = (
+        _apply(site, (rules.mixed_fleet_directories, rules.wrong_cluster))
+        or _apply(site, tuple(rule for rule in _VARIABLES if rule in policy.rejects))
+        or _apply(site, policy.rejects)
+    )
     if not problems and rules.stale_tokens in policy.rejects:
         problems = list(rules.missing_tokens(site, generated))
     if problems:

@@ -265,6 +265,18 @@ def surviving_log(site: Site) -> Iterator[str]:
         )
 
 
+def renamed_nodes(site: Site) -> Iterator[str]:
+    """A node's name is part of its signatures, and by default it follows the host's name in the inventory."""
+    for host in site.members:
+        name = site.nodes[host]["name"]
+        deployed = site.configs.get(host, {}).get("node", name)
+        if deployed != name and site.node_records.get(deployed, {}).get("stage") != "left":
+            yield (
+                f"{host} runs node {deployed}, but the inventory calls it {name}. A node cannot be renamed, so set"
+                f" replicad_node: {deployed} for this host. If it is the wrong host, correct ansible_host"
+            )
+
+
 def changed_nodes(site: Site) -> Iterator[str]:
     """The list of nodes defines the majority, so only add_worker and remove_worker may change it."""
     names = sorted(node["name"] for node in site.nodes.values())

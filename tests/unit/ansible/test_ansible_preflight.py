@@ -54,10 +54,11 @@ class Cluster:
             name: {"ansible_host": f"{name}.{root.name}", "inventory_dir": str(root)} for name in ("n1", "n2", "web")
         }
         self.down: set[str] = set()
+        self.data_dir = "/srv/log"
 
     def site(self, *, limit: list[str] | None = None, **settings: Any) -> Any:
         host_info = plugin("modules.host_info").host_info
-        surveys = {name: host_info(host, data_dir="/srv/log", archive_dir="") for name, host in self.hosts.items()}
+        surveys = {name: host_info(host, data_dir=self.data_dir, archive_dir="") for name, host in self.hosts.items()}
         surveys |= {name: {"error": "no route"} for name in self.down}
         defaults = {"cluster": "c", "fleet_dir": self.fleet, "operator_token_file": self.fleet / "operator.token"}
         return sites.Site(
@@ -106,7 +107,9 @@ class Cluster:
             "former_nodes": nodes.removed_nodes(self.fleet),
             "id_key_fingerprint": load_id_key(self.fleet / "id.key").fingerprint,
         }
-        self.configure(config=yaml.safe_dump(config))
+        for name in self.hosts.keys() - self.down:
+            text = yaml.safe_dump(config | {"node": name})
+            plugin("modules.configure").configure(self.hosts[name], ca=None, tokens=None, config=text, reload=False)
 
     def start_log(self) -> str:
         return f"{mark_new_cluster(self.hosts['n1'].path('/srv/log'), cluster='c', node='n1').log_id:016x}"
@@ -428,6 +431,27 @@ def test_unusable_data_directory_is_named(tmp_path: Path, directory: str, reason
     host.path("/private").mkdir(mode=0o700)
     host.path("/link").symlink_to("home")
     assert reason in plugin("module_utils.paths").data_dir_problem(host, directory)
+
+
+@pytest.mark.parametrize(
+    ("directory", "reason"),
+    [("/home/replicad", "replicad_data_dir is under /home"), ("/etc", "/etc contains other files")],
+)
+def test_impossible_data_directory_is_the_only_reported_problem(cluster: Cluster, directory: str, reason: str) -> None:
+    cluster.data_dir = directory
+    cluster.rejects("deploy", f"^n1: {reason}.*\nn2: {reason}.*$")
+
+
+def test_renamed_host_is_told_to_keep_its_node_name(cluster: Cluster) -> None:
+    cluster.hosts["db"] = cluster.hosts.pop("n2")
+    cluster.hostvars["db"] = cluster.hostvars.pop("n2")
+    cluster.groups |= {"replicad": ["n1", "db"], "replicad_workers": ["db"]}
+    for playbook in NODE_PLAYBOOKS:
+        cluster.rejects(playbook, "^db runs node n2.*replicad_node: n2 .*$")
+    assert "replicad_node: n2" in cluster.check("tokens").warnings[0]
+
+    cluster.hostvars["db"]["replicad_node"] = "n2"
+    assert cluster.check("deploy").warnings == []
 
 
 def test_erasure_orders_cannot_be_dropped_by_a_stale_fleet(cluster: Cluster) -> None:
