@@ -43,7 +43,7 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release molecule
+.PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release ansible molecule
 .PHONY: test test-extended coverage test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 # `make help` lists these first, followed by every other target that has a `##` description.
@@ -69,8 +69,14 @@ $(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive]"
 	@touch $@
 
-$(ANSIBLE_READY): requirements/ansible.txt scripts/make_venv.sh
-	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(ANSIBLE_VENV) --requirement requirements/ansible.txt
+# The controller's environment. `replicad-cli erase` and `verify` need the server extra.
+$(ANSIBLE_READY): requirements/ansible.txt requirements/dev.txt pyproject.toml scripts/make_venv.sh
+	@echo "installing Ansible and replicad-cli takes about a minute"
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(ANSIBLE_VENV) --requirement requirements/ansible.txt \
+	    --constraint requirements/dev.txt --editable ".[server]"
+	@# ansible-core 2.19 imports DSA for its SSH agent, so every command would start with a deprecation warning.
+	@echo 'import warnings; warnings.filterwarnings("ignore", "DSA is deprecated", module="ansible")' \
+	    >"$$(echo $(ANSIBLE_VENV)/lib/python3*/site-packages)/ignore-dsa-warning.pth"
 	@touch $@
 
 $(RELEASE_READY): requirements/release.txt scripts/make_venv.sh
@@ -161,6 +167,9 @@ test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collectio
 	$(PY) $(PYTEST) -m packaging tests/packaging --ignore-glob='$(HOST_TESTS)' --ignore=tests/packaging/test_containers.py $(ARGS)
 
 test-molecule: molecule  ## run the Molecule scenarios (select with ARGS="default rotation"); needs root
+ifneq ($(strip $(ARGS)),default)
+	packaging/make-test-images.sh $(RELEASES)
+endif
 	PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" RELEASES="$(RELEASES)" scripts/test_molecule.sh $(ARGS)
 
 check: format-check lint types check-proto test test-extended  ## check formatting, lint and types, then run the quick and extended tests
@@ -191,7 +200,7 @@ docs: $(DOCS_READY)  ## build the documentation site in build/docs; fails on war
 check-proto: $(READY)  ## check that the generated code is up to date
 	$(PY) scripts/generate_proto.py --check
 
-deb:  ## build the Debian packages in build/deb (ARCHS="amd64 arm64" for both architectures)
+deb:  ## build the Debian packages in build/deb, about two minutes (ARCHS="amd64 arm64" for both architectures)
 	@packaging/build-deb.sh $(ARCHS)
 
 dist: $(RELEASE_READY)  ## build all release artifacts from HEAD in dist (KEY=FINGERPRINT signs them)
@@ -201,15 +210,18 @@ release:  ## check that the last commit is a tagged release, and build it in dis
 	packaging/check-release.sh
 	$(MAKE) --no-print-directory dist
 
-molecule:  ## prepare the tools, packages and images for Molecule; needs root
-	@$(MAKE) --no-print-directory --jobs=$$(nproc) deb $(READY) $(ANSIBLE_READY)
-	@packaging/make-test-images.sh $(RELEASES)
-	@echo "ready:  . $(ANSIBLE_VENV)/bin/activate && cd ansible && molecule test"
+ansible: $(ANSIBLE_READY)  ## install Ansible, Molecule and replicad-cli in .venv-ansible, about a minute
+
+molecule:  ## prepare the packages, tools and host image for `molecule test`, about four minutes; needs root
+	@echo "preparing Molecule takes about four minutes the first time"
+	@$(MAKE) --no-print-directory --jobs=$$(nproc) deb ansible
+	@packaging/make-test-images.sh bookworm >/dev/null
+	@echo "ready; now run:  . $(ANSIBLE_VENV)/bin/activate && molecule test"
 
 # ansible-lint needs the other programs of its environment on PATH.
 lint-ansible: $(ANSIBLE_READY)  ## run yamllint and ansible-lint
-	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" yamllint --strict . ../.config
-	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" ansible-lint --offline
+	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" yamllint --strict . ../.config ../deploy
+	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" ANSIBLE_CONFIG=../ansible.cfg ansible-lint --offline
 
 # actionlint checks the scripts in the workflows only if shellcheck is on PATH.
 lint-workflows: $(ACTIONLINT_READY)  ## lint the GitHub workflows; needs micromamba

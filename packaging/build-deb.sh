@@ -52,7 +52,7 @@ is_built() (
 
 for architecture; do
     ! is_built "$architecture" || continue
-    echo "building the packages for $architecture; the log is build/deb.log"
+    echo "building the packages for $architecture takes about two minutes; the log is build/deb.log"
     mkdir "$work/replicad"
     tar --extract --file "$work/source.tar" --directory "$work/replicad"
     mv "$work/replicad/packaging/debian" "$work/replicad/debian"

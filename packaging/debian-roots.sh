@@ -37,7 +37,7 @@ keep_root() {
         mkdir -p "$roots"
         rm -rf "$roots/$name-$release-"* "$roots/new-$name-$release"
         mirror=$(debian_mirror)
-        echo "creating a root file system of Debian $release ($name)" >&2
+        echo "creating a root file system of Debian $release ($name), which takes about a minute" >&2
         mmdebstrap --quiet --format="$format" --dpkgopt=force-unsafe-io "$@" "$release" "$roots/new-$name-$release" \
             ${mirror:+"$mirror"} >&2
         mv "$roots/new-$name-$release" "$root"

@@ -38,7 +38,7 @@ lock docs "Tools that build the documentation, and what replicad imports." --gro
 # Python 3.15 needs a different grpcio version from the one locked above; see pyproject.toml.
 sed -i -E "s/^(grpcio|grpcio-tools)==.*/&; python_version < '3.15'\n\1==1.86.1; python_version >= '3.15'/" requirements/{dev,docs}.txt
 sed -i "s/^backports.zstd==.*/&; python_version < '3.14'/" requirements/{dev,docs}.txt
-lock ansible "Ansible and its test tools." --group ansible
+lock ansible "Ansible and its test tools." --group ansible --constraint requirements/dev.txt # installed with replicad
 lock release "Tools that build a release." --group release
 
 # apt and the upgrade playbook compare versions, so rebuilt packages need a new revision or hosts would ignore them.

@@ -8,7 +8,6 @@ cd "$(dirname "$0")/.."
 
 export logs=$PWD/build/molecule-logs ANSIBLE_NOCOLOR=1 NO_COLOR=1
 mkdir -p "$logs"
-cd ansible
 if [ $# -eq 0 ]; then
     for file in molecule/*/molecule.yml; do
         file=${file%/molecule.yml}
@@ -17,7 +16,7 @@ if [ $# -eq 0 ]; then
 fi
 for name; do
     shift
-    if [[ $name = upgrade || $name = operations || $name = fleet ]] && ! ../packaging/previous-release.sh >/dev/null; then
+    if [[ $name = upgrade || $name = operations || $name = fleet ]] && ! packaging/previous-release.sh >/dev/null; then
         echo "molecule $name: SKIPPED, the previous release is not in the git history"
         continue
     fi
@@ -27,8 +26,10 @@ done
 
 scenario() {
     local started_at=$SECONDS log=$logs/$1.log
+    local command="molecule test -s $1"
+    [ "$1" != default ] || command=$(grep '^molecule ' README.md) # run it as the README spells it
     rm -f "$log.failed"
-    if molecule test -s "$1" >"$log" 2>&1; then
+    if sh -c "${command:?README.md has no molecule command}" >"$log" 2>&1; then
         echo "molecule $1: passed after $((SECONDS - started_at)) s"
     else
         echo "molecule $1: FAILED after $((SECONDS - started_at)) s" | tee "$log.failed"

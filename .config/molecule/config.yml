@@ -15,13 +15,13 @@ ansible:
         - --inventory=${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/inventory/
         - --inventory=${MOLECULE_SCENARIO_DIRECTORY}/inventory/
   env:
-    ANSIBLE_COLLECTIONS_PATH: ${MOLECULE_PROJECT_DIRECTORY}/../.config
+    ANSIBLE_COLLECTIONS_PATH: ${MOLECULE_PROJECT_DIRECTORY}/.config
     # A scenario runs up to fifteen playbooks: the hosts' facts are gathered once.
     ANSIBLE_GATHERING: smart
     ANSIBLE_CACHE_PLUGIN: jsonfile
     ANSIBLE_CACHE_PLUGIN_CONNECTION: ${MOLECULE_EPHEMERAL_DIRECTORY}/facts
   cfg:
-    # As ansible/ansible.cfg has it, which Molecule does not read.
+    # Repeated from ansible.cfg, which Molecule does not read.
     defaults:
       callback_result_format: yaml
       interpreter_python: /usr/bin/python3
@@ -42,5 +42,5 @@ ansible:
     side_effect: side_effect.yml
     verify: verify.yml
 scenario:
-  # That a second deployment changes nothing is shown once, by the scenario default.
+  # There is no idempotence step, because the default scenario's side effect checks that with the README's command.
   test_sequence: [destroy, create, converge, side_effect, verify, destroy]

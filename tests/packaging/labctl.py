@@ -6,7 +6,7 @@
 
     {"number": 20, "hosts": {NAME: {"address": ..., "release": ...}}}
 
-`make molecule` builds the host images. This tool requires root but no third-party Python packages.
+packaging/make-test-images.sh builds the host images. This tool requires root but no third-party Python packages.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def root_of(release: str) -> Path:
     """Return the root file system of a release."""
     roots = list(ROOTS.glob(f"host-{release}-*"))
     if len(roots) != 1:
-        raise SystemExit(f"no root of Debian {release} in {ROOTS}: run make molecule")
+        raise SystemExit(f"no root of Debian {release} in {ROOTS}: run packaging/make-test-images.sh {release}")
     return roots[0]
 
 

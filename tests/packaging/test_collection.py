@@ -1,4 +1,4 @@
-"""Tests for the documented Ansible deployments: the tutorial, and the collection and packages in dist/."""
+"""Tests for the documented Ansible deployments: from a clone, and from the collection and packages in dist/."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
+import yaml
 
 from replicad import __version__
 from tests.packaging.lab import Lab, ssh_options
@@ -17,11 +18,14 @@ from tests.packaging.labctl import root_of
 from tests.packaging.repository import EXAMPLE_URL, serve
 from tests.packaging.user import DIST, clone_in, readme_block, readme_command, run
 from tests.support.programs import ROOT
+from tests.support.waiting import eventually_true
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]
 
 LAB_NUMBER = 15  # network number, unique among the labs on this machine
 TUTORIAL = "docs/tutorial.md"
+COLLECTION = "ansible/README.md"
+WARNING = re.compile(r"WARNING|\wWarning:")
 INSTALLED = "home/collections/ansible_collections/replicad/cluster"
 EXAMPLE = f"{INSTALLED}/inventories/example/hosts.yml"
 
@@ -44,16 +48,14 @@ def with_addresses(lab: Lab, text: str) -> str:
     return text
 
 
-def prepare(lab: Lab, controller: Path, inventory: str, *, releases: Sequence[str]) -> None:
-    """Boot the inventory's hosts without replicad, and write hosts.yml and ansible.cfg to ``controller``."""
+def prepare(lab: Lab, controller: Path, inventory: str, *, releases: Sequence[str]) -> str:
+    """Boot the inventory's hosts without replicad, write hosts.yml, and return a command that sets up SSH access."""
     names = re.findall(r"^ +([\w-]+): \{ansible_host", inventory, re.MULTILINE)
     for name, release in zip(names, releases, strict=True):
         lab.lay_out(lab.add(name), root_of(release)).boot(lab.bridge)
     (controller / "hosts.yml").write_text(with_addresses(lab, inventory))
     ssh = " ".join(ssh_options(lab.directory / "id"))
-    (controller / "ansible.cfg").write_text(
-        f"[defaults]\nhome = {controller}/home\ninternal_poll_interval = 0.01\n[ssh_connection]\nssh_args = {ssh}\n"
-    )
+    return f"export ANSIBLE_HOME={lab.directory}/ansible ANSIBLE_SSH_ARGS='{ssh}'"
 
 
 def check_that_all_hosts_store_a_post(lab: Lab, controller: Path) -> None:
@@ -78,9 +80,10 @@ def test_tutorial_from_bare_hosts_to_verified_entry(lab: Lab, tmp_path: Path) ->
     (clone / "build/roots").mkdir(parents=True)
     for root in (ROOT / "build/roots").glob("build-bookworm-*"):  # saves a minute
         shutil.copy(root, clone / "build/roots")
-    prepare(lab, clone, readme_block("ansible_host", page=TUTORIAL), releases=("bookworm", "bookworm", "trixie"))
+    inventory = readme_block("ansible_host", page=TUTORIAL)
+    access = prepare(lab, clone, inventory, releases=("bookworm", "bookworm", "trixie"))
 
-    said = run(f"cd clone\n{with_addresses(lab, tutorial_as_a_script())}", tmp_path)
+    said = run(f"cd clone; {access}\n{with_addresses(lab, tutorial_as_a_script())}", tmp_path)
 
     print(said)
     assert re.search(r"^\d+\t.*\tjournal-node-2\t.*anna refunded order 4711", said, re.MULTILINE)
@@ -92,26 +95,51 @@ def test_tutorial_from_bare_hosts_to_verified_entry(lab: Lab, tmp_path: Path) ->
     with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(url, timeout=60) as page:
         assert b"Sign in" in page.read()
     check_that_all_hosts_store_a_post(lab, clone)
+    assert run("git -C clone status --porcelain", tmp_path) == ""
 
 
-def test_the_commands_of_the_readme_deploy_a_cluster_from_a_clone(lab: Lab, tmp_path: Path) -> None:
+def test_the_guides_continue_where_the_readme_ends(lab: Lab, tmp_path: Path) -> None:
     clone = clone_in(tmp_path)
     shutil.copytree(ROOT / "build/deb", clone / "build/deb")
-    prepare(lab, clone, readme_block("ansible_host", page="README.md"), releases=["bookworm"] * 3)
-    ssh = " ".join(ssh_options(lab.directory / "id"))
-    environment = f"export ANSIBLE_HOME={tmp_path}/home ANSIBLE_SSH_ARGS='{ssh}'"
-
-    run(f"{environment}; cd clone\n{readme_block('ansible-playbook', page='README.md')}", tmp_path)
-
+    access = prepare(lab, clone, readme_block("ansible_host", page="README.md"), releases=["bookworm"] * 3)
+    deployed = run(f"cd clone; {access}\n{readme_block('ansible-playbook', page='README.md')}", tmp_path)
+    assert not WARNING.search(deployed.partition("PLAY [")[2]), deployed
     check_that_all_hosts_store_a_post(lab, clone)
+    setup = "\n".join(["cd clone", access, ". .venv-ansible/bin/activate", *re.findall("export .*", deployed)])
+
+    def follow(commands: str) -> str:
+        said = run(f"{setup}\n{commands}", tmp_path)
+        assert not WARNING.search(said), said
+        return said
+
+    created = follow(readme_block("--expires 90d\n", page="docs/operate/access.md"))
+    [token] = re.findall(r"rpcd_\S+", created)
+    inventory = yaml.safe_load((clone / "hosts.yml").read_text())
+    inventory["replicad"]["vars"] |= yaml.safe_load(re.findall(r"replicad_tokens:\n(?:  .*\n)+", created)[0])
+    (clone / "hosts.yml").write_text(yaml.safe_dump(inventory))
+    follow(readme_block("replicad.cluster.tokens", page="docs/operate/access.md"))
+    follow(f"AUTH_TOKEN={token} replicad-cli post anna@example.org")
+
+    follow(readme_command("replicad-cli erase anna@example.org --reason", page="docs/operate/erasure.md") + " --yes")
+    follow(readme_block("replicad.cluster.erase\n", page="docs/operate/erasure.md"))
+    assert "anna@example.org" not in follow("replicad-cli list")
+
+    inventory |= {group: {"hosts": {"node-1": None}} for group in ("replicad_gateways", "replicad_journals")}
+    (clone / "hosts.yml").write_text(yaml.safe_dump(inventory))
+    follow(readme_command("    ansible-playbook replicad.cluster.deploy", page=COLLECTION))
+    follow(readme_command("    ansible-playbook replicad.cluster.journals", page=COLLECTION))
+    eventually_true(lambda: follow("replicad-cli list --author journal-node-1 --limit 1"), what="a journal entry")
+
+    assert "verified up to offset" in follow(readme_block("replicad.cluster.backup", page="docs/operate/backup.md"))
+    assert follow("git status --porcelain") == ""
 
 
 def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, tmp_path: Path) -> None:
     shutil.copy(DIST / f"replicad-cluster-{__version__}.tar.gz", tmp_path)
-    run("python3 -m venv venv", tmp_path)
-    environment = f". venv/bin/activate; export ANSIBLE_HOME={tmp_path}/home"
-    for beginning in ("    pip install ansible", "    ansible-galaxy collection install"):
-        run(f"{environment}; {readme_command(beginning, page='ansible/README.md')}", tmp_path)
+    shutil.copy(DIST / f"replicad-{__version__}-py3-none-any.whl", tmp_path)
+    section = (ROOT / COLLECTION).read_text().partition("\n## Work outside the clone\n")[2].partition("\n## ")[0]
+    home = f"export ANSIBLE_HOME={tmp_path}/home"
+    run("\n".join([home, *re.findall("^    .*", section, re.MULTILINE)]), tmp_path)
     for file in (ROOT / "packaging/monitoring").iterdir():
         assert (tmp_path / INSTALLED / "roles/replicad_prometheus/files" / file.name).read_text() == file.read_text()
 
@@ -119,7 +147,7 @@ def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, tmp_pat
         repository.publish_release()
         shutil.copy(repository.directory / "replicad.asc", tmp_path)
         inventory = (tmp_path / EXAMPLE).read_text().replace(EXAMPLE_URL, repository.url)
-        prepare(lab, tmp_path, inventory, releases=("bookworm", "trixie", "trixie"))
-        deploy = readme_command("ansible-playbook -i hosts.yml replicad.cluster.deploy", page=TUTORIAL)
-        run(f"{environment}; {deploy}", tmp_path)
+        access = prepare(lab, tmp_path, inventory, releases=("bookworm", "trixie", "trixie"))
+        deploy = readme_command("    ansible-playbook replicad.cluster.deploy", page=COLLECTION)
+        run(f"{access}; {home}; . .venv-ansible/bin/activate; {deploy}", tmp_path)
     check_that_all_hosts_store_a_post(lab, tmp_path)

@@ -12,7 +12,6 @@ import pytest
 
 from replicad.errors import ExitCode
 from tests.packaging.lab import Host, ReleaseLab
-from tests.packaging.user import readme_block
 from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
 
@@ -61,18 +60,6 @@ def installed(site: Site) -> Site:
     assert "is for host node-1.example.org" in wrong.stderr
     site.desk.ssh(f"set -e\n{INSTALL}{POST}")
     return site
-
-
-def test_the_commands_of_the_readme_start_a_node_with_the_config_that_it_shows(lab: ReleaseLab, used: Host) -> None:
-    host = lab.boot("readme", on=used)
-    try:
-        host.ssh("cat >>/etc/hosts", stdin=f"{host.address} node-1.example.org\n")
-        host.ssh("set -e\n" + readme_block("systemctl start replicad", page="README.md"))
-        assert host.output("systemctl is-active replicad") == "active"
-        shown = re.sub(r" +#.*", "", readme_block("role: master", page="README.md"))
-        assert shown in host.output("cat /etc/replicad.yaml")
-    finally:
-        host.die()
 
 
 def test_three_hosts_need_few_commands_and_keep_no_bundle(installed: Site) -> None:

@@ -1,6 +1,5 @@
 ---
-# Deploy three nodes and a gateway for two teams, and check that deploy.yml is idempotent.
+# Deploy three nodes and a gateway for two teams, then check that the README's commands work and are idempotent.
 # Shared settings: .config/molecule/config.yml
 scenario:
   name: default
-  test_sequence: [destroy, create, converge, idempotence, verify, destroy]

@@ -1,14 +1,12 @@
 ---
-- name: Create
+- name: Create the hosts; the default scenario takes about four minutes in all
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Check that the packages and the Python environment exist
+    - name: Check that the packages exist
       ansible.builtin.assert:
-        that:
-          - lookup('ansible.builtin.fileglob', lab_project ~ '/build/deb/*.deb', wantlist=true) | length > 0
-          - lab_python is exists
-        fail_msg: The test packages or .venv are missing. Run make molecule in the project's directory.
+        that: lookup('ansible.builtin.fileglob', lab_project ~ '/build/deb/*.deb', wantlist=true) | length > 0
+        fail_msg: The packages are missing. Run make molecule and then molecule test, both from the top of the clone.
         quiet: true
 
     - name: Boot the hosts

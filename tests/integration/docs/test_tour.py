@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import date
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -96,6 +97,9 @@ def take_the_steps_of_the_readme(directory: Path) -> None:
     [killed] = re.findall(r"^killed (node-\d)$", ran.stdout, re.MULTILINE)
     [elected] = re.findall(r"^(node-\d) +\S+ +master +open", ran.stdout, re.MULTILINE)
     assert elected != killed
+    created = {path.name for path in directory.iterdir()} - {"bin", "output"}  # these two belong to the test
+    patterns = [line.strip("/") for line in (ROOT / ".gitignore").read_text().splitlines()]
+    assert [name for name in created if not any(fnmatch(name, pattern) for pattern in patterns)] == []
 
 
 @pytest.mark.slow

@@ -168,7 +168,7 @@ def _name(requirement: str) -> str:
         "/etc/replicad.yaml",
         "systemctl start replicad",
         "sd_notify",
-        "ansible-playbook deploy.yml",
+        "ansible-playbook deploy ",
         "molecule test",
         "docker compose up",
         "replicad-cli post",
@@ -185,10 +185,20 @@ def test_the_first_screen_of_the_readme_shows_how_to_run_and_test(command: str) 
 
 
 def test_the_readme_has_the_tested_commands_for_containers_and_molecule() -> None:
-    for command in re.findall(r"^docker .*\n", README, re.MULTILINE):
+    for command in re.findall(r"`(docker [^`]+)`", README):
         assert command in (ROOT / "docs/operate/containers.md").read_text()
-    [hint] = re.findall(r'"ready: +(.*molecule test)"', (ROOT / "Makefile").read_text())
-    assert f"make molecule && {hint.replace('$(ANSIBLE_VENV)', '.venv-ansible')}\n" in README
+    [hint] = re.findall(r'now run: +(.*molecule test)"', (ROOT / "Makefile").read_text())
+    commands = f"make molecule && {hint}".replace("$(ANSIBLE_VENV)", ".venv-ansible")
+    assert commands.replace(" && ", "\n") in re.sub(" +#.*", "", README)
+
+
+def test_all_pages_run_playbooks_from_one_directory_in_one_way() -> None:
+    playbooks = {"deploy", *(f"replicad.cluster.{path.stem}" for path in ROOT.glob("ansible/playbooks/*.yml"))}
+    for page in (*PAGES, *ROOT.glob("ansible/**/README.md")):
+        if page.name != "CHANGELOG.md":
+            text = page.read_text()
+            assert set(re.findall(r"ansible-playbook ([^\s`]+)", text)) <= playbooks | {"replicad.cluster.NAME"}, page
+            assert not re.search(r"cd ansible|-i hosts\.yml|~/ansible", text), page
 
 
 @pytest.mark.parametrize("file", ["pyproject.toml", "packaging/debian/control", "ansible/galaxy.yml"])

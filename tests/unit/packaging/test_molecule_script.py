@@ -24,9 +24,10 @@ DESTROY = "TASK [Kill and remove the hosts, however many there are] ****\nchange
 
 
 def test_the_output_ends_with_the_cause_of_a_failed_scenario(tmp_path: Path) -> None:
-    for name in ("scripts", "ansible", "bin"):
+    for name in ("scripts", "bin"):
         (tmp_path / name).mkdir()
     (tmp_path / "scripts" / SCRIPT.name).write_bytes(SCRIPT.read_bytes())
+    (tmp_path / "README.md").symlink_to(SCRIPT.parents[1] / "README.md")
     (tmp_path / "log").write_text(LOG + DESTROY)
     (tmp_path / "bin" / "molecule").write_text(f"#!/bin/sh\ncat {tmp_path}/log\nexit 1\n")
     (tmp_path / "bin" / "molecule").chmod(0o755)

@@ -1,4 +1,5 @@
 ---
+# Extends the README's inventory; see ../side_effect.yml. `make molecule` builds only the bookworm image.
 all:
   vars:
     lab_number: 20
@@ -8,6 +9,7 @@ all:
   children:
     replicad:
       vars:
+        replicad_cluster: example
         replicad_audit_events: [master, nodes, keys, tokens, logins, reads]
         replicad_tokens:
           - {name: team-billing, roles: [reader, writer], streams: [billing], token: "{{ team_tokens.billing }}"}
@@ -15,14 +17,11 @@ all:
       children:
         replicad_master:
           hosts:
-            log-1: {ansible_host: 198.18.20.11, lab_release: bookworm}
+            node-1: {ansible_host: 198.18.20.11, lab_release: bookworm}
         replicad_workers:
           hosts:
-            log-2:
-              ansible_host: 198.18.20.12
-              # Use the newest release in the RELEASES make variable, because CI builds only the Debian 12 image.
-              lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"
-            log-3: {ansible_host: 198.18.20.13, lab_release: bookworm, replicad_priority: 0}
+            node-2: {ansible_host: 198.18.20.12, lab_release: bookworm}
+            node-3: {ansible_host: 198.18.20.13, lab_release: bookworm, replicad_priority: 0}
     replicad_gateways:
       hosts:
-        log-2:
+        node-2:

@@ -3,7 +3,7 @@
 # an ansible_host within 198.18.<lab_number>.0/24.
 all:
   vars:
-    lab_project: "{{ lookup('ansible.builtin.env', 'MOLECULE_PROJECT_DIRECTORY') | dirname }}"
+    lab_project: "{{ lookup('ansible.builtin.env', 'MOLECULE_PROJECT_DIRECTORY') }}"
     lab_dir: "{{ lab_project }}/build/molecule/{{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_NAME') }}"
     # The program that boots and stops the hosts.
     lab_ctl: ["{{ ansible_playbook_python }}", -m, tests.packaging.labctl]
@@ -25,7 +25,7 @@ all:
     lab_repository_program: "{{ ansible_playbook_python | realpath }}"
     lab_repository_pid_file: "{{ lab_dir }}/apt.pid"
     # Python with replicad installed.
-    lab_python: "{{ lab_project }}/.venv/bin/python"
+    lab_python: "{{ ansible_playbook_python }}"
     # The client that posts during a scenario (shared/tasks/load_start.yml).
     load_dir: "{{ lab_dir }}/load"
     load_program: ["{{ lab_python }}", -m, tests.packaging.loader]

@@ -8,6 +8,6 @@
       - --diff
       - --inventory={{ lab_project }}/ansible/molecule/shared/inventory/
       - --inventory={{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/inventory/
-      - "{{ lab_project }}/ansible/deploy.yml"
+      - "{{ lab_project }}/deploy"
   changed_when: false
   register: deploy_check

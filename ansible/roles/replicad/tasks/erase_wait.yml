@@ -40,11 +40,14 @@
       {% for row in replicad_status.nodes if 'erasure_copies' in (row.problems or []) %}
       - {{ row.node }}: {{ row.note }}
       {% endfor %}
-      {% for file in query('ansible.builtin.fileglob', replicad_backup_path ~ '/*.backup') | sort %}
+      {% for file in replicad_backup_files | sort %}
       - {{ file }}, if it predates the erasure
       {% endfor %}
       {% if groups['replicad_archivers'] | default([]) %}
       - old versions of archive files, and _damaged/; `replicad-archive verify` lists them
       {% endif %}
       - other backups, snapshots, exports, consumers and senders; see docs/operate/erasure.md
+  vars: # fileglob warns about a missing directory
+    replicad_backup_files: >-
+      {{ query('ansible.builtin.fileglob', replicad_backup_path ~ '/*.backup') if replicad_backup_path is exists else [] }}
   run_once: true
