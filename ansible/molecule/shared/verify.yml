@@ -23,21 +23,21 @@
       changed_when: false
 
     - name: Check that the node can write only to its data directory
-      ansible.builtin.command: nsenter --target {{ verify_unit.status.MainPID }} --mount -- touch {{ item }}
-      loop: [/usr/x, /etc/replicad/x, /var/lib/x]
+      ansible.builtin.command: nsenter --target {{ verify_unit.status.MainPID }} --mount -- touch /usr/x /etc/replicad/x /var/lib/x
       changed_when: false
       register: verify_write
-      failed_when: "'Read-only file system' not in verify_write.stderr"
+      failed_when: verify_write.stderr.count('Read-only file system') != 3
 
     - name: Check the owner and mode of keys and tokens
-      ansible.builtin.command: stat --format=%a:%U:%G {{ item.path }}
-      loop:
-        - {path: /etc/replicad/node.key, who: "600:root:root"}
-        - {path: /etc/replicad/tls.key, who: "600:replicad:replicad"}
-        - {path: /etc/replicad/tokens.yaml, who: "640:root:replicad"}
+      ansible.builtin.command: stat --format=%a:%U:%G {{ verify_owners | join(' ') }}
+      vars:
+        verify_owners:
+          /etc/replicad/node.key: "600:root:root"
+          /etc/replicad/tls.key: "600:replicad:replicad"
+          /etc/replicad/tokens.yaml: "640:root:replicad"
       changed_when: false
       register: verify_stat
-      failed_when: verify_stat.stdout != item.who
+      failed_when: verify_stat.stdout_lines != verify_owners.values() | list
 
 - name: Check replication over the hosts' network
   hosts: replicad_workers[-1]
