@@ -163,10 +163,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Use one process per available CPU, plus one for the quick suite, which is idle a fifth of the time."""
+    """Use one process per available CPU, plus one for the suites that often wait for a disk or a timer."""
     cpus = len(os.sched_getaffinity(0))
-    is_quick_suite = not config.getoption("file_or_dir")
-    return cpus + 1 if is_quick_suite else cpus
+    waits_often = config.getoption("file_or_dir") in ([], ["tests/integration"])
+    return cpus + 1 if waits_often else cpus
 
 
 @pytest.hookimpl(optionalhook=True)

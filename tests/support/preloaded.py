@@ -141,6 +141,8 @@ def _request(call: Mapping[str, Any]) -> fork_server.Request | None:
     env = dict(os.environ if call["env"] is None else call["env"])
     if "LD_PRELOAD" in env:  # such as libfaketime, which counts from the start of the process
         return None
+    if set(env.get("PYTHONPATH", str(ROOT)).split(os.pathsep)) != {str(ROOT)}:  # the test replaces or hides modules
+        return None
     return fork_server.Request(
         command=command,
         env=env,
