@@ -48,7 +48,11 @@ def page(*records: tuple[int, str], next_offset: int, has_more: bool = False, si
     """Return a response of the public List with records of these offsets and authors."""
     found = [public.Record(offset=offset, author=author) for offset, author in records]
     return public.ListResponse(
-        records=found, next_offset=next_offset, has_more=has_more, size=size, explanation=public.Explanation()
+        records=found,
+        next_offset=next_offset,
+        has_more=has_more,
+        size=size,
+        explanation=public.Explanation(query_version=1),
     ).SerializeToString()
 
 
