@@ -95,7 +95,7 @@ $(ACTIONLINT_READY): requirements/actionlint.conda.txt
 run: $(RUN_READY)  ## start a local three-node cluster with a guided tour; Ctrl-C stops it
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, about two minutes (ARGS="..." is passed to pytest)
+test: $(READY)  ## run the quick tests, one to two minutes (ARGS="..." is passed to pytest)
 	$(PY) $(PYTEST) --part=quick $(ARGS)
 
 test-extended: $(READY)  ## run the other tests of `make check`, including property tests and simulations; three minutes

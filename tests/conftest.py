@@ -5,6 +5,7 @@ import os
 import signal
 from collections.abc import Generator, Iterator
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -65,6 +66,11 @@ THOROUGH_TIMEOUT_S = 13 * CPU_BOUND_TIMEOUT_S
 _fork_servers = ForkServers()
 
 
+@cache  # this is called several times for each test, and pathlib is slow
+def _suite_of(path: Path) -> str:
+    return path.relative_to(HERE).parts[0]
+
+
 @pytest.fixture
 def full_wal() -> None:
     """Let stores preallocate the WAL as they do in production, for tests of the WAL, corrupt pages or a full disk."""
@@ -73,7 +79,7 @@ def full_wal() -> None:
 @pytest.fixture(autouse=True)
 def _small_wal(request: pytest.FixtureRequest) -> Iterator[None]:
     """Skip the 16 MiB WAL preallocation in unit and property tests, unless they request `full_wal`."""
-    directory = request.path.relative_to(HERE).parts[0]
+    directory = _suite_of(request.path)
     with pytest.MonkeyPatch.context() as patch:
         if directory in ("unit", "property") and "full_wal" not in request.fixturenames:
             patch.setattr("replicad.storage.sqlite.database.grow_wal", lambda *_, **__: 0)
@@ -83,7 +89,7 @@ def _small_wal(request: pytest.FixtureRequest) -> Iterator[None]:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Fork our programs from a preloaded process while a test and its fixtures run."""
-    directory = item.path.relative_to(HERE).parts[0]
+    directory = _suite_of(item.path)
     if directory not in PRELOADED_SUITES or item.get_closest_marker("real_startup"):
         return (yield)
     with preloaded_programs(_fork_servers):
@@ -95,7 +101,7 @@ def pytest_unconfigure() -> None:
 
 
 def _rank(item: pytest.Item) -> int:
-    directory = item.path.relative_to(HERE).parts[0]
+    directory = _suite_of(item.path)
     if directory == PACKAGING:
         return 0  # these run separately, in alphabetical order; see tests/packaging/conftest.py
     if directory in RUN_FIRST:
@@ -111,7 +117,7 @@ def _is_in_check(item: pytest.Item) -> bool:
     """Return whether the test is part of `make check` and runs with its settings."""
     if item.get_closest_marker("slow") or _is_thorough(item.config):
         return False
-    return any(item.path.is_relative_to(HERE.parent / path) for path in item.config.getini("testpaths"))
+    return f"{HERE.name}/{_suite_of(item.path)}" in item.config.getini("testpaths")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -122,6 +128,7 @@ def _selected_part(config: pytest.Config) -> str | None:
     return None if config.getoption("file_or_dir") else config.getoption("part")
 
 
+@cache
 def _is_extended_path(path: Path) -> bool:
     return any(path.is_relative_to(HERE / name) for name in EXTENDED_PATHS)
 
@@ -157,7 +164,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             if _is_thorough(config) and item.path.is_relative_to(HERE / "property"):
                 item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
             elif _is_in_check(item):
-                is_cpu_bound = item.path.relative_to(HERE).parts[0] in CPU_BOUND_SUITES
+                is_cpu_bound = _suite_of(item.path) in CPU_BOUND_SUITES
                 item.add_marker(pytest.mark.timeout(CPU_BOUND_TIMEOUT_S if is_cpu_bound else QUICK_TIMEOUT_S))
 
 

@@ -1,7 +1,6 @@
 """Smoke tests on a real three-node cluster, from the first post to verifying the data directories.
 
-Run these first after any change; `make test-cluster` is more thorough. Each test can run independently and leaves all
-nodes running.
+Run these first after any change; `make test-cluster` is more thorough. Each test can run independently.
 """
 
 from __future__ import annotations
@@ -17,10 +16,18 @@ from tests.support.nodes import PATIENT, running_cluster, verify_node
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """Three nodes with TLS. At the end their logs are checked: no secret, no traceback."""
     with running_cluster(tmp_path_factory.mktemp("smoke"), tls=True, settings=PATIENT) as made:
         yield made
+
+
+@pytest.fixture
+def cluster(shared_cluster: DevCluster) -> DevCluster:
+    """The cluster with all nodes running."""
+    if not shared_cluster.running():
+        shared_cluster.start()
+    return shared_cluster
 
 
 @pytest.fixture
@@ -77,9 +84,6 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_worker(cluster: DevClus
 def test_the_data_directory_of_every_node_verifies(cluster: DevCluster, cli: CommandLine) -> None:
     cli.succeeds("post", "--lines", "--write-concern", "all", stdin=b"one\ntwo\nthree\n")
     cluster.stop()
-    try:
-        reports = [verify_node(cluster, node) for node in cluster.nodes]
-        [told] = cli.objects("verify", "--config", str(cluster.master.config_file))
-    finally:
-        cluster.start()
+    reports = [verify_node(cluster, node) for node in cluster.nodes]
+    [told] = cli.objects("verify", "--config", str(cluster.master.config_file))
     assert {(report.records, report.root.hex()) for report in reports} == {(told["records"], told["root"])}

@@ -166,6 +166,7 @@ def test_unwritable_help_fails_like_other_output(command: str) -> None:
     assert run_by_shell(f"{command} | (exec <&-; sleep 0.5)") == (141, "", "")
 
 
+@pytest.mark.extended
 def test_unreadable_stdin_is_a_usage_error(tmp_path: Path) -> None:
     for command in ("post", "post -", "post --lines"):
         code, out, err = run_by_shell(f"--address 127.0.0.1:1 {command} 0>{tmp_path / 'file'}")
@@ -207,6 +208,7 @@ async def test_an_output_failure_after_a_post_reports_the_offset() -> None:
     assert lines[2].startswith(f"{said}the command has completed: posted 1 line  offsets 7 to 7")
 
 
+@pytest.mark.extended
 async def test_a_list_that_times_out_waiting_for_an_offset_reports_it() -> None:
     async with ScriptedServer() as server:
         server.scripts.append(lambda _: _silence())

@@ -35,6 +35,7 @@ def silent() -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("what", ["post", "list", "tail", "status", "outcome"])
+@pytest.mark.extended
 async def test_silent_addresses_leave_a_new_client_time_to_reach_a_live_one(
     server: ScriptedServer, silent: list[str], what: str
 ) -> None:

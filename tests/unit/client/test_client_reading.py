@@ -288,6 +288,7 @@ async def test_a_rate_limited_reader_retries_after_the_requested_delay(a: Script
     assert loop.time() - begun >= 0.1
 
 
+@pytest.mark.extended
 async def test_a_large_record_is_read_intact(a: ScriptedServer, client: AsyncClient) -> None:
     payload = bytes(32 << 20)
     a.scripts.append([list_response(LogBuilder().add_messages(messages("large", payloads=[payload])).batch.body)])
@@ -339,6 +340,7 @@ async def test_a_tail_resumes_after_every_kind_of_interruption(a: ScriptedServer
     assert [request.from_offset for request in b.requests][:2] == [2, 6]
 
 
+@pytest.mark.extended
 async def test_an_established_tail_never_gives_up_and_reports_that_it_waits(a: ScriptedServer) -> None:
     first, second = log(2, 1)
     a.scripts.append([list_response(first)])
@@ -429,6 +431,7 @@ async def test_closing_ends_reads_with_a_client_error_and_rejects_new_ones(a: Sc
             await soon(each)
 
 
+@pytest.mark.extended
 async def test_a_node_that_hangs_leaves_time_for_the_others(a: ScriptedServer, b: ScriptedServer) -> None:
     [body] = log(2)
 
@@ -460,6 +463,7 @@ async def _hangs(_: object) -> AsyncIterator[bytes | ServiceError]:
     yield b""
 
 
+@pytest.mark.extended
 async def test_a_tail_whose_first_node_hangs_goes_to_another(a: ScriptedServer, b: ScriptedServer) -> None:
     [body] = log(1)
     a.scripts.append(_hangs)
@@ -468,6 +472,7 @@ async def test_a_tail_whose_first_node_hangs_goes_to_another(a: ScriptedServer, 
         assert (await soon(anext(client.tail()))).offset == 0
 
 
+@pytest.mark.extended
 async def test_immediate_errors_do_not_extend_the_timeout_for_a_silent_node(
     a: ScriptedServer, b: ScriptedServer
 ) -> None:
@@ -483,6 +488,7 @@ async def test_immediate_errors_do_not_extend_the_timeout_for_a_silent_node(
             assert (await anext(tail)).offset == 1
 
 
+@pytest.mark.extended
 async def test_a_tail_backs_off_from_a_node_that_only_greets(a: ScriptedServer) -> None:
     a.scripts += [[list_response(), Unavailable("offset 0 is damaged")]] * 5000
     async with AsyncClient(a.address, token="") as client:

@@ -312,6 +312,7 @@ server.stop(0).wait()
 """
 
 
+@pytest.mark.extended
 def test_a_program_ends_cleanly_after_many_cancelled_calls() -> None:
     command = [sys.executable, "-c", CANCELLING_PROGRAM]
     ran = subprocess.run(command, cwd=ROOT, capture_output=True, timeout=30, check=False)

@@ -80,6 +80,7 @@ def test_a_post_that_waits_for_nodes_keeps_no_payload() -> None:
     assert sys.getrefcount(payload) == references
 
 
+@pytest.mark.extended
 def test_a_large_looked_up_post_keeps_little_memory_per_message_while_it_waits() -> None:
     """Non-increasing IDs require a lookup. Keeping a run and a result per message would take megabytes."""
     ids = [f"{n:05}" for n in range(4000)]

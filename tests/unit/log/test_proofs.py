@@ -137,6 +137,7 @@ def test_only_a_leaf_of_version_1_lets_the_holder_of_a_bare_receipt_test_headers
     assert refusal(proof_of(2).encode(bare=True), headers=HEADERS) == "salt"
 
 
+@pytest.mark.extended
 def test_receipt_with_any_byte_changed_removed_or_added_is_rejected() -> None:
     receipt, trusted = proof_of().encode().encode(), parse_policy(policy(3))
     for at, byte in enumerate(receipt):

@@ -133,6 +133,7 @@ def test_the_root_does_not_depend_on_how_leaves_were_grouped() -> None:
             assert tree.root() == roots[tree.size]
 
 
+@pytest.mark.extended
 def test_a_tree_of_three_tile_levels_has_the_naive_root_at_random_sizes() -> None:
     rng = random.Random(1)
     leaves = [rng.randbytes(8) for _ in range(BEYOND_A_TILE_OF_TILES)]

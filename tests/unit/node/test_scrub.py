@@ -150,6 +150,7 @@ async def test_corrupt_structure_does_not_block_other_scrub_work() -> None:
 
 
 @pytest.mark.parametrize(("edit", "resumed_at"), [(None, 4), ("5", 4), ("99", 0), ("-1", 0), ("junk", 0)])
+@pytest.mark.extended
 async def test_interrupted_scrub_resumes_and_the_next_one_starts_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, edit: str | None, resumed_at: int
 ) -> None:

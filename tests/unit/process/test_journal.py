@@ -223,6 +223,7 @@ def test_every_warning_and_error_is_documented() -> None:
     assert (problems | COMPUTED | {State.READ_ONLY.value, State.DEPOSED.value}) - explained == set()
 
 
+@pytest.mark.extended
 def test_every_logged_event_has_a_unique_id() -> None:
     states = {
         state.value for state in (State.OPEN, State.READ_ONLY, State.DEPOSED, State.HANDING_OVER)

@@ -144,6 +144,7 @@ def test_a_missing_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
         tokens_file.add(path, Principal("shop", frozenset({Role.WRITER}), hash=hash_of("x")))
 
 
+@pytest.mark.extended
 def test_concurrent_edits_lose_nothing(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
 

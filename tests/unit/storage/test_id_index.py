@@ -289,6 +289,7 @@ def test_a_key_finds_its_records_and_no_others(log: Log) -> None:
     assert log.finds_all()
 
 
+@pytest.mark.extended
 def test_a_frequent_key_keeps_its_newest_entries(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(schedule, "SCHEDULE", schedule.Schedule(buckets=2048))  # a round of 8,192 records
     log.restart()

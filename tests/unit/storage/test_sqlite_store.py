@@ -324,6 +324,7 @@ def wal_bytes(data_dir: Path) -> int:
     return (data_dir / "log.db-wal").stat().st_size
 
 
+@pytest.mark.extended
 def test_the_wal_is_checkpointed_before_it_grows_large(data_dir: Path) -> None:
     log = LogMaker()
     store = open_store(data_dir)
@@ -347,6 +348,7 @@ def test_wal_frame_count_matches_sqlite(store: SqliteStore) -> None:
         assert store._writer.connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone() == (0, frames, frames)
 
 
+@pytest.mark.extended
 def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
     log = LogMaker()
     store = open_store(data_dir)

@@ -509,6 +509,7 @@ def read_only() -> Callable[[Path], None]:
     return lambda path: path.chmod(0o500)
 
 
+@pytest.mark.extended
 def test_a_read_only_directory_is_verified_or_the_error_is_explained(
     directory: Path, killed: tuple[Path, int], read_only: Callable[[Path], None]
 ) -> None:
