@@ -44,7 +44,7 @@ Examples:
 @config_option("Config of the node to back up.")
 @click.option(
     "--out",
-    type=OutputPath(),
+    type=OutputPath(accepts_directory=True),
     required=True,
     metavar="PATH",
     help="File to create, or a directory in which to create CLUSTER-NODE-TIME.backup.",

@@ -50,6 +50,10 @@ class FilePath(click.Path):
 class OutputPath(FilePath):
     """A file that the command writes after a slow or irreversible step, so its directory is checked in advance."""
 
+    def __init__(self, *, accepts_directory: bool = False) -> None:
+        super().__init__()
+        self.dir_okay = accepts_directory
+
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = super().convert(value, param, ctx)
         if os.path.lexists(path):

@@ -25,7 +25,7 @@ from replicad.cli.errors import (
 )
 from replicad.cli.lines import counting_ids, post_lines
 from replicad.cli.options import (
-    FilePath,
+    OutputPath,
     Session,
     common_options,
     epilog,
@@ -115,7 +115,7 @@ Examples:
 @click.option(
     "--receipt",
     "receipt_file",
-    type=FilePath(),
+    type=OutputPath(),
     metavar="FILE",
     help="Write a receipt to FILE as proof that the message is in the log. Waits until a majority has stored it.",
 )

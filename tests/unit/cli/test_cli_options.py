@@ -170,6 +170,8 @@ def test_a_usage_error_is_one_json_object_however_json_is_requested(
         (["backup", "--config", "c", "--out", "none/"], "'--out': the directory none/ does not exist"),
         (["backup", "--config", "c", "--out", "none/b"], "'--out': none/b: the directory /"),
         (["backup", "--config", "c", "--out", "b", "--checkpoint-out", "none/c"], "none/c: the directory /"),
+        (["backup", "--config", "c", "--out", "b", "--checkpoint-out", "."], "'.' is a directory"),
+        (["post", "--receipt", "none/receipt", "x"], "'--receipt': none/receipt: the directory /"),
         (["erase", "x", "--reason", "r", "--file", "none/orders"], "'--file': none/orders: the directory /"),
         (["checkpoint", "--policy", "p", "--state", "none/state"], "'--state': none/state: the directory /"),
         (["receipt", "id", "--payload-out", "none/payload"], "'--payload-out': none/payload: the directory /"),
