@@ -43,7 +43,8 @@ _ENTER = 'while [ "$1" != -- ]; do echo $$ >"$1/cgroup.procs"; shift; done; shif
 
 def mounts() -> list[list[str]]:
     """Return the device, mount point, type and options of each local mount."""
-    return [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
+    lines = Path("/proc/mounts").read_text().splitlines()
+    return [[field.replace("\\040", " ") for field in line.split()] for line in lines]
 
 
 def control_groups() -> list[Path]:
@@ -317,7 +318,7 @@ def ssh_options(key: Path) -> list[str]:
         "UserKnownHostsFile": "/dev/null",
         "LogLevel": "ERROR",
         "ControlMaster": "auto",
-        "ControlPath": f"{key.parent}/ssh-%h",
+        "ControlPath": f'"{key.parent}/ssh-%h"',  # the path may contain spaces
         "ControlPersist": "60",
     }
     return ["-i", str(key), *(word for name, value in options.items() for word in ("-o", f"{name}={value}"))]
