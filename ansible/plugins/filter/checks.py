@@ -28,7 +28,9 @@ def group_problems(groups: Groups) -> list[str]:
     ungrouped = nodes - masters - workers
     if ungrouped:
         return [f"{listed(ungrouped)} is in the replicad group but not in {MASTER} or {WORKERS}. Add it to one of them"]
-    if not nodes or (masters | workers) - nodes:
+    if not nodes and not masters and not workers:
+        return ["The inventory has no replicad group. Create hosts.yml as shown in the README, or select one with -i"]
+    if (masters | workers) - nodes:
         return [f"The inventory needs a replicad group whose children are {MASTER} and {WORKERS}"]
     if len(masters) > 1:
         return [f"The {MASTER} group must contain one host, not {listed(masters)}. Use one inventory per cluster"]

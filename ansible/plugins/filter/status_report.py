@@ -27,7 +27,8 @@ def status_report(
         table.append((name, *_cells(host, node)))
         problems += [f"{name}: {problem}" for problem in _host_problems(host, node, disk_free_percent)]
         if nodes and not node:
-            problems.append(f"{name}: missing from the cluster configuration; run replicad.cluster.add_worker")
+            remedy = "set replicad_node to the old name if you renamed the host, or run replicad.cluster.add_worker"
+            problems.append(f"{name}: missing from the cluster configuration; {remedy}")
     if not nodes:
         problems.append(f"cluster: {error or 'no node responded'}")
     elif (verdict := nodes[0]["verdict"])["condition"] != "ok":

@@ -273,7 +273,8 @@ def renamed_nodes(site: Site) -> Iterator[str]:
         if deployed != name and site.node_records.get(deployed, {}).get("stage") != "left":
             yield (
                 f"{host} runs node {deployed}, but the inventory calls it {name}. A node cannot be renamed, so set"
-                f" replicad_node: {deployed} for this host. If it is the wrong host, correct ansible_host"
+                f" replicad_node: {deployed} for this host, and if it uploads its journal, run"
+                " replicad.cluster.journals to renew its token. If it is the wrong host, correct ansible_host"
             )
 
 

@@ -57,6 +57,7 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({"replicad_master": [], "replicad_workers": NAMES}, {}, ""),
         ({"replicad_master": [], "replicad_workers": NAMES}, {"failover": "manual"}, "one host, but it is empty"),
         ({"replicad_master": ["n1", "n2"], "replicad_workers": ["n3"]}, {}, "must contain one host, not n1, n2"),
+        ({"replicad": [], "replicad_master": [], "replicad_workers": []}, {}, "Create hosts.yml"),
         ({"replicad_workers": NAMES}, {}, "n1 is in both replicad_master and replicad_workers"),
         ({"replicad": [*NAMES, "n9"]}, {}, "n9 is in the replicad group but not"),
         ({"replicad_workers": ["n2", "n3", "n4"]}, {}, "needs a replicad group whose children"),
