@@ -18,6 +18,7 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from urllib.parse import quote
 
 from replicad.errors import DataDirectoryError, DiskFullError, PromiseLostError
 from replicad.files import exists, is_file, sync_directory
@@ -134,8 +135,9 @@ def connect(path: Path, *, mode: str) -> sqlite3.Connection:
 
     ``mode`` is "rw", "ro" or IMMUTABLE. Raises sqlite3.Error.
     """
+    # Since Python 3.14, Path.as_uri imports a module on first use, which can fail after a tool has dropped privileges.
     return sqlite3.connect(
-        f"{path.resolve().as_uri()}?mode={mode}",
+        f"file://{quote(bytes(path.resolve()))}?mode={mode}",
         uri=True,
         isolation_level=None,
         timeout=BUSY_TIMEOUT_S,
