@@ -247,7 +247,7 @@ async def follow_and_lie(hear: Callable[[], Awaitable[Any]], say: Callable[[Any]
     while (frame := await hear()) is not None:
         match frame:
             case PreVote():
-                await say(PreVoteReply(VICTIM, 0, "", 0, 0, False))
+                await say(PreVoteReply(VICTIM, 0, "", 0, 0, asked_ms=frame.uptime_ms))
             case Prepare():
                 await say(Promise(VICTIM, 0, 0, EMPTY_ROOT, 0))
             case RootQuery(size=0):

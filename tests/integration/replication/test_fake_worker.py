@@ -58,7 +58,7 @@ async def follow_and_claim(hear: Callable[[], Awaitable[Any]], say: Callable[[An
     while (frame := await hear()) is not None:
         match frame:
             case PreVote():
-                await say(PreVoteReply(FAKE, 0, "", 0, 0))
+                await say(PreVoteReply(FAKE, 0, "", 0, 0, asked_ms=frame.uptime_ms))
             case Prepare():
                 await say(Ack(FAR, 0))  # before any Promise
                 await say(empty())
@@ -155,7 +155,7 @@ async def claim_a_forged_log(hear: Callable[[], Awaitable[Any]], say: Callable[[
     while (frame := await hear()) is not None:
         match frame:
             case PreVote():
-                await say(PreVoteReply(FAKE, 0, "", 0, 0, False))  # else nobody would open over it
+                await say(PreVoteReply(FAKE, 0, "", 0, 0, asked_ms=frame.uptime_ms))  # else nobody would open over it
             case Prepare():
                 await say(Promise(FAKE, 1, forged.tree.size, forged.tree.root(), 0))
             case RootQuery(size=0):

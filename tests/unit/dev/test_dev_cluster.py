@@ -128,8 +128,8 @@ def test_the_log_of_an_earlier_run_is_ignored(cluster: DevCluster) -> None:
 
 def test_a_slow_node_is_reported_with_its_last_status_and_keeps_running(cluster: DevCluster) -> None:
     set_mode(cluster.node("node-1"), "never-ready")
-    with pytest.raises(OperatorError, match=r"is not ready after 0.5 s \(reading the log\)"):
-        cluster.start("node-1", timeout_s=0.5)
+    with pytest.raises(OperatorError, match=r"is not ready after 3 s \(reading the log\)"):
+        cluster.start("node-1", timeout_s=3)  # long enough to start Python on a busy machine
     assert cluster.pid("node-1") is not None
 
 
