@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hmac
 import json
+import os
 import re
 import time
 from contextlib import suppress
@@ -305,6 +306,7 @@ def test_an_otlp_record_has_a_key_only_if_its_time_makes_the_request_unique() ->
     assert json.loads(third.payload)["body"] is False
 
 
+@pytest.mark.skipif("COVERAGE_RUN" in os.environ, reason="the callbacks of coverage fail at the recursion limit")
 def test_an_otlp_record_that_cannot_be_decoded_is_kept_and_costs_no_other() -> None:
     nested = b""
     for _ in range(2000):
