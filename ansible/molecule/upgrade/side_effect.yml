@@ -63,7 +63,8 @@
       ansible.builtin.shell: |
         set -e
         cp -a /usr/lib/replicad /root/runtime
-        mount -t tmpfs -o "size=$(($(du -sm /root/runtime | cut -f1) + 10))M" tmpfs /usr/lib/replicad
+        usage=$(du -sm /root/runtime)
+        mount -t tmpfs -o "size=$((${usage%%[!0-9]*} + 10))M" tmpfs /usr/lib/replicad
         cp -a /root/runtime/. /usr/lib/replicad
       changed_when: true
 
