@@ -80,6 +80,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LogBuilder:
         "--policy old.policy --policy new.policy",
     ],
 )
+@pytest.mark.extended
 def test_new_backup_verifies_against_an_old_checkpoint(
     log: LogBuilder, trust: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

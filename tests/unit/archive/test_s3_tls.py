@@ -59,6 +59,7 @@ def test_system_store_is_trusted(server_ca: str, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("system_store", ["other/ca.crt", "missing"])
+@pytest.mark.extended
 def test_unknown_ca_is_rejected(
     server_ca: str, system_store: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -69,6 +70,7 @@ def test_unknown_ca_is_rejected(
 
 
 @pytest.mark.parametrize("setting", ["AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "ca_bundle"])
+@pytest.mark.extended
 def test_configured_bundle_overrides_system_store(
     server_ca: str, setting: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

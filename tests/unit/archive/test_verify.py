@@ -161,6 +161,7 @@ def test_forged_statistics_are_found_without_a_hash(archive: Archive) -> None:
     ],
     ids=lambda options: next(iter(options)),
 )
+@pytest.mark.extended
 def test_metadata_that_our_writer_does_not_set_is_rejected(archive: Archive, options: dict[str, Any]) -> None:
     rewrite(archive.path(2), **options)
     assert archive.problems() == [("structure", 2)]
@@ -197,6 +198,7 @@ def test_a_wrong_signature_is_found_with_the_keys_of_a_config(archive: Archive) 
     assert archive.problems(keyring=keyring()) == [("signature", 2)]
 
 
+@pytest.mark.extended
 def test_corrupt_footer_never_causes_crash(archive: Archive) -> None:
     content, rng = archive.path(2).read_bytes(), random.Random(1)
     for at in rng.sample(range(len(content) // 2, len(content)), 30):
@@ -204,6 +206,7 @@ def test_corrupt_footer_never_causes_crash(archive: Archive) -> None:
         assert {index for _, index in archive.problems()} <= {2}, at
 
 
+@pytest.mark.extended
 def test_every_corrupt_byte_is_detected(archive: Archive) -> None:
     content, rng = archive.path(0).read_bytes(), random.Random(1)
     for at in rng.sample(range(len(content)), 40):
@@ -340,6 +343,7 @@ def test_two_logs_with_one_cluster_name_need_a_choice_and_two_policies(archive: 
 
 
 @pytest.mark.parametrize("index", range(3))
+@pytest.mark.extended
 def test_authentic_rows_in_forged_folder_are_rejected_and_not_restored(archive: Archive, index: int) -> None:
     copy_to_origin(archive.root, archive.path(index), RESTORED)
     assert archive.problems() == [("overlap", index), ("origin", directory_of(RESTORED))]

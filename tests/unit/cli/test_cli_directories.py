@@ -73,6 +73,7 @@ def run_with_full_stdout(config: Path, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
+@pytest.mark.extended
 def test_an_output_failure_reports_that_the_copy_was_made(config: Path, tmp_path: Path) -> None:
     said = "error: cannot write to standard output: No space left on device; "
     copy, data = tmp_path / "copy", tmp_path / "data"

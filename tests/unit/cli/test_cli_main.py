@@ -150,6 +150,7 @@ def test_output_for_a_closed_stdout_is_dropped_and_reaches_no_other_file(tmp_pat
     assert len((tmp_path / "key").read_text().strip()) == 44
 
 
+@pytest.mark.extended
 def test_output_for_a_closed_stderr_is_dropped_and_reaches_no_other_file() -> None:
     assert run_by_shell("--address 127.0.0.1:1 status 2>&-") == (7, "", "")
     code, out, _ = run_by_shell("--version 2>&-")
@@ -280,6 +281,7 @@ def completed(words: str) -> list[str]:
     return [line.partition(",")[2] for line in done.stdout.splitlines()]
 
 
+@pytest.mark.extended
 def test_completion_knows_commands_options_and_values() -> None:
     assert completed("replicad-cli ") == list(COMMANDS)
     assert completed("replicad-cli sta") == ["status"]

@@ -158,6 +158,7 @@ def test_a_table_says_if_its_values_could_mislead(capsys: pytest.CaptureFixture[
     assert "unparsed" in capsys.readouterr().err
 
 
+@pytest.mark.extended
 def test_the_commands_do_not_load_the_parser() -> None:
     program = (
         "import sys; from replicad.cli import consume, count, fields; assert 'replicad.query.text' not in sys.modules;"

@@ -57,6 +57,7 @@ async def test_silent_addresses_leave_a_new_client_time_to_reach_a_live_one(
 
 
 @pytest.mark.parametrize("what", ["post", "list", "tail", "status", "outcome"])
+@pytest.mark.extended
 async def test_a_timeout_of_all_addresses_is_reported(silent: list[str], what: str) -> None:
     async with AsyncClient(silent[0], token="", timeout_s=0.3) as client:
         calls: dict[str, Any] = {

@@ -144,6 +144,7 @@ async def test_a_node_that_stalls_or_ends_elsewhere_fails_the_count(next_offset:
 
 
 @pytest.mark.parametrize(("count", "width", "limit"), [(MAX_ROWS + 1, 1, "100,000 rows"), (33, 10**6, "characters")])
+@pytest.mark.extended
 async def test_too_many_values_fail_also_with_a_top(count: int, width: int, limit: str) -> None:
     log = Log([str(number).zfill(width) for number in range(count)], step=count // 3)
     with pytest.raises(BadRequest, match=f"{limit}.*; narrow the query"):

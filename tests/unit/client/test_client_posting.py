@@ -488,6 +488,7 @@ async def _time_out(a: ScriptedServer, client: AsyncClient) -> tuple[PostCall, P
 
 
 @pytest.mark.parametrize("clock_step_s", [1e-9, 0.25], ids=["fine-clock", "coarse-clock"])
+@pytest.mark.extended
 async def test_client_moves_on_from_a_node_that_never_responds(
     clock_step_s: float, a: ScriptedServer, b: ScriptedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

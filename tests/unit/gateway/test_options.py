@@ -52,6 +52,7 @@ def test_invalid_options_are_rejected(arguments: str, remedy: str, capsys: pytes
     assert remedy in capsys.readouterr().err
 
 
+@pytest.mark.extended
 def test_a_missing_aiohttp_is_reported_with_its_package_name() -> None:
     program = """
 import sys

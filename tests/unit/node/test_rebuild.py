@@ -199,6 +199,7 @@ async def followed(old: Old, others: Others) -> ResetResult:
 
 
 @pytest.mark.parametrize("common", [0, COMMON, COMMON + TAIL])
+@pytest.mark.extended
 async def test_follow_quarantines_divergent_records_and_leaves_a_new_member(old: Old, common: int) -> None:
     own = [*old.common, *old.tail]
     theirs = {0: LogMaker(seed=9).appends(500), COMMON: diverged_log(old, 20, 7, 100), COMMON + TAIL: own}[common]

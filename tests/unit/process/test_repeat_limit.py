@@ -5,6 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 
+import pytest
+
 from replicad.process.logger import BURST, CAUSES, REFILL_S, RepeatLimit
 
 
@@ -28,6 +30,7 @@ class Log:
         return logged
 
 
+@pytest.mark.extended
 def test_a_burst_is_logged_and_then_one_line_with_a_count_every_ten_minutes() -> None:
     log = Log()
     hours, seconds = 24, 3600

@@ -37,6 +37,7 @@ def test_a_long_run_is_not_cut_within_a_character() -> None:
     assert fold(("あ" + "か\u3099" * 300).encode()) == ("あ" + "が" * 300).encode()
 
 
+@pytest.mark.extended
 def test_the_border_of_a_step_changes_no_word() -> None:
     text = "U\u0308b,  删\\u0061%41\\\\n".encode()
     for shift in range(len(text)):

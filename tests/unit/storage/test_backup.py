@@ -301,6 +301,7 @@ def test_restore_accepts_only_an_empty_directory(node: Node, outside: Path, tmp_
     assert names(directory) == ["lock", "log.db", "lost+found"]
 
 
+@pytest.mark.extended
 def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
     node: Node, outside: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

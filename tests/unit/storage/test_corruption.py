@@ -657,6 +657,7 @@ def test_a_torn_last_commit_is_dropped_and_the_log_continues(
 
 
 @pytest.mark.parametrize("whole", [0, 1, 20, 39.5])
+@pytest.mark.extended
 def test_a_truncated_wal_is_read_up_to_its_end(killed: tuple[Path, LogMaker, int], whole: float) -> None:
     data_dir, log, frames = killed
     os.truncate(data_dir / "log.db-wal", WAL_HEADER + int(frames * whole / COMMITS * FRAME) + 7)

@@ -343,6 +343,7 @@ async def test_a_running_node_repairs_a_flipped_value_without_a_rebuild(
 @pytest.mark.parametrize(
     ("table", "part", "index", "bit"), [("id_buckets", "interior key", 7, 4), ("batches", "cell pointer", 101, 1)]
 )
+@pytest.mark.extended
 async def test_rows_that_corruption_hides_from_a_truncation_do_not_come_back(
     original: Original, tmp_path: Path, *, table: str, part: str, index: int, bit: int
 ) -> None:

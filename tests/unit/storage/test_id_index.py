@@ -199,6 +199,7 @@ def test_a_failed_append_leaves_no_entries(log: Log) -> None:
     assert log.sql("SELECT * FROM id_buckets") == rows
 
 
+@pytest.mark.extended
 def test_lookups_miss_no_id_while_the_writer_appends_and_truncates(log: Log) -> None:
     log.add(10)
     committed = dict(log.offsets)

@@ -199,6 +199,7 @@ def test_database_at_its_page_limit_rejects_an_append_and_changes_nothing(tmp_pa
     assert verifies(tmp_path / "data", log)
 
 
+@pytest.mark.extended
 def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_path: Path) -> None:
     """With a file size limit the kernel returns EFBIG, which SQLite treats as a disk failure."""
     data_dir = tmp_path / "data"

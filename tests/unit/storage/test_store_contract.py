@@ -392,6 +392,7 @@ def test_the_root_at_every_size_matches_the_historical_root(store: Store, log: L
         store.root_at(log.size + 1)
 
 
+@pytest.mark.extended
 def test_threads_read_while_one_writes_and_see_whole_batches_only(store: Store, log: LogMaker) -> None:
     store.append([log.append(3)], commit_size=0)
 

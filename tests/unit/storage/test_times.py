@@ -28,6 +28,7 @@ def compare(store: SqliteStore, model: MemoryStore, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM times", "UPDATE times SET data = zeroblob(20)"])
+@pytest.mark.extended
 def test_corrupt_rows_are_rewritten_without_affecting_results(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str
 ) -> None:

@@ -481,6 +481,7 @@ def test_a_directory_after_kill_9_is_verified_with_its_wal_and_not_modified(kill
     assert contents(data_dir) == before
 
 
+@pytest.mark.extended
 def test_a_link_target_is_verified_with_its_wal(killed: tuple[Path, int], tmp_path: Path) -> None:
     data_dir, size = killed
     link = tmp_path / "link"

@@ -67,6 +67,7 @@ def test_fields_that_are_not_spelled_out_in_the_payload(log: SearchedLog) -> Non
     assert rows(log, "source.ip") == {("192.0.2.7",): 2, (None,): 3}
 
 
+@pytest.mark.extended
 def test_case_and_regular_expressions(log: SearchedLog) -> None:
     names = ["Mike", "mike", "MI\N{KELVIN SIGN}E", "ΟΔΟΣ", "οδος", 'a/b "c"', "M" * 3000]
     post(log, *({"user": name} for name in names))

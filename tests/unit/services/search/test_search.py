@@ -173,6 +173,7 @@ def test_bit_flip_or_truncation_triggers_index_rebuild(log: SearchedLog, pattern
 
 
 @pytest.mark.parametrize("commits", [1, 9], ids=["extended", "merged"])
+@pytest.mark.extended
 def test_extending_a_corrupt_split_does_not_hide_the_corruption(tmp_path: Path, commits: int) -> None:
     with closing(SearchedLog(tmp_path)) as log:
         [file] = files_of(fill(log))[0].glob("*.fieldnorm")  # tantivy accepts any value here
@@ -212,6 +213,7 @@ def test_open_splits_are_bounded_and_closed_once_deleted(log: SearchedLog) -> No
     assert mapped_splits() == 0
 
 
+@pytest.mark.extended
 def test_words_and_values_that_are_too_long_to_index_are_found(log: SearchedLog) -> None:
     value = "v" * 3000
     log.add([(b"start%bneedle" % (b"x" * 70_000), {}), (b"", {"n": value})])
@@ -222,6 +224,7 @@ def test_words_and_values_that_are_too_long_to_index_are_found(log: SearchedLog)
         assert log.count(Filter(query=f"NOT {query}")) == (1001, {(0,): 1001})
 
 
+@pytest.mark.extended
 def test_a_slow_filter_does_not_hold_the_event_loop(tmp_path: Path) -> None:
     async def longest_step_s(log: SearchedLog) -> float:
         texts, page, longest_s = ["a " * count + "b" for count in range(16, 32)], pb.ListResponse(), 0.0
@@ -240,6 +243,7 @@ def test_a_slow_filter_does_not_hold_the_event_loop(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("harm", [os.unlink, lambda file: os.truncate(file, 100)], ids=["deleted", "cut"])
+@pytest.mark.extended
 def test_a_file_that_fails_during_a_search_is_scanned_and_built_again(log: SearchedLog, harm: object) -> None:
     assert callable(harm)
     harm(next(files_of(log)[0].glob("*.term")))
@@ -249,6 +253,7 @@ def test_a_file_that_fails_during_a_search_is_scanned_and_built_again(log: Searc
     assert (log.index.records, len(files_of(log)), candidates(log, RARE)) == (1000, 3, RARE_OFFSETS)
 
 
+@pytest.mark.extended
 def test_files_of_another_log_or_format_are_not_used(log: SearchedLog, tmp_path: Path) -> None:
     with closing(SearchedLog(tmp_path / "restored", log.index_limits)) as other:
         shutil.copytree(log.data_dir / "search", other.data_dir / "search")
@@ -262,6 +267,7 @@ def test_files_of_another_log_or_format_are_not_used(log: SearchedLog, tmp_path:
     assert (len(candidates(log, RARE)), log.search(RARE)) == (1000, RARE_OFFSETS)
 
 
+@pytest.mark.extended
 def test_a_record_with_200000_different_words_is_found_by_each(tmp_path: Path) -> None:
     with closing(SearchedLog(tmp_path)) as log:
         log.add([(b"small", {}), (b" ".join(b"%x" % number for number in range(200_000)), {})])
@@ -314,6 +320,7 @@ def test_a_header_that_no_record_can_have_matches_none(log: SearchedLog) -> None
 
 
 @pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.extended
 def test_the_candidates_of_a_look_up_are_read_together(log: SearchedLog, step: int) -> None:
     log.limits = SearchLimits(pause_s=math.inf)
     with patch.object(log.store, "blocks", wraps=log.store.blocks) as blocks:
@@ -333,6 +340,7 @@ def test_large_records_are_indexed_and_found_newest_first(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("old", "new"), [(b"rare", b""), (b"\x01n\x00\x017", b"\x09n\x00\x017")], ids=["cut", "header"]
 )
+@pytest.mark.extended
 def test_malformed_block_is_reported_as_corruption(log: SearchedLog, old: bytes, new: bytes) -> None:
     [block] = log.store.blocks([range(64)], max_bytes=1)
     with patch.object(log.store, "blocks", return_value=[replace(block, content=block.content.replace(old, new))]):
@@ -375,6 +383,7 @@ def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(tmp_path:
         assert log.search(Filter.of(query="@id:(ev-1 OR ev-10)")) == [0, 1, 2, 3, 4, 7]  # a query hides none
 
 
+@pytest.mark.extended
 def test_nested_fields_cannot_forge_a_builtin_field(log: SearchedLog) -> None:
     fields = ["@stream", "@arrays", "@assumed_year"]
     payload = json.dumps({field: {"a": 1} for field in fields}).encode()

@@ -141,6 +141,7 @@ def steps_beside(directory: Path, other: object) -> list[object]:
     return all_steps
 
 
+@pytest.mark.extended
 def test_no_step_depends_on_the_content_of_another_stream(tmp_path: Path) -> None:
     wide = {"salary": 9, **dict.fromkeys("abcdefgh", 0), "user": "secret", "ip": "10.1.2.3"}
     assert steps_beside(tmp_path / "wide", wide) == steps_beside(tmp_path / "plain", {"time": 1_600_000_000})
@@ -224,6 +225,7 @@ def test_a_small_old_stream_has_its_own_fields_and_costs_only_its_blocks(log: Se
 
 
 @pytest.mark.parametrize("principal", [ANONYMOUS, ANNA], ids=["all streams", "limited"])
+@pytest.mark.extended
 def test_index_agrees_with_scan_across_many_streams(log: SearchedLog, principal: Principal) -> None:
     streams = ["billing", "billing2", "tenant", "tenants.a", "Invalid", *(f"tenant.{n}.x" for n in range(20))]
     values = ["b", "a:b", "b\n", "é" * 600, "10.1.2.3"]
