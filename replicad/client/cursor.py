@@ -68,6 +68,7 @@ class Cursor(ABC):
         self.corruption: ServiceError | None = None  # the first error reporting that the next record is corrupt
         self.corruption_at = 0.0  # event loop time of that error
         self.skipped: OffsetExpired | None = None  # set if deleted records were skipped
+        self.reported_skip: OffsetExpired | None = None  # the value of ``skipped`` that was last reported
         self.explanation: Explanation | None = None  # merged from all responses; None for a bulk read
         self.streams: tuple[str, ...] | None = None  # streams covered; None until the first response
         self._has_more = True

@@ -82,7 +82,12 @@ async def list_or_tail(
     the principal's read quota on the node, so those reads could deadlock with it.
     """
     read = partial(
-        _read, nodes, on_outage=on_outage, on_progress=on_progress, on_deleted=on_deleted, on_explained=on_explained
+        run_cursor,
+        nodes,
+        on_outage=on_outage,
+        on_progress=on_progress,
+        on_deleted=on_deleted,
+        on_explained=on_explained,
     )
     # Look up the principal only if a bulk read could be used: either for the records themselves, or to fetch the log
     # size, which ``last`` and linearizable searches do first.
@@ -164,27 +169,29 @@ async def _read_range(
                 yield records
 
 
-async def _read(
+async def run_cursor(
     nodes: Nodes,
     cursor: Cursor,
     *,
-    on_outage: OnOutage,
-    on_progress: OnProgress,
+    token: str | None = None,
+    on_outage: OnOutage = lambda _: None,
+    on_progress: OnProgress = lambda _: None,
     on_deleted: OnDeleted,
     on_explained: OnExplained | None,
 ) -> RecordBatches:
     """Yield the cursor's records in non-empty lists and invoke the callbacks."""
-    explainer = Explainer(nodes.page, cursor, on_explained)
-    async with aclosing(nodes.read(cursor, on_outage=on_outage)) as batches:
+    read_page = partial(nodes.page, token=token)
+    explainer = Explainer(read_page, cursor, on_explained)
+    async with aclosing(nodes.read(cursor, token=token, on_outage=on_outage)) as batches:
         async for records in batches:
             await explainer.after_response(records)
             if not cursor.range.newest_first:  # a backward read reaches the deleted range last
-                await _report_deleted(nodes, cursor, on_deleted)
+                await _report_deleted(read_page, cursor, on_deleted)
             if records:
                 yield records
             _report_progress(cursor, on_progress)
     if cursor.left != 0:  # deleted records are irrelevant once the limit is reached
-        await _report_deleted(nodes, cursor, on_deleted)
+        await _report_deleted(read_page, cursor, on_deleted)
     await explainer.after_end()
 
 
@@ -279,13 +286,13 @@ def _cursor_for(read_range: Range, *, may_bulk_read: bool) -> Cursor:
     return BulkRead(read_range)
 
 
-async def _report_deleted(nodes: Nodes, cursor: Cursor, on_deleted: OnDeleted) -> None:
+async def _report_deleted(read_page: ReadPage, cursor: Cursor, on_deleted: OnDeleted) -> None:
     """Call ``on_deleted`` once if the cursor skipped deleted records that might have matched the filter."""
     error = cursor.skipped
-    if error is None:
+    if error is None or error is cursor.reported_skip:
         return
-    cursor.skipped = None
-    if await may_miss_deleted(cursor.range.filter, error.offset or 0, nodes.page):
+    cursor.reported_skip = error
+    if await may_miss_deleted(cursor.range.filter, error.offset or 0, read_page):
         on_deleted(error)
 
 
