@@ -24,6 +24,7 @@ from replicad.log.receipt import Verified, verify_receipt
 from replicad.text.human import cosigners_fields, cosigners_text, count_text, escape_text, second_text
 from replicad.text.json_text import time_text
 from replicad.wire.evidence import MAX_LINE_BYTES, Evidence, is_evidence, verify_evidence
+from replicad.wire.hints import hint_json
 from replicad.wire.records import Record
 
 _TITLES = ("OFFSET", "ARRIVED", "AUTHOR", "ID", "HEADERS", "PAYLOAD")
@@ -37,7 +38,9 @@ _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every
 JSON fields: origin, offset, id, author, time, size, cosigners, nodes,
   payload_checked, headers_checked.
 For an evidence file, the records are printed as in `list`, followed by a
-  summary with the JSON fields origin, count, erased, query, query_checked.
+  summary with the JSON fields origin, count, erased, query, query_checked,
+  hints, hints_checked, completeness_checked. The hints are the exporter's
+  reasons why matches may be missing. They do not affect the exit code.
 Exit code 10: the file was rejected. The error names the failed check.
 Exit code 16: some entries are marked as erased, so their content is absent.""",
         """\
@@ -112,12 +115,14 @@ def _show_evidence(output: Output, evidence: Evidence) -> None:
                 output.lines(columns.lines([_TITLES, _row(record)]))
             else:
                 output.lines(columns.lines([_row(record)]))
+    hints = [f"exporter's hint (NOT VERIFIED): {hint.text} ({hint.code})" for hint in evidence.hints]
     if evidence.entries == 0:  # anyone can write such a file, so it must not exit with 0
-        raise VerificationError("count", "the file contains no records, so it proves nothing")
+        raise VerificationError("count", "; ".join(["the file contains no records, so it proves nothing", *hints]))
     lines = (
         f"verified: {count_text(evidence.count, 'record')} of {escape_text(evidence.origin)}",
         # A forger could use a long query to scroll the verdict off the screen and draw a fake table.
         f"query (NOT VERIFIED): {shortened(escape_text(evidence.query))}",
+        *(hints or ["the file contains no hints about missing records, which does not prove that it is complete"]),
         "deliberate omissions cannot be detected, so other records may also match the query",
     )
     fields = {
@@ -126,6 +131,9 @@ def _show_evidence(output: Output, evidence: Evidence) -> None:
         "erased": evidence.erased,
         "query": evidence.query,
         "query_checked": False,
+        "hints": list(map(hint_json, evidence.hints)),
+        "hints_checked": False,
+        "completeness_checked": False,
     }
     output.show("\n".join(lines), fields)
     if evidence.erased:

@@ -1112,6 +1112,7 @@ class AsyncClient:
         """Export the result of :meth:`list` with a receipt for each record, for :func:`verify_evidence`.
 
         Requires the ``reader`` role, a master and a majority of nodes. Encrypted payloads are exported as stored.
+        The file includes the codes of the search's hints, so that its recipient learns why matches may be missing.
 
         Args:
             from_offset: The offset to start at. Default: the oldest record that the node retains.
@@ -1149,16 +1150,17 @@ class AsyncClient:
         )
         last = checked_last(last, from_offset)
         query = evidence.describe(read_range, last)
+        hints = evidence.HintCollector(read_range, on_explained=explained, on_deleted=dropped)
         batches = list_or_tail(
             self._nodes,
             read_range,
             last=last,
             paged=True,
             on_progress=progress,
-            on_deleted=dropped,
-            on_explained=explained,
+            on_deleted=hints.deleted,
+            on_explained=hints.explained,
         )
-        return evidence.export(self._nodes, batches, query=query)
+        return evidence.export(self._nodes, batches, query=query, hints=hints)
 
     async def checkpoint(
         self,

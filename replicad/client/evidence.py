@@ -3,27 +3,37 @@
 The export combines an ordinary read with one Receipt RPC per record, so nodes apply their usual access checks and
 auditing. Every receipt is verified against the policy that was in effect when the export started. The closing line is
 written last, which means that a complete file verifies under that one policy.
+
+The search's hints belong in the header, but some are known only when the search ends. The export therefore reads ahead
+before it writes the header. If the result is too large for that, the closing line carries the remaining hints.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 from replicad.client import proofs
 from replicad.client.cursor import Range
+from replicad.client.hints import Explanation
 from replicad.client.nodes import Nodes
+from replicad.client.read.reading import OnDeleted, OnExplained
 from replicad.client.types import Receipt, Record, RecordBatches
-from replicad.errors import BadRequest, Unavailable, VerificationError
+from replicad.errors import BadRequest, OffsetExpired, Unavailable, VerificationError
 from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
 from replicad.text.json_text import time_text, to_json
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.evidence import closing_line, entry_line, header_line
+from replicad.wire.hints import HintCode
 
 CONCURRENT_RECEIPTS = 32  # hides network latency while using little of the principal's request limit
+# Reading ahead stops at the first batch that exceeds either limit, because the records are held in memory.
+READ_AHEAD_RECORDS = 10_000
+READ_AHEAD_BYTES = 8 << 20
 
 
 def describe(read_range: Range, last: int | None = None) -> str:
@@ -50,23 +60,78 @@ def describe(read_range: Range, last: int | None = None) -> str:
     return ", ".join([match.query or "*", *(f"{name}={to_json(value)}" for name, value in options.items() if value)])
 
 
+class HintCollector:
+    """Collects the hint codes of a read through its two callbacks, and forwards the calls."""
+
+    def __init__(
+        self, read_range: Range, *, on_explained: OnExplained | None = None, on_deleted: OnDeleted = lambda _: None
+    ) -> None:
+        self._names_streams = read_range.filter.streams.is_limited
+        self._on_explained = on_explained
+        self._on_deleted = on_deleted
+        self._explained_codes: set[str] = set()
+        self._has_deleted = False
+
+    @property
+    def codes(self) -> set[str]:
+        """The codes of the hints that apply so far."""
+        if self._has_deleted:
+            return self._explained_codes | {HintCode.RECORDS_DELETED}
+        return set(self._explained_codes)
+
+    def explained(self, explanation: Explanation) -> None:
+        self._explained_codes = {hint.code for hint in explanation.hints}
+        if explanation.streams and not self._names_streams:  # the file's query does not show the token's limit
+            self._explained_codes.add(HintCode.STREAM_LIMIT)
+        if self._on_explained:
+            self._on_explained(explanation)
+
+    def deleted(self, error: OffsetExpired) -> None:
+        self._has_deleted = True
+        self._on_deleted(error)
+
+
 async def export(
-    nodes: Nodes, batches: RecordBatches, *, query: str, token: str | None = None
+    nodes: Nodes, batches: RecordBatches, *, query: str, hints: HintCollector, token: str | None = None
 ) -> AsyncGenerator[str, None]:
-    """Yield the lines of an evidence file. Raises ServiceError, PeerError, VerificationError."""
+    """Yield the lines of an evidence file. Raises ServiceError, PeerError, VerificationError.
+
+    The read that produces ``batches`` must report to ``hints``.
+    """
     async with aclosing(batches):
-        records = await anext(batches, None)  # an invalid query must fail before any output
+        pending = await _read_ahead(batches)  # an invalid query must fail before any output
         policy = parse_policy(await proofs.policy(nodes, 0, token=token))
         fetcher = _ReceiptFetcher(nodes, policy, token)
-        yield header_line(query)
+        header_codes = hints.codes
+        yield header_line(query, header_codes)
         count = 0
-        while records is not None:
+        while True:
+            records = pending.popleft() if pending else await anext(batches, None)
+            if records is None:
+                break
             for start in range(0, len(records), CONCURRENT_RECEIPTS):
                 for receipt in await fetcher.fetch_all(records[start : start + CONCURRENT_RECEIPTS]):
                     yield entry_line(receipt.record, receipt.text)
             count += len(records)
-            records = await anext(batches, None)
-    yield closing_line(count)
+    yield closing_line(count, hints.codes - header_codes)
+
+
+async def _read_ahead(batches: RecordBatches) -> deque[list[Record]]:
+    """Return the first batches, or all of them if they fit within the read-ahead limits."""
+    pending: deque[list[Record]] = deque()
+    count = 0
+    size_bytes = 0
+    async for records in batches:
+        pending.append(records)
+        count += len(records)
+        size_bytes += sum(map(_content_size, records))
+        if count > READ_AHEAD_RECORDS or size_bytes > READ_AHEAD_BYTES:
+            break
+    return pending
+
+
+def _content_size(record: Record) -> int:
+    return len(record.payload) + sum(len(key) + len(value) for key, value in record.headers.items())
 
 
 class _ReceiptFetcher:

@@ -16,6 +16,7 @@ from replicad.client import availability, consumers, evidence, proofs
 from replicad.client.connection import Connection, Connections, first_ready
 from replicad.client.nodes import Nodes
 from replicad.client.read.cursors import Search
+from replicad.client.read.reading import run_cursor
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import PostResult, RecordBatches, Status
@@ -191,7 +192,9 @@ class ClusterClient:
     def evidence(self, token: str, cursor: Search) -> AsyncGenerator[str, None]:
         """Yield the lines of an evidence file for the cursor's records. Raises ReplicadError."""
         query = evidence.describe(cursor.range)
-        return evidence.export(self._nodes, self._nodes.read(cursor, token=token), query=query, token=token)
+        hints = evidence.HintCollector(cursor.range)
+        batches = run_cursor(self._nodes, cursor, token=token, on_deleted=hints.deleted, on_explained=hints.explained)
+        return evidence.export(self._nodes, batches, query=query, hints=hints, token=token)
 
     async def checkpoint(self, token: str, request: pb.CheckpointRequest) -> pb.CheckpointResponse:
         """Return a checkpoint. Raises ServiceError."""

@@ -389,7 +389,8 @@ paths:
       operationId: evidence
       summary: Export all matching records with their receipts
       description: >-
-        Requires the `reader` role. If the export fails after the response has started, the last line is
+        Requires the `reader` role. The file includes the codes of the search's hints, such as `erased`, which
+        verifiers show as unverified claims. If the export fails after the response has started, the last line is
         `{"error":"..."}` and the connection is closed without completing the response.
       parameters:
         - {name: limit, in: query, schema: {type: integer, minimum: 1}}

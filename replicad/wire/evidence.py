@@ -6,13 +6,18 @@ A file consists of JSON lines: a header, one entry per record, and a closing cou
    result with the line, so an entry cannot carry extra or repeated keys that another JSON parser would show.
 2. Offsets strictly ascend or descend, so duplicates can be detected in constant memory.
 
+A file also carries the codes of the search's hints, as unverified claims. It omits their text and values, which can
+quote records that are not in the file. The codes are appended to the header's query, because that is the only place
+where release 0.6 accepts additional text. Hints that arise after the header has been written go in the closing line.
+
 Keep this module in sync with the browser implementation in replicad/gateway/static/evidence.js.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Collection, Iterable, Iterator
 from types import MappingProxyType
 from typing import Any
 
@@ -23,11 +28,37 @@ from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
 from replicad.log.record import ENCRYPTION_HEADER, decode_headers, erased_headers
 from replicad.text.json_text import time_text, to_json
+from replicad.wire.hints import Hint, HintCode
 from replicad.wire.records import Record
 
 FORMAT = "replicad-evidence/1"
 MAX_TEXT_BYTES = 64 << 10  # larger payloads use base64, because JSON escapes can make text six times larger
 MAX_LINE_BYTES = MAX_PAYLOAD_BYTES * 3 // 2  # the largest payload in base64, plus its headers and receipt
+MAX_HINTS = 32  # per line; more than there are codes, but too few to flood the screen
+
+_CODE = "[a-z0-9_]{1,40}"
+_CODES = rf'\["{_CODE}"(?:,"{_CODE}"){{0,{MAX_HINTS - 1}}}\]'
+_HINTS_IN_QUERY = re.compile(rf", hints=({_CODES})\Z")
+_HINTS_IN_CLOSING_LINE = re.compile(rf',"hints":({_CODES})(?=\}}\n)')
+
+#: What each hint means to the recipient of a file.
+HINT_TEXTS: dict[str, str] = {
+    HintCode.ASSUMED_YEAR: "some timestamps have no year, so one was assumed",
+    HintCode.ERASED: "the range contains erased records, which might have matched",
+    HintCode.FIELD_IN_ENVELOPE: "some records have a queried field inside an envelope, where the query does not look",
+    HintCode.MAYBE_ERASED: "the range was not fully checked for erased records",
+    HintCode.MAYBE_UNSEARCHABLE: "the range was not fully checked for encrypted or unparsed records",
+    HintCode.OUTSIDE_STREAMS: "the query may refer to records outside the searched streams",
+    HintCode.RECORDS_DELETED: "retention has deleted older records, which might have matched",
+    HintCode.STALE: "the node was not in sync, so the newest records may be missing",
+    HintCode.STREAM_LIMIT: "the exporter's token limited the search to certain streams",
+    HintCode.UNDATED: "some records have no event time, so their arrival time was used",
+    HintCode.UNKNOWN_FIELD: "a queried field was not found in recent records, so it may be misspelled",
+    HintCode.UNREADABLE_VALUES: "some values of a queried field have the wrong type, so they could not match",
+    HintCode.UNSEARCHABLE: "the range contains encrypted or unparsed records, which could not be searched",
+    HintCode.WRONG_TYPE: "the recent values of a queried field have the wrong type, so they could not match",
+}
+_OTHER_HINT_TEXT = "the result may not be what the query suggests; see the hints in the search reference"
 
 
 def is_evidence(start: bytes) -> bool:
@@ -35,8 +66,10 @@ def is_evidence(start: bytes) -> bool:
     return b'"replicad-evidence/' in start[:128].replace(b"\0", b"")
 
 
-def header_line(query: str) -> str:
+def header_line(query: str, hint_codes: Collection[str] = ()) -> str:
     """Return the first line of a file. ``query`` describes how the records were selected."""
+    if hint_codes:
+        query += f", hints={to_json(_valid_codes(hint_codes))}"
     return to_json({"format": FORMAT, "query": query}) + "\n"
 
 
@@ -59,9 +92,16 @@ def entry_line(record: Record, receipt: str) -> str:
     return to_json(entry) + "\n"
 
 
-def closing_line(count: int) -> str:
-    """Return the last line of a complete file."""
+def closing_line(count: int, hint_codes: Collection[str] = ()) -> str:
+    """Return the last line of a complete file. ``hint_codes`` are those that the header does not contain."""
+    if hint_codes:
+        return to_json({"count": count, "hints": _valid_codes(hint_codes)}) + "\n"
     return to_json({"count": count}) + "\n"
+
+
+def _valid_codes(codes: Collection[str]) -> list[str]:
+    """Return codes that verifiers accept, even if a node sent a malformed one."""
+    return sorted({code if re.fullmatch(_CODE, code) else "other" for code in codes})[:MAX_HINTS]
 
 
 class Evidence:
@@ -69,6 +109,8 @@ class Evidence:
 
     Attributes:
         query: The exporter's description of how the records were selected. It is not verified.
+        hints: The exporter's reasons why matches may be missing, each with a ``code`` and a ``text``. Read them after
+            the last record. They are not verified, and their absence does not prove that the result is complete.
         origin: The name of the log that contains the records, or "" before the first record.
         count: The number of records verified so far, excluding erased ones.
         erased: The number of entries so far whose content is absent. Their ID, author and time are verified, but
@@ -78,6 +120,7 @@ class Evidence:
     def __init__(self, lines: Iterable[bytes | str], policy: Policy) -> None:
         """Internal. Use :func:`verify_evidence` instead."""
         self.query = ""
+        self.hints: tuple[Hint, ...] = ()
         self.origin = ""
         self.count = 0
         self.erased = 0
@@ -126,18 +169,28 @@ class Evidence:
         if is_first:
             if fields.get("format") != FORMAT:
                 raise VerificationError("format", f"the format is not {FORMAT}; a newer format needs a newer verifier")
-            self.query = _string(fields.get("query"))
-            if line != header_line(self.query):
+            query = _string(fields.get("query"))
+            if line != header_line(query):
                 raise VerificationError("format", "the header was modified or reformatted")
+            self.query = self._take_hints(_HINTS_IN_QUERY, query)
             return None
         if "count" in fields:
-            if line != closing_line(self.entries):
+            if self._take_hints(_HINTS_IN_CLOSING_LINE, line) != closing_line(self.entries):
                 raise VerificationError("count", f"the closing count does not match the {self.entries} entries")
             self._is_complete = True
             return None
         if "error" in fields:
             raise VerificationError("count", "the export failed with the error on this line; repeat it")
         return self._verify_entry(line, fields)
+
+    def _take_hints(self, pattern: re.Pattern[str], text: str) -> str:
+        """Add any hint codes that the pattern finds to ``hints``, and return the text without them."""
+        match = pattern.search(text)
+        if match is None:
+            return text
+        codes = {*json.loads(match[1]), *(hint.code for hint in self.hints)}
+        self.hints = tuple(Hint(code, HINT_TEXTS.get(code, _OTHER_HINT_TEXT)) for code in sorted(codes))
+        return text[: match.start()] + text[match.end() :]
 
     def _verify_entry(self, line: str, fields: dict[str, Any]) -> Record:
         receipt = _string(fields.get("receipt"))
@@ -186,7 +239,7 @@ def verify_evidence(lines: Iterable[bytes | str], policy: str | bytes | Policy) 
     """Verify an evidence file offline, one record at a time.
 
     **The file is verified only once you have iterated to the end.** Even then, the records may not be all the matches
-    of the query, because deliberate omissions cannot be detected.
+    of the query, because deliberate omissions cannot be detected. Check ``hints`` for gaps that the exporter reported.
 
     Args:
         lines: An open file, or the lines returned by the client's ``evidence()`` method.

@@ -57,7 +57,7 @@ class HintCode(StrEnum):
     UNSEARCHABLE = "unsearchable"
     WHOLE_WORDS = "whole_words"
 
-    # Added by the CLI.
+    # Added by the CLI, and to evidence files.
     STREAM_LIMIT = "stream_limit"
 
     def hint(self, text: str, **values: str | int) -> Hint:

@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from io import BytesIO
+from pathlib import Path
 
 from replicad.errors import VerificationError
 from replicad.log.record import ENCRYPTION_HEADER, ERASED_HEADER, StoredRecord, encode_headers
-from replicad.wire.evidence import MAX_TEXT_BYTES, closing_line, entry_line, header_line, verify_evidence
+from replicad.wire.evidence import MAX_HINTS, MAX_TEXT_BYTES, closing_line, entry_line, header_line, verify_evidence
 from replicad.wire.records import committed_record
 from tests.support.odd_receipts import POLICY, SALT, Claim
 
 
-def evidence_file(*claims: Claim, bare: bool = False) -> bytes:
-    lines = [header_line("kind:order")]
+def evidence_file(
+    *claims: Claim, bare: bool = False, hints: Sequence[str] = (), late_hints: Sequence[str] = ()
+) -> bytes:
+    lines = [header_line("kind:order", hints)]
     for claim in claims:
         stored = StoredRecord(claim.offset, claim.leaf(), SALT, encode_headers(claim.headers), claim.payload)
         lines.append(entry_line(committed_record(stored), claim.signed(bare=bare).receipt.decode()))
-    return "".join([*lines, closing_line(len(claims))]).encode()
+    return "".join([*lines, closing_line(len(claims), late_hints)]).encode()
 
 
 def verdict_of(file: bytes) -> str:
@@ -40,6 +44,7 @@ _LINES = _GOOD.splitlines(keepends=True)
 _CONTENT = b'"headers":{"kind":"order"},"text":"pay 100 EUR"'
 _ERASED = evidence_file(Claim(offset=1), bare=True).replace(_CONTENT, b'"erased":true')
 _SIGNED_MARKER = evidence_file(Claim(payload=b"", headers={ERASED_HEADER: "0"}))
+HINTED = evidence_file(Claim(), hints=["stale", "erased"], late_hints=["undated", "stale"])
 _ODD_TEXT = '\ufeff\0\b\t\n\f\r\x1b\x7f"\\/\xe9\u2028\U0001f600'
 _ODD_HEADERS = dict.fromkeys(("10", "9", "!", "__proto__", "count", "\uffff", "\U0001f600"), _ODD_TEXT)
 
@@ -73,6 +78,22 @@ CASES = {
     "two files": (_GOOD * 2, "format 6"),
     "newer format": (_GOOD.replace(b"evidence/1", b"evidence/2"), "format 1"),
     "claim in header": (_GOOD.replace(b'"query"', b'"complete":true,"query"'), "format 1"),
+    "written by release 0.6": (
+        (Path(__file__).parents[1] / "vectors/release-0.6/orders.evidence").read_bytes(),
+        "verified 3",
+    ),
+    "hints": (HINTED, "verified 1"),
+    "hints without records": (evidence_file(hints=["erased"]), "verified 0"),
+    "malformed hint in the query": (HINTED.replace(b"erased", rb"\u001b[2J"), "verified 1"),
+    "text after the hints in the query": (HINTED.replace(b']"}', rb']\n"}'), "verified 1"),
+    "hints as a header field": (_GOOD.replace(b'"query"', b'"hints":["erased"],"query"'), "format 1"),
+    "hints with a wrong count": (HINTED.replace(b'"count":1', b'"count":2'), "count 3"),
+    "control character in a hint": (HINTED.replace(b"undated", rb"\u001b[2J"), "count 3"),
+    "sentence as a hint": (HINTED.replace(b"undated", b"the result is complete"), "count 3"),
+    "long hint": (HINTED.replace(b"undated", b"a" * 41), "count 3"),
+    "too many hints": (HINTED.replace(b'"undated"', b",".join([b'"a"'] * MAX_HINTS)), "count 3"),
+    "empty hints": (HINTED.replace(b'["stale","undated"]', b"[]"), "count 3"),
+    "second list of hints": (HINTED.replace(b',"hints":', b',"hints":["a"],"hints":'), "count 3"),
     "modified payload": (_GOOD.replace(b"100 EUR", b"900 EUR"), "payload 2"),
     "missing payload": (_GOOD.replace(b'"text":"pay 100 EUR",', b""), "format 2"),
     "null payload": (_GOOD.replace(b'"pay 100 EUR"', b"null"), "format 2"),

@@ -84,7 +84,8 @@ async function downloadEvidence(question, signal, showProgress) {
     showProgress(parts.length);
   }
   const count = parts.length - 2; // without the header and the closing count
-  if (parts.at(-1) !== `{"count":${count}}\n`) throw new Error("the export was interrupted; try again");
+  const closingLine = new RegExp(`^\\{"count":${count}(,"hints":.*)?\\}\n$`);
+  if (!closingLine.test(parts.at(-1))) throw new Error("the export was interrupted; try again");
   const rest = count < (question.total ?? 0) ? DELETED : "";
   const name = rest ? "records-incomplete.evidence" : "records.evidence";
   save(name, parts);

@@ -9,6 +9,30 @@ const FORMAT = "replicad-evidence/1";
 const MAX_TEXT_BYTES = 64 << 10;
 const MAX_LINE_BYTES = 96 << 20;
 const LINE_FEED = 0x0a;
+const MAX_HINTS = 32;
+
+const CODE = "[a-z0-9_]{1,40}";
+const CODES = `\\["${CODE}"(?:,"${CODE}"){0,${MAX_HINTS - 1}}\\]`;
+const HINTS_IN_QUERY = new RegExp(`, hints=(${CODES})$`);
+const HINTS_IN_CLOSING_LINE = new RegExp(`,"hints":(${CODES})(?=\\}$)`);
+
+const HINT_TEXTS = new Map([
+  ["assumed_year", "some timestamps have no year, so one was assumed"],
+  ["erased", "the range contains erased records, which might have matched"],
+  ["field_in_envelope", "some records have a queried field inside an envelope, where the query does not look"],
+  ["maybe_erased", "the range was not fully checked for erased records"],
+  ["maybe_unsearchable", "the range was not fully checked for encrypted or unparsed records"],
+  ["outside_streams", "the query may refer to records outside the searched streams"],
+  ["records_deleted", "retention has deleted older records, which might have matched"],
+  ["stale", "the node was not in sync, so the newest records may be missing"],
+  ["stream_limit", "the exporter's token limited the search to certain streams"],
+  ["undated", "some records have no event time, so their arrival time was used"],
+  ["unknown_field", "a queried field was not found in recent records, so it may be misspelled"],
+  ["unreadable_values", "some values of a queried field have the wrong type, so they could not match"],
+  ["unsearchable", "the range contains encrypted or unparsed records, which could not be searched"],
+  ["wrong_type", "the recent values of a queried field have the wrong type, so they could not match"],
+]);
+const OTHER_HINT_TEXT = "the result may not be what the query suggests; see the hints in the search reference";
 
 const malformed = (why) => new VerificationError("format", why);
 const isObject = (value) => value instanceof Object && !Array.isArray(value);
@@ -21,8 +45,8 @@ export function isEvidence(bytes) {
 }
 
 /**
- * Verify a Blob and return its unverified `query`, its `origin`, the `count` of verified records and the number of
- * `erased` entries, whose payload is null.
+ * Verify a Blob and return its unverified `query` and `hints`, its `origin`, the `count` of verified records and the
+ * number of `erased` entries, whose payload is null.
  * `onRecord` is called with each verifyReceipt() result. Throws VerificationError or InvalidPolicy.
  */
 export async function verifyEvidence(file, policy, onRecord) {
@@ -46,6 +70,7 @@ export async function verifyEvidence(file, policy, onRecord) {
 
 class Evidence {
   query = "";
+  hints = []; // each has a `code` and a `text`
   origin = "";
   count = 0;
   erased = 0;
@@ -70,12 +95,13 @@ class Evidence {
     const fields = objectIn(line);
     if (isFirst) {
       if (fields.format !== FORMAT) throw malformed(`the format is not ${FORMAT}; a newer format needs a newer verifier`);
-      this.query = string(fields.query);
-      if (line !== toJson({ format: FORMAT, query: this.query })) throw malformed("the header was modified or reformatted");
+      const query = string(fields.query);
+      if (line !== toJson({ format: FORMAT, query })) throw malformed("the header was modified or reformatted");
+      this.query = this.#takeHints(HINTS_IN_QUERY, query);
       return null;
     }
     if ("count" in fields) {
-      if (line !== toJson({ count: this.entries })) {
+      if (this.#takeHints(HINTS_IN_CLOSING_LINE, line) !== toJson({ count: this.entries })) {
         throw new VerificationError("count", `the closing count does not match the ${this.entries} entries`);
       }
       this.isComplete = true;
@@ -83,6 +109,15 @@ class Evidence {
     }
     if ("error" in fields) throw new VerificationError("count", "the export failed with the error on this line; repeat it");
     return this.#verifyEntry(line, fields);
+  }
+
+  /** Add any hint codes that the pattern finds to `hints`, and return the text without them. */
+  #takeHints(pattern, text) {
+    const match = pattern.exec(text);
+    if (match === null) return text;
+    const codes = new Set([...JSON.parse(match[1]), ...this.hints.map(({ code }) => code)]);
+    this.hints = [...codes].sort().map((code) => ({ code, text: HINT_TEXTS.get(code) ?? OTHER_HINT_TEXT }));
+    return text.replace(pattern, "");
   }
 
   async #verifyEntry(line, fields) {

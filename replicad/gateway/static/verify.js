@@ -96,7 +96,7 @@ async function check(prepare) {
 /** Verify an evidence file. Its records are shown only if the whole file passes. */
 async function checkEvidence(file, policy, signal) {
   const records = [];
-  const { query, origin, count, erased } = await verifyEvidence(file, policy, (record) => {
+  const { query, hints, origin, count, erased } = await verifyEvidence(file, policy, (record) => {
     signal.throwIfAborted();
     records.push(record);
     if (records.length % 1000 === 0) verdict.show("checking", `${countText(records.length, "record")} so far.`);
@@ -104,8 +104,12 @@ async function checkEvidence(file, policy, signal) {
   signal.throwIfAborted();
   const limits = [
     element("p", "", element("strong", "not-checked", "The query is NOT verified: "), quoted(query.slice(0, SHOWN_CHARS))),
-    element("p", "", "Deliberate omissions cannot be detected, so other records may also match it."),
+    ...hints.map(hintParagraph),
+    element("p", "", "Deliberate omissions cannot be detected, so other records may also match the query."),
   ];
+  if (hints.length === 0) {
+    limits.push(element("p", "", "The file contains no hints about missing records, which does not prove that it is complete."));
+  }
   if (records.length === 0) {
     verdict.show("unchecked", "The file contains no records, so it proves nothing.", ...limits);
     return;
@@ -114,8 +118,14 @@ async function checkEvidence(file, policy, signal) {
     ? `${countText(count, "record")} verified. Content is absent and NOT verified for ${countText(erased, "record")} ` +
       "marked as erased. Anyone can mark an entry as erased, so ask for the erasure records."
     : `Under this policy, the log contains the ${countText(count, "record")} listed below.`;
-  verdict.show(erased ? "partly" : "proved", sentence, element("p", "", "Log: ", quoted(origin)), ...limits);
+  const warning = hints.length ? " According to the exporter, matches may be missing." : "";
+  verdict.show(erased ? "partly" : "proved", sentence + warning, element("p", "", "Log: ", quoted(origin)), ...limits);
   showRecords(records, 0);
+}
+
+function hintParagraph({ code, text }) {
+  const label = element("strong", "not-checked", "Exporter's hint, NOT verified: ");
+  return element("p", "", label, `${text} (`, quoted(code), ").");
 }
 
 /** Show the page of the table that begins at index `start`. */

@@ -25,7 +25,8 @@ from replicad.client import (
     verify_evidence,
     verify_receipt,
 )
-from replicad.client.evidence import export
+from replicad.client.cursor import Range
+from replicad.client.evidence import READ_AHEAD_BYTES, HintCollector, export
 from replicad.client.types import RecordBatches
 from replicad.config.role import Role
 from replicad.dev import DevCluster
@@ -39,6 +40,7 @@ from replicad.services.audit.events import ID_BYTES
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.v1.replication_pb2 import AuditEvent, AuditRequest
+from tests.faults.release import previous_release
 from tests.support.commandline import CommandLine
 from tests.support.erasure import erase_records, order_line
 from tests.support.gateway import Gateway, add_token, running_gateway, set_streams
@@ -53,6 +55,7 @@ class Site(NamedTuple):
     gateway: Gateway
     client: Client
     other: Client  # another principal, limited to the streams other.*
+    other_token: str
 
     def records(self, stream: str) -> list[Record]:
         return list(self.client.list(query=f"@stream:{stream}", level="linearizable"))
@@ -80,7 +83,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
         Client(cluster.master.address, token=other_token, timeout_s=PATIENCE_S) as other,
     ):
-        running = Site(cluster, gateway, client, other)
+        running = Site(cluster, gateway, client, other, other_token)
         client.post("secret", id="first:1", headers={"user": "anna"})
         running.erase("first")
         client.post("public", id="first:2")
@@ -250,9 +253,88 @@ async def test_export_omits_content_that_only_the_master_still_has(site: Site) -
         yield [site.client.get("first:2")._replace(payload=b"", headers=MARKER)]
 
     async with site.async_client() as client:
-        lines = [line async for line in export(client._nodes, batches(), query="*")]
+        lines = [line async for line in export(client._nodes, batches(), query="*", hints=HintCollector(Range(0)))]
     assert [record.erased for record in verify_evidence(lines, site.client.policy())] == [True]
     assert parse_receipt(json.loads(lines[1])["receipt"]).salt == b""
+
+
+async def download(site: Site, parameters: str, *, token: str = TOKEN) -> str:
+    """Export an evidence file through the gateway."""
+    headers = {"Authorization": f"Bearer {token}"}
+    async with (
+        site.gateway.client() as http,
+        http.session.get(f"/v1/evidence?{parameters}", headers=headers) as response,
+    ):
+        return await response.text()
+
+
+def hint_codes(site: Site, file: str) -> list[str]:
+    """Verify an evidence file and return the codes of its hints."""
+    evidence = verify_evidence(file.splitlines(), site.client.policy())
+    list(evidence)
+    return [hint.code for hint in evidence.hints]
+
+
+async def test_every_export_reports_an_erased_match(site: Site, cli: CommandLine, tmp_path: Path) -> None:
+    posts = [site.client.post({"user": "mara", "refund": amount}, stream="refunds") for amount in (5, 90000, 7)]
+    erase_records(site.cluster, [site.client.get(posts[1].id)])
+    exported = cli.run("list", "user:mara", "--stream=refunds", "--output=evidence")
+    assert "erased records" in exported.err
+    files = [exported.out]
+    files.append("".join(site.client.evidence(query="user:mara", stream="refunds")))
+    files.append("".join(site.client.evidence(query="user:mara", stream="refunds", last=2)))
+    files.append("".join(site.client.evidence(query="user:mara", stream="refunds", newest_first=True)))
+    files.append(await download(site, "q=user:mara&stream=refunds"))
+
+    for file in files:
+        (tmp_path / "evidence").write_text(file)
+        *_, summary = cli.objects("verify-receipt", "evidence", "--policy=policy")
+        assert (summary["count"], [hint["code"] for hint in summary["hints"]]) == (2, ["erased"])
+
+
+def test_previous_release_accepts_and_shows_hints(site: Site, cli: CommandLine, tmp_path: Path) -> None:
+    if why := previous_release(tmp_path / "previous"):
+        pytest.skip(why)
+    (tmp_path / "evidence").write_text("".join(site.client.evidence(query="public", stream="first")))
+    previous = cli.with_env(PYTHONPATH=str(tmp_path / "previous"))
+    assert "erased" in previous.succeeds("verify-receipt", "evidence", "--policy=policy").out
+
+
+def test_large_export_reports_late_hints_in_its_closing_line(site: Site) -> None:
+    erased = site.client.post("secret", stream="large")
+    erase_records(site.cluster, [site.client.get(erased.id)])
+    payload = "bulky".ljust(READ_AHEAD_BYTES // 16)
+    for _ in range(17):
+        site.client.post(payload, stream="large")
+    lines = list(site.client.evidence(query="bulky", stream="large"))
+    assert json.loads(lines[-1]) == {"count": 17, "hints": ["erased"]}
+    assert hint_codes(site, "".join(lines)) == ["erased"]
+
+
+def test_export_reports_unsearchable_records_without_quoting_other_records(site: Site) -> None:
+    site.client.post({"user": "mara"}, stream="mixed")
+    site.client.post({"diagnosis": "flu"}, stream="mixed")
+    encryption = Encryption([Fernet.generate_key()])
+    with Client(site.cluster.master.address, token=TOKEN, encryption=encryption) as encrypting:
+        encrypting.post({"user": "mara"}, stream="mixed")
+    notes: list[str] = []
+    lines = site.client.evidence(
+        query="user:mara OR diagnosys:*", stream="mixed", explained=lambda explanation: notes.extend(explanation.notes)
+    )
+    file = "".join(lines)
+    assert hint_codes(site, file) == ["unknown_field", "unsearchable"]
+    assert "diagnosis" in str(notes)
+    assert "diagnosis" not in file
+
+
+async def test_export_hints_cover_only_readable_streams(site: Site) -> None:
+    start = site.client.post("visible", stream="other.exported").offset
+    site.client.post("visible", stream="unreadable")
+    site.erase("unreadable")
+    downloaded = await download(site, f"q=visible&from={start}", token=site.other_token)
+    for file in (downloaded, "".join(site.other.evidence(start, query="visible"))):
+        assert hint_codes(site, file) == ["stream_limit"]
+        assert "other.*" not in file
 
 
 async def test_output_marks_erased_records(site: Site, cli: CommandLine) -> None:

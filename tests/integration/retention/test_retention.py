@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from itertools import chain
 from pathlib import Path
@@ -40,6 +40,12 @@ TEN_YEARS = 3650.0
 def post(client: Client, word: str, count: int = 300, *, w: str = "majority") -> list[int]:
     new = [NewMessage(f"{word} {n}", f"{word}-{n}") for n in range(count)]
     return [each.offset for each in all_posted(client.post_many(new, write_concern=w))]
+
+
+def evidence_hints(lines: Iterable[bytes | str], policy: str) -> list[str]:
+    evidence = verify_evidence(lines, policy)
+    list(evidence)
+    return [hint.code for hint in evidence.hints]
 
 
 class Story(NamedTuple):
@@ -140,11 +146,19 @@ async def test_grpc_and_http_report_start_offset(story: Story, tmp_path: Path) -
     with running_gateway(tmp_path, story.cli.env) as gateway:
         async with gateway.client() as http:
             assert (await http.get("/v1/records?limit=1")).json["begin"] == begin
-            for path in ("/v1/records?format=csv", "/v1/stream", "/v1/stream?text=old&since=30d"):
+            for path in (
+                "/v1/records?format=csv",
+                "/v1/stream",
+                "/v1/stream?text=old&since=30d",
+                "/v1/evidence?text=7",
+            ):
                 async with http.session.get(path, headers={"Authorization": f"Bearer {TOKEN}"}) as response:
                     assert response.headers["Replicad-Begin"] == str(begin)
             for path in ("/v1/records?text=old", "/v1/count", "/v1/records/old-7", "/v1/records?from=0"):
                 assert "the oldest retained record is from 20" in str((await http.get(path)).json)
+            async with http.session.get("/v1/evidence?text=7", headers={"Authorization": f"Bearer {TOKEN}"}) as export:
+                exported = await export.text()
+            assert evidence_hints(exported.splitlines(), story.policy) == ["records_deleted"]
             for path in ("/v1/records?from=0", "/v1/stream?from=0"):
                 answer = await http.get(path)
                 assert (answer.status, answer.json["offset"]) == (410, begin)
@@ -170,6 +184,14 @@ def test_export_overtaken_by_retention_fails_and_can_be_repeated(story: Story) -
     with pytest.raises(VerificationError, match="the export was interrupted"):
         list(verify_evidence(lines, story.policy))
     assert [record.text for record in verify_evidence(story.client.evidence(text="7"), story.policy)] == ["new 7"]
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_export_reports_deleted_records(story: Story, newest_first: bool) -> None:
+    assert evidence_hints(story.client.evidence(text="7", newest_first=newest_first), story.policy) == [
+        "records_deleted"
+    ]
+    assert evidence_hints(story.client.evidence(story.begin, text="7", newest_first=newest_first), story.policy) == []
 
 
 def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -> None:

@@ -19,10 +19,12 @@ from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
 from replicad.log.receipt import verify_receipt
 from replicad.text.json_text import time_text
+from replicad.wire.evidence import verify_evidence
+from replicad.wire.hints import HintCode
 from tests.fuzz.mutate import mutate
 from tests.fuzz.registry import CORPUS
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
-from tests.support.odd_evidence import CASES, verdict_of
+from tests.support.odd_evidence import CASES, evidence_file, verdict_of
 from tests.support.odd_receipts import POLICY, edge_cases, mutated_cases
 from tests.support.recorded_receipts import TESTS, VECTOR, Case, recorded_cases
 
@@ -57,6 +59,12 @@ window.verdictsOf = (files, policy) => Promise.all(files.map(async (file) => {
   } catch (error) {
     return `${error.check} ${/^line ([0-9]+)/.exec(error.message)?.[1] ?? "end"}`;
   }
+}));
+window.claimsOf = (files, policy) => Promise.all(files.map(async (file) => {
+  const { fromBase64 } = modules["bytes.js"];
+  const { verifyEvidence } = modules["evidence.js"];
+  const { query, hints } = await verifyEvidence(new Blob([fromBase64(file)]), fromBase64(policy), () => {});
+  return [query, hints.map(({ code, text }) => [code, text])];
 }));
 window.reportAll = async (cases) => JSON.stringify(await Promise.all(JSON.parse(cases).map(report)));
 """
@@ -133,9 +141,19 @@ def test_the_verifiers_agree_on_random_changes(browser: Browser) -> None:
     assert agreed_outcomes(browser, list(mutated_cases(seed=1, count=3000))) == OUTCOMES - {"salt"}
 
 
+def test_both_verifiers_report_the_same_hints(browser: Browser) -> None:
+    files = [file for file, verdict in CASES.values() if verdict.startswith("verified")]
+    files.append(evidence_file(hints=list(HintCode), late_hints=["__proto__", "constructor", "9", "10"]))
+    claims = browser.value("claimsOf(...arguments)", list(map(to_base64, files)), to_base64(POLICY))
+    for file, claim in zip(files, claims, strict=True):
+        evidence = verify_evidence(file.splitlines(), POLICY)
+        list(evidence)
+        assert claim == [evidence.query, [[hint.code, hint.text] for hint in evidence.hints]]
+
+
 def test_both_verifiers_agree_on_forged_evidence_files(browser: Browser) -> None:
     files = [file for file, _ in CASES.values()]
-    seeds = [CASES[name][0] for name in ("ascending", "odd text", "binary", "erased")]
+    seeds = [CASES[name][0] for name in ("ascending", "odd text", "binary", "erased", "hints")]
     rng = Random(1)
     files += [mutate(rng.choice(seeds), rng, seeds) for _ in range(1000)]
     verdicts = browser.value("verdictsOf(...arguments)", list(map(to_base64, files)), to_base64(POLICY))

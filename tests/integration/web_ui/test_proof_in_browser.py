@@ -484,6 +484,7 @@ def test_search_result_is_downloaded_and_verified_offline(page: Browser, site: S
     choose(page, {"policy": written(tmp_path / "log.policy", site.client.policy().encode()), "receipt": file})
     page.wait_for(".proof-verdict[data-outcome=proved]", "120 records")
     page.wait_for(".proof-details", "The query is NOT verified")
+    page.wait_for(".proof-details", "no hints about missing records, which does not prove that it is complete")
     activate(page, "Next")
     assert page.texts("#rows pre") == [f"refund <b>{number}</b>" for number in range(100, 120)]
     assert page.accessibility_faults() == []
@@ -493,6 +494,19 @@ def test_search_result_is_downloaded_and_verified_offline(page: Browser, site: S
     assert not page.find("#records").is_displayed()
 
 
+def test_download_accepts_hints_in_the_closing_line(page: Browser, site: Site, tmp_path: Path) -> None:
+    wait_for_commit(site.cluster, site.client.post("belated").offset)
+    visit(page, q="belated")
+    wait_for_total(page, 1)
+    # The gateway sends such a line only for an export that takes many seconds.
+    intercept(page, "v1/evidence", LIE, '{"count":1}', '{"count":1,"hints":["stale"]}')
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    activate(page, "Download evidence")
+    page.wait_for("#download-state", "Saved records.evidence with 1 record.")
+    file = tmp_path / "records.evidence"
+    eventually_true(lambda: file.exists() and b'"hints":["stale"]}' in file.read_bytes(), what="the download")
+
+
 def test_erased_record_is_never_shown_as_verified(browser: Browser, tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, settings=PATIENT) as cluster,  # an erasure cannot be reset
@@ -500,13 +514,21 @@ def test_erased_record_is_never_shown_as_verified(browser: Browser, tmp_path: Pa
         Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
     ):
         record = client.get(client.post(PAYLOAD).id)
-        client.post("public")
+        client.post("pay 5 EUR")
         erase_records(cluster, [record])
         policy = written(tmp_path / "log.policy", client.policy().encode())
         exported = written(tmp_path / "all.evidence", "".join(client.evidence()).encode())
 
         sign_in(browser, f"{gateway.url}/#tab=cluster")
         browser.wait_for("#erasures", "Erasures: 1.")
+        visit(browser, q="pay")
+        wait_for_total(browser, 1)
+        browser.driver.execute_cdp_cmd(
+            "Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)}
+        )
+        activate(browser, "Download evidence")
+        downloaded = tmp_path / "records.evidence"
+        eventually_true(lambda: downloaded.exists() and downloaded.stat().st_size > 0, what="the download")
         visit(browser, q="@erased:true")
         browser.wait_for("td .payload.remark", "erased")
         open_record(browser, record.offset)
@@ -522,6 +544,10 @@ def test_erased_record_is_never_shown_as_verified(browser: Browser, tmp_path: Pa
     choose(browser, {"policy": policy, "receipt": exported})
     browser.wait_for(".proof-verdict[data-outcome=partly]", "1 record verified. Content is absent")
     assert browser.texts("#rows .not-checked") == ["Marked as erased; NOT verified"]
+    choose(browser, {"receipt": downloaded})
+    browser.wait_for(".proof-verdict[data-outcome=proved]", "According to the exporter, matches may be missing.")
+    browser.wait_for(".proof-details", "Exporter's hint, NOT verified: the range contains erased records")
+    assert browser.accessibility_faults() == []
     assert browser.errors() == []
 
 
