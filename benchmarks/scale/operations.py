@@ -25,7 +25,7 @@ from replicad.client import AsyncClient, NewMessage, Posted, Status
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.node.scrub import STEP_BYTES
-from tests.support.erasure import current_orders, distribute, order_line
+from tests.support.erasure import KEY, order_for, reconfigure, submit
 from tests.support.nodes import edit_config, events
 from tests.support.tuned_node import set_tuning
 
@@ -210,14 +210,17 @@ class Operations:
         async with client_of(cluster) as client:
             for offset in self._random_offsets(ERASED_RECORDS):
                 records += [record async for record in client.list(offset, limit=1)]
-        orders = current_orders(cluster) + order_line(records)
+        reconfigure(cluster, erasure_keys=[KEY.public])
+        status = self._status(cluster.master)
+        order = KEY.sign(order_for(records), status.cluster)
 
         def is_finished() -> bool:
-            return all(self._status(node).erasures_finished == len(orders.splitlines()) for node in cluster.nodes)
+            return all(self._status(node).erasures_finished > status.erasures for node in cluster.nodes)
 
         self._set_cache()
         started_at = perf_counter()
-        distribute(cluster, orders)
+        for node in cluster.nodes:
+            submit(cluster, node, order)
         await wait_until(is_finished)
         yield f"Erase {ERASED_RECORDS} scattered records, s", perf_counter() - started_at
         node = cluster.nodes[-1]

@@ -1,4 +1,4 @@
-"""Find the records to erase, and append orders for them to a local file.
+"""Find the records to erase. :mod:`replicad.admin.orders` then orders their erasure.
 
 Nodes can record every query in the log, so searching for a secret would store it again. Only arrival time, offset,
 stream and author filters are therefore sent to a node. Everything else is evaluated here.
@@ -10,20 +10,17 @@ that we cannot read is unknown, and so is its negation. Records with an unknown 
 from __future__ import annotations
 
 import csv
-import os
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
-from pathlib import Path
 from typing import Any
 
-from replicad.client import AsyncClient, Explanation, Record, Status
-from replicad.errors import BadRequest, ConfigError
-from replicad.files import exists, replace_atomically, take_lock
-from replicad.log.erasure import MAX_ORDER_RECORDS, NO_ORDERS, OrderChain, Orders, is_erasable, make_order
+from replicad.client import AsyncClient, Explanation, Record
+from replicad.errors import BadRequest
+from replicad.log.erasure import is_erasable
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import PART_HEADER, READ_PREFIX, epoch_record_id
 from replicad.log.source_ids import HASH_CHARS
@@ -36,7 +33,6 @@ from replicad.query.parser import query_regexes
 from replicad.query.regexes import check_regexes
 from replicad.query.text import Contains, MailAddress, Payload, Words
 from replicad.query.values import Equals, EqualsIgnoringCase
-from replicad.security import erasures_file
 from replicad.wire.filters import Filter
 
 Pair = tuple[int, int]  # a record's offset and time_ms
@@ -258,18 +254,14 @@ class Selection:
         missing_pairs = set(pairs)
         listed = {*offsets, *(offset for offset, _ in pairs)}
         with_other_time = set()
-        for run in _runs(sorted(offset for offset in listed if offset >= begin)):
-            records = self._client.list(
-                run.start, before_offset=run.stop, level="linearizable", stream=False, include_system=True
-            )
-            async for record in records:
-                if record.offset in missing_offsets or (record.offset, record.time_ms) in missing_pairs:
-                    missing_offsets.discard(record.offset)
-                    missing_pairs.discard((record.offset, record.time_ms))
-                    self._note_part(record)
-                    self._select(record)
-                elif record.offset in listed:
-                    with_other_time.add(record.offset)
+        async for record in records_at(self._client, listed, begin=begin):
+            if record.offset in missing_offsets or (record.offset, record.time_ms) in missing_pairs:
+                missing_offsets.discard(record.offset)
+                missing_pairs.discard((record.offset, record.time_ms))
+                self._note_part(record)
+                self._select(record)
+            else:
+                with_other_time.add(record.offset)
         if missing_offsets:
             raise BadRequest(f"offset {min(missing_offsets)} is not in the log; for archived records, use --records")
         self.pairs |= missing_pairs
@@ -336,6 +328,17 @@ def _queries_in(read_record: Record) -> str:
     return "\n".join(value for name in names for value in fields[name])
 
 
+async def records_at(client: AsyncClient, offsets: Collection[int], *, begin: int) -> AsyncIterator[Record]:
+    """Yield the records at these offsets, skipping those below ``begin`` or past the end. Raises ServiceError."""
+    for run in _runs(sorted(offset for offset in offsets if offset >= begin)):
+        records = client.list(
+            run.start, before_offset=run.stop, level="linearizable", stream=False, include_system=True
+        )
+        async for record in records:
+            if record.offset in offsets:
+                yield record
+
+
 def _runs(offsets: Sequence[int]) -> Iterator[range]:
     """Cover sorted offsets with a few ranges."""
     start = 0
@@ -369,38 +372,3 @@ def _time_ms(text: str) -> int:
         return int(text)
     time = datetime.fromisoformat(text)
     return (time.replace(tzinfo=time.tzinfo or UTC) - _EPOCH) // timedelta(milliseconds=1)
-
-
-def current_orders(path: Path, status: Status) -> Orders:
-    """Load the local order file, which need not exist. Raises ConfigError unless it has all committed orders."""
-    orders = erasures_file.load(path) if exists(path) else NO_ORDERS
-    if not orders.starts_with(OrderChain(status.erasures, status.erasures_digest)):
-        raise ConfigError(
-            [f"{path} is missing orders that the cluster has committed; use the current file, or copy it from a node"]
-        )
-    return orders
-
-
-def append_orders(path: Path, pairs: Collection[Pair], status: Status, *, by: str, reason: str) -> range:
-    """Add orders for the records that the file does not cover yet, and return their numbers.
-
-    Raises ConfigError or OSError.
-    """
-    lock = take_lock(path.with_name(f".{path.name}.lock"), protects=path)
-    try:
-        orders = current_orders(path, status)
-        new = sorted(pair for pair in pairs if not orders.covers("", offset=pair[0], time_ms=pair[1]))
-        lines = [order.line for order in orders]
-        for start in range(0, len(new), MAX_ORDER_RECORDS):
-            lines.append(make_order(new[start : start + MAX_ORDER_RECORDS], by=by, reason=reason).line)
-        content = b"".join(line + b"\n" for line in lines)
-        if len(content) > erasures_file.MAX_BYTES:
-            raise ConfigError([f"{path} would exceed {erasures_file.MAX_BYTES >> 20} MiB; select fewer records"])
-        if exists(path):  # a node may be reading this very file, so preserve its permissions
-            former = path.stat()
-            replace_atomically(path, content, mode=former.st_mode & 0o777, owner=(former.st_uid, former.st_gid))
-        else:
-            replace_atomically(path, content, mode=0o640)
-        return range(len(orders) + 1, len(lines) + 1)
-    finally:
-        os.close(lock)

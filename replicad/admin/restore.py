@@ -6,14 +6,15 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from replicad.address import split_address
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode
+from replicad.log.erasure import Order
 from replicad.progress import ReportProgress
-from replicad.security import erasures_file
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import Evidence
 from replicad.storage.restore import check_source, restore
@@ -23,7 +24,15 @@ _CONNECT_TIMEOUT_S = 2.0  # a node that does not accept a connection within this
 
 
 def restore_node(
-    config: Config, backup: Path, *, log_id: int, evidence: Evidence, unproved: bool, progress: ReportProgress
+    config: Config,
+    backup: Path,
+    *,
+    log_id: int,
+    evidence: Evidence,
+    newer_orders: Sequence[Order],
+    unproved: bool,
+    progress: ReportProgress,
+    warn: Callable[[str], None],
 ) -> VerificationReport:
     """Verify a backup and install it as the node's log.
 
@@ -32,8 +41,10 @@ def restore_node(
         backup: A file created by ``replicad-cli backup``.
         log_id: The new log ID. It must be the same on all restored nodes, or they will not replicate from each other.
         evidence: The policy and checkpoints to verify the backup against.
+        newer_orders: Saved erasure orders that the backup may lack.
         unproved: Whether to also restore records that are not covered by a verified checkpoint.
         progress: Receives progress reports.
+        warn: Receives problems that do not prevent the restore.
 
     Returns:
         The verification report. If it contains a fault, nothing was restored.
@@ -52,10 +63,12 @@ def restore_node(
         node=config.node,
         log_id=log_id,
         leads=config.role == "master",
-        keyring=keyring_of(erasures_file.with_orders(config)),
+        keyring=keyring_of(config),
+        newer_orders=newer_orders,
         evidence=evidence,
         unproved=unproved,
         progress=progress,
+        warn=warn,
     )
 
 

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from enum import StrEnum
 from itertools import islice
+from pathlib import Path
 from typing import NamedTuple
 
 from replicad.client import AsyncClient, Record
 from replicad.client.streams import require_all_streams
-from replicad.errors import Erased, IdConflict
+from replicad.config.model import Config
+from replicad.errors import DataDirectoryError, Erased, IdConflict
 from replicad.log.erasure import Orders
+from replicad.security.order_files import order_book_of
+from replicad.storage.data_dir import open_log
 from replicad.wire import rpcs
 
 CONCURRENT_POSTS = 512  # the client combines these into a few frames
@@ -32,6 +37,14 @@ class Repost(NamedTuple):
     record: Record
     result: RepostResult
     offset: int | None  # the offset at which the ID is now stored
+
+
+def known_orders(config: Config) -> Orders:
+    """Return the local node's erasure orders, whether or not they are committed or trusted."""
+    orders = list(order_book_of(config).legacy)
+    with suppress(DataDirectoryError), open_log(Path(config.data_dir)) as log:  # the log may have been moved away
+        orders += log.stored_orders()
+    return Orders(orders)
 
 
 async def repost_records(

@@ -32,6 +32,7 @@ from replicad.archive.inventory import FileState, Inventory, first_held_offset
 from replicad.archive.keys import keys_prefix, store_keys
 from replicad.archive.layout import FileName, cluster_in
 from replicad.archive.manifest import ManifestEntry, Rewrite
+from replicad.archive.orders import OrderFeed, store_orders
 from replicad.archive.parquet import FileReader
 from replicad.archive.position import ArchivePosition
 from replicad.archive.target import StoredFile, Target, find, sha256_of
@@ -46,7 +47,8 @@ from replicad.errors import (
     VerificationError,
 )
 from replicad.log.base import check_kept
-from replicad.log.erasure import OrderChain, Orders
+from replicad.log.erasure import OrderChain
+from replicad.log.order_book import OrderBook
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.position import NOTE_CHARS
 from replicad.progress import Progress
@@ -105,13 +107,23 @@ class Archiver:
     CommandRejected, which require operator action.
     """
 
-    def __init__(self, client: Client, target: Target, name: str, observer: Observer) -> None:
+    def __init__(
+        self,
+        client: Client,
+        target: Target,
+        name: str,
+        observer: Observer,
+        *,
+        configured: Callable[[str], OrderBook] = lambda _: OrderBook(),
+    ) -> None:
+        """``configured`` returns an order book with the archiver's erasure keys, given the cluster's name."""
         self._client = client
         self._target = target
         self._observer = observer
         self._position = ArchivePosition(client, name)
         self._eraser = FileEraser(target)
-        self._handled = (self._eraser.own, self._eraser.logged)  # the orders as of the last complete round
+        self._orders = OrderFeed(client, target, configured, observer.warn)
+        self._handled = self._order_state()  # the orders as of the last complete round
         self._noticed = OrderChain()
         self._urgent_size = 0  # the erasure records in ``_noticed`` are below this offset
         self._checked_policy = ""  # the policy that the newest file was last checked against
@@ -125,12 +137,13 @@ class Archiver:
         self._target.prepare()
         self._check_target()
 
-    def update_orders(self, own: Orders) -> bool:
-        """Set the orders from the archiver's file, and fetch the log's. Return whether a round is due as a result."""
-        status = self._client.status()
-        self._eraser.own = own
-        self._eraser.logged = OrderChain(status.erasures, status.erasures_digest)
-        return self._handled != (own, self._eraser.logged)
+    def update_orders(self) -> bool:
+        """Fetch the erasure orders, and return whether a round is due as a result."""
+        self._eraser.book = self._orders.current()
+        return self._handled != self._order_state()
+
+    def _order_state(self) -> tuple[str, OrderChain]:
+        return self._eraser.book.digest, self._eraser.book.committed.chain
 
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
         """Run one archiving round, adding files while ``is_due`` returns True, and return the updated consumer.
@@ -140,15 +153,8 @@ class Archiver:
         whole archive verifiable with the new policy.
         """
         position = self._position.consumer.position
-        own = self._eraser.own
-        logged = self._eraser.logged
-        if not own.starts_with(logged):
-            self._observer.warn(
-                f"erasure is pending: the archiver's orders ({len(own)}) do not match the log's ({logged.length}); "
-                "if the log's orders are genuine, pass the nodes' erasures_file as --erasures"
-            )
         consumer = self._run_round(self._or_new_erasure(is_due))
-        self._handled = (own, logged)
+        self._handled = self._order_state()
         is_idle = consumer.position == position and not consumer.lag
         if is_idle and (policy := self._client.policy()) != self._checked_policy:
             if self._rejects_newest_file(parse_policy(policy)):
@@ -158,7 +164,7 @@ class Archiver:
 
     def _or_new_erasure(self, is_due: Callable[[Consumer], bool]) -> Callable[[Consumer], bool]:
         """Extend ``is_due`` to archive erasure records at once, because erased rows look forged without them."""
-        logged = self._eraser.logged
+        logged = self._eraser.book.committed.chain
         if logged != self._noticed:
             consumer = self._position.refresh()
             self._urgent_size = consumer.commit_size if logged.length > consumer.erasures_finished else 0
@@ -260,7 +266,7 @@ class _ArchiveRound:
     def _new_inventory(self) -> Inventory:
         """Return a fresh view of TARGET, without cached listings."""
         return Inventory(
-            self._client, self._target, self._consumer, self._ledger, self._position.directory, orders=self._eraser.own
+            self._client, self._target, self._consumer, self._ledger, self._position.directory, book=self._eraser.book
         )
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
@@ -336,13 +342,18 @@ class _ArchiveRound:
 
     def _erase(self) -> list[str]:
         """Rewrite the files that contain covered content, and describe those that cannot be rewritten."""
-        if not self._eraser.agreed:
+        committed = self._eraser.book.committed
+        if not committed.chain.length:
             return []
-        plan = self._eraser.plan(
-            cluster_in(self._position.directory),
-            reported=self._consumer.erasures_finished,
-            progress=self._observer.on_maintenance,
-        )
+        cluster = cluster_in(self._position.directory)
+        reported = self._consumer.erasures_finished
+        store_orders(self._target, cluster, self._eraser.book)
+        if committed.start.length > reported:
+            self._observer.warn(
+                f"erasure orders {reported + 1} to {committed.start.length} have expired, and no node has them any "
+                "longer; if older files may contain their records, submit them with `replicad-cli erase --orders`"
+            )
+        plan = self._eraser.plan(cluster, reported=reported, progress=self._observer.on_maintenance)
         for rewrite in plan.rewrites:
             if rewrite.replaces not in self._ledger.rewrites.lineage(rewrite.name, rewrite.sha256):
                 self._report_erasures(plan.finished_before, rewrite)
@@ -433,7 +444,7 @@ class _ArchiveRound:
             self._target,
             self._position.directory,
             offsets,
-            orders=self._eraser.agreed,
+            book=self._eraser.book,
             progress=self._observer.progress,
         )
         if entry is None:  # another archiver created it first

@@ -40,11 +40,12 @@ from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
-from replicad.errors import ExitCode
+from replicad.errors import ExitCode, KeyFileError
 from replicad.log.checkpoint import cluster_of
+from replicad.log.order_book import parse_erasure_key
 from replicad.log.policy import OUTDATED, Policy
 from replicad.security.keyring import keyring_of
-from replicad.text.human import escape_text
+from replicad.security.order_files import legacy_orders, order_book_of
 from replicad.text.units import DAY_S, period_text
 
 PROGRAM = "replicad-archive"
@@ -74,11 +75,27 @@ def program() -> None:
     """Archive a replicad log as Parquet files that you can query, verify and restore."""
 
 
+def _parse_erasure_keys(context: click.Context, parameter: click.Parameter, lines: Sequence[str]) -> list[str]:
+    try:
+        return list(map(parse_erasure_key, lines))
+    except KeyFileError as exc:
+        raise click.BadParameter(f"{exc}; copy a line from the nodes' erasure_keys", context, parameter) from exc
+
+
 def _target_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the TARGET argument and the options common to all commands."""
     function = timeout_option("30s", "How long to wait for a server to respond.")(function)
     function = click.option(
         "--consumer", default="archive", show_default=True, metavar="NAME", help="The consumer that writes this TARGET."
+    )(function)
+    function = click.option(
+        "--erasure-key",
+        "erasure_keys",
+        multiple=True,
+        envvar="REPLICAD_ERASURE_KEYS",
+        callback=_parse_erasure_keys,
+        metavar="PUBLIC_KEY",
+        help="Obey the erasure orders that this key has signed; can be repeated.  [default: REPLICAD_ERASURE_KEYS]",
     )(function)
     return click.argument("url", metavar="TARGET")(function)
 
@@ -153,8 +170,7 @@ Examples:
     "--erasures",
     type=FilePath(),
     metavar="FILE",
-    help="A copy of the nodes' erasures_file. Archived records are erased only if this file and the log contain the "
-    "same orders. Changes take effect without a restart.",
+    help="Deprecated: the order file of release 0.6, whose orders are obeyed without a signature.",
 )
 @common_options
 @click.pass_obj
@@ -164,6 +180,7 @@ def run(
     *,
     url: str,
     timeout_s: float,
+    erasure_keys: Sequence[str],
     lock_s: float | None,
     consumer: str,
     once: bool,
@@ -192,8 +209,16 @@ def run(
         # Exiting is safe at any point. SIGTERM is a normal stop for a service, but leaves a --once run incomplete.
         exit_code = TERMINATED if once else ExitCode.OK
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))
+        output = Output(session)
         ArchiveService(
-            client, target, Output(session), consumer=consumer, once=once, every_s=every_s, erasures=erasures
+            client,
+            target,
+            output,
+            consumer=consumer,
+            once=once,
+            every_s=every_s,
+            erasure_keys=erasure_keys,
+            legacy_orders=legacy_orders(erasures, output.warn) if erasures else (),
         ).run()
 
 
@@ -252,6 +277,7 @@ def verify(
     *,
     url: str,
     timeout_s: float,
+    erasure_keys: Sequence[str],
     policy_files: Sequence[Path],
     config_file: Path | None,
     checkpoint_files: Sequence[Path],
@@ -272,6 +298,7 @@ def verify(
     options = _verify_options(
         _policies(policy_files),
         config,
+        erasure_keys,
         keyring=keyring_of(config) if config else None,
         kept={str(file): read_checkpoint(file) for file in checkpoint_files},
         cluster=config.cluster if config else cluster or "",
@@ -312,8 +339,7 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
         return Failure(
             f"An erasure is incomplete:\n  {lines}",
             exit_code=ExitCode.ERASED,
-            remedy="ensure that the nodes have the current order file, then run "
-            "`replicad-archive run --once --erasures FILE TARGET`",
+            remedy="run `replicad-archive run --once --erasure-key PUBLIC_KEY TARGET`",
             facts=facts,
         )
     return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)
@@ -355,6 +381,7 @@ def restore(
     *,
     url: str,
     timeout_s: float,
+    erasure_keys: Sequence[str],
     config_file: Path | None,
     out: Path,
     policy_files: Sequence[Path],
@@ -371,23 +398,25 @@ def restore(
     target = _open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive.reading import ArchiveReader
-    from replicad.archive.restore import history_to_restore, orders_to_apply, write_backup
+    from replicad.archive.restore import history_to_restore, write_backup
     from replicad.storage.backup import check_missing
 
     check_missing(out)
     config = load_for_tool(config_file, as_node=False) if config_file else None
     policies = _policies(policy_files)
     cluster = _cluster_of(policies, config)
-    options = _verify_options(policies, config, cluster=cluster, consumer=consumer, before_offset=before_offset)
+    options = _verify_options(
+        policies, config, erasure_keys, cluster=cluster, consumer=consumer, before_offset=before_offset
+    )
     with closing(output.progress_line()) as progress:
         reader = ArchiveReader(target, options, progress.show)
         archive, history = history_to_restore(reader, log=log, unproved=unproved)
-        orders = orders_to_apply(reader, archive, history, lambda text: output.note(escape_text(text)))
+        book = reader.order_book(cluster, output.warn)
     report.note_problems(archive, history, target, options, output)
     candidates = [key for policy in policies for key in policy_keys(policy)]
     keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
     with closing(output.progress_line()) as progress:
-        write_backup(target, archive, history, out, keys=keys, orders=orders, progress=progress.show)
+        write_backup(target, archive, history, out, keys=keys, book=book, progress=progress.show)
     report.show_restored(out, archive, history, keys, output)
 
 
@@ -414,6 +443,7 @@ def receipt(
     *,
     url: str,
     timeout_s: float,
+    erasure_keys: Sequence[str],
     consumer: str,
     message_id: str | None,
     at: int | None,
@@ -435,9 +465,9 @@ def receipt(
     chosen = chosen_record(message_id, at)
     policies = _policies(policy_files)
     options = _verify_options(
-        policies, None, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer
+        policies, None, erasure_keys, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer
     )
-    proof, record = receipt_of(ArchiveReader(target, options), chosen, lambda text: output.note(escape_text(text)))
+    proof, record = receipt_of(ArchiveReader(target, options), chosen, output.warn)
     show_receipt(output, proof.encode(bare=bare), record, payload_out, bare=bare)
 
 
@@ -468,9 +498,13 @@ def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
     return clusters.pop()
 
 
-def _verify_options(policies: Sequence[Policy], config: Config | None, **fields: Any) -> VerifyOptions:
-    """Build VerifyOptions that trust ``policies`` and the keys in ``config``. ``fields`` sets the other options."""
+def _verify_options(
+    policies: Sequence[Policy], config: Config | None, erasure_keys: Sequence[str], **fields: Any
+) -> VerifyOptions:
+    """Build VerifyOptions that trust ``policies``, ``erasure_keys`` and ``config``. ``fields`` sets the rest."""
     trusted = [fixed_policy(policy) for policy in policies]
     if config:
         trusted.append(partial(config_policy, config))
-    return VerifyOptions(trusted, origins=_origins(policies), **fields)
+        erasure_keys = [*erasure_keys, *config.erasure_keys]
+        fields["legacy_orders"] = order_book_of(config).legacy
+    return VerifyOptions(trusted, erasure_keys=erasure_keys, origins=_origins(policies), **fields)

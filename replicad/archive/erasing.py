@@ -1,7 +1,8 @@
 """Erase records in archive files (docs/reference/archive.md).
 
-The archiver obeys an order only if both its own order file and the log contain it, so control of the nodes is not
-enough to erase archived records. A file is rewritten from its own rows, because the log may no longer contain them:
+The archiver obeys an order only if the log contains it and one of the archiver's own erasure keys has signed it, so
+control of the nodes is not enough to erase archived records. A file is rewritten from its own rows, because the log may
+no longer contain them:
 
 1. Compute the hash of the erased version, and commit it to the log as a :class:`~replicad.archive.manifest.Rewrite`.
 2. Archive the log up to that commit, which includes the erasure record.
@@ -25,12 +26,13 @@ from replicad.archive.parquet import FileReader
 from replicad.archive.target import StoredFile, Target, scratch_file, sha256_of
 from replicad.archive.writing import write_erased
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
-from replicad.log.erasure import NO_ORDERS, OrderChain, Orders
+from replicad.log.erasure import OrderChain, Orders
+from replicad.log.order_book import OrderBook
 from replicad.progress import Progress, ReportProgress, ignore_progress
 
 
 class ErasurePlan(NamedTuple):
-    """The work that remains before the archive complies with the agreed orders."""
+    """The work that remains before the archive complies with the committed orders."""
 
     rewrites: dict[Rewrite, StoredFile]
     obstacles: list[str]  # describes the files that may contain covered content but cannot be rewritten
@@ -42,20 +44,13 @@ class FileEraser:
     """Finds and rewrites the files that contain covered content. Methods may raise TargetError.
 
     Attributes:
-        own: The orders in the archiver's file.
-        logged: The orders in the log.
+        book: The archiver's orders.
     """
 
     def __init__(self, target: Target) -> None:
         self._target = target
         self._clean: dict[FileName, tuple[str, OrderChain]] = {}  # the fingerprint and orders at the last check
-        self.own = NO_ORDERS
-        self.logged = OrderChain()
-
-    @property
-    def agreed(self) -> Orders:
-        """The orders to obey: those in the log, provided that the archiver's file starts with them."""
-        return self.own.first(self.logged.length) if self.own.starts_with(self.logged) else NO_ORDERS
+        self.book = OrderBook()
 
     def plan(self, cluster: str, *, reported: int, progress: ReportProgress = ignore_progress) -> ErasurePlan:
         """Check the affected files. ``reported`` is the number of orders that were previously reported as finished.
@@ -64,20 +59,25 @@ class FileEraser:
         """
         rewrites = {}
         obstacles = []
-        before = after = max(reported, len(self.agreed))  # ``logged`` may come from a lagging node
+        committed = self.book.committed
+        untrusted = Orders(set(committed) - set(self.book.erasable))
+        before = after = max(reported, committed.chain.length)  # the book may come from a lagging node
         affected = self._affected_files(cluster)
         for count, ((name, stored), numbers) in enumerate(affected.items()):
             progress(Progress("planning the erasure", count, len(affected), "files"))
-            state = (stored.stamp, self.own.chain(max(numbers)))
+            state = (stored.stamp, committed.up_to(max(numbers)).chain)
             if self._clean.get(name) == state:
                 continue
             unfinished = min((number for number in numbers if number > reported), default=min(numbers))
             try:
                 with self._target.open(name.path) as content, self.erased(content, name) as draft:
+                    if draft is not None:
+                        rewrites[Rewrite(name, sha256_of(draft), replaces=sha256_of(content))] = stored
+                    if untrusted and FileReader(content, name).first_covered(untrusted) is not None:
+                        raise VerificationError("erasure", "the order is not signed by any --erasure-key")
                     if draft is None:
                         self._clean[name] = state
                         continue
-                    rewrites[Rewrite(name, sha256_of(draft), replaces=sha256_of(content))] = stored
             except (UnreadableFileError, VerificationError) as error:
                 if isinstance(error, ColdFileError) and unfinished <= reported:
                     continue  # it moved to cold storage after it was erased
@@ -101,11 +101,11 @@ class FileEraser:
     def erased(self, content: BinaryIO, name: FileName) -> Iterator[BinaryIO | None]:
         """Yield the erased version of a file, or None if there is nothing to erase. Raises VerificationError."""
         reader = FileReader(content, name)
-        if reader.first_covered(self.agreed) is None:
+        if reader.first_covered(self.book.erasable) is None:
             yield None
             return
         with scratch_file() as draft:
-            write_erased(reader, name, self.agreed, draft)
+            write_erased(reader, name, self.book.erasable, draft)
             yield draft
 
     def _affected_files(self, cluster: str) -> dict[tuple[FileName, StoredFile], set[int]]:
@@ -118,7 +118,7 @@ class FileEraser:
             return sorted((name, stored) for stored in current if (name := name_of(stored.path)))
 
         affected: dict[tuple[FileName, StoredFile], set[int]] = {}
-        for number, order in enumerate(self.agreed, start=1):
+        for number, order in self.book.committed.numbered():
             for offset, day in zip(order.offsets, map(day_of, order.times_ms), strict=True):
                 for directory in directories:
                     files = files_of(directory, day)

@@ -16,7 +16,6 @@ days for which the log still has records need to be listed. A file is recognized
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
 from enum import Enum, auto
 from typing import BinaryIO, NamedTuple
@@ -28,9 +27,9 @@ from replicad.archive.target import StoredFile, Target, sha256_of
 from replicad.archive.writing import batches_of
 from replicad.client import Client, Consumer, archiving
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
-from replicad.log.erasure import ERASURE_PREFIX, ErasureAudit, Orders, parse_order
+from replicad.log.erasure import ErasureAudit
+from replicad.log.order_book import OrderBook
 from replicad.log.policy import parse_policy
-from replicad.log.record import TYPE_HEADER
 
 
 class FileState(Enum):
@@ -67,9 +66,9 @@ class Inventory:
     """A cached view of TARGET for the log in ``directory``. Methods may raise TargetError or ServiceError."""
 
     def __init__(
-        self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, directory: str, *, orders: Orders
+        self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, directory: str, *, book: OrderBook
     ) -> None:
-        self._orders = orders  # from the archiver's own file
+        self._book = book
         self._client = client
         self._target = target
         self._consumer = consumer
@@ -183,29 +182,25 @@ class Inventory:
             raise VerificationError("signature", "the file's checkpoint is not signed with the nodes' current keys")
         if end is None and name.directory != self._directory:
             return Examination(FileState.FOREIGN)
-        if (offset := self._erased_without_order(reader, end=entry.end)) is not None:
-            reason = f"the record at offset {offset} was erased without an order in the log or the --erasures file"
-            if is_replaceable and name.directory == self._directory:
+        audit = self._erased_records(reader, end=entry.end)
+        if (offset := audit.uncovered(self._book.trusted)) is not None:
+            reason = f"the record at offset {offset} was erased without an order that an --erasure-key has signed"
+            is_forged = audit.uncovered(self._book.known) is not None  # otherwise, a key may merely be missing
+            if is_forged and is_replaceable and name.directory == self._directory:
                 raise VerificationError("erasure", reason)
             # The file may have intact records that the log cannot replace, so leave it in place and block retention.
-            remedy = "supply the order, put back an intact copy, or move the file out of the archive"
+            remedy = "supply the key, put back an intact copy, or move the file out of the archive"
             return Examination(FileState.UNREADABLE, reason=f"{reason}; {remedy}")
         return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
 
-    def _erased_without_order(self, reader: parquet.FileReader, *, end: int) -> int | None:
-        """Return the offset of a record below ``end`` that someone has blanked, which Merkle roots do not reveal."""
-        if not reader.footer.has_erased:
-            return None
+    def _erased_records(self, reader: parquet.FileReader, *, end: int) -> ErasureAudit:
+        """Collect the erased records below ``end``, which Merkle roots do not reveal."""
         audit = ErasureAudit()
-        for batch in reader.batches():
-            if batch.head.end <= end:
-                audit.add(batch.as_append(with_body=False))
-        orders = list(self._orders)
-        for record in self._client.list(level="linearizable", headers={TYPE_HEADER: "erasure"}, include_system=True):
-            if record.id.startswith(ERASURE_PREFIX):
-                with suppress(ValueError):  # a malformed order authorizes nothing
-                    orders.append(parse_order(record.payload))
-        return audit.uncovered(Orders(orders))
+        if reader.footer.has_erased:
+            for batch in reader.batches():
+                if batch.head.end <= end:
+                    audit.add(batch.as_append(with_body=False))
+        return audit
 
     def _is_cosigned(self, reader: parquet.FileReader) -> bool:
         """Return whether this cluster's nodes cosigned the file's checkpoint.

@@ -19,7 +19,8 @@ from replicad.log.checkpoint import Consistency, from_base64, parse_consistency,
 
 FORMAT = 1
 ERASED_FORMAT = 2  # for files with erased records, which release 0.5 would otherwise report as tampered with
-#: Holds an empty marker for each file with erasure records, so that they can be found without reading every file.
+#: Holds the erasure orders (orders.py), and an empty marker for each file with erasure records, so that those can be
+#: found without reading every file.
 MARKERS = "_erasures/"
 
 _PATH = re.compile(

@@ -37,7 +37,7 @@ from replicad.archive.target import StoredFile
 from replicad.errors import OutdatedPolicyError, UnreadableFileError, VerificationError
 from replicad.log.base import RetentionRecord
 from replicad.log.checkpoint import Checkpoint, Consistency
-from replicad.log.erasure import Erasure, ErasureAudit, Orders
+from replicad.log.erasure import Erasure, ErasureAudit, Order, Orders
 from replicad.log.policy import Cosigned, PolicyFor, verify_with_any
 from replicad.log.position import Position
 
@@ -124,7 +124,7 @@ class Proofs:
     their hashes can still be used to detect corruption.
     """
 
-    def __init__(self, files: Iterable[ArchiveFile], *, has_policies: bool) -> None:
+    def __init__(self, files: Iterable[ArchiveFile], *, has_policies: bool, trusted: Iterable[Order] = ()) -> None:
         self.points: dict[Point, Cosigned] = {}  # maps each verified point to the checkpoint that covers it
         self.directories: set[str] = set()  # verified directories
         self._hashes: set[tuple[FileName, str]] = set()  # name and SHA-256 of files whose bytes are verified
@@ -145,7 +145,7 @@ class Proofs:
                     self._hashes.add((entry.name, entry.sha256))
                 self._rewrites.add(state)
         #: The verified orders of all histories. Their numbers are meaningless, because histories can reuse them.
-        self.orders = Orders({erasure.order for file in newest_first for erasure in self.erasures(file)})
+        self.orders = Orders({*trusted, *(erasure.order for file in newest_first for erasure in self.erasures(file))})
         #: For each file that has one, the offset of an erased record that those orders do not cover.
         self.blanked = {
             file: offset for file in newest_first if (offset := file.audit.uncovered(self.orders)) is not None
@@ -270,11 +270,12 @@ class Archive:
     3. ``histories`` is sorted with verified histories first, then by decreasing size.
     """
 
-    def __init__(self, entries: Iterable[PathVersions], *, has_policies: bool) -> None:
+    def __init__(self, entries: Iterable[PathVersions], *, has_policies: bool, trusted: Iterable[Order] = ()) -> None:
+        """``trusted`` are erasure orders that are valid even without a verified erasure record."""
         self.entries = {entry.name: entry for entry in sorted(entries, key=lambda entry: entry.name)}
         self.has_policies = has_policies
         versions = (file for entry in self.entries.values() for file in entry.files)
-        self.proofs = Proofs(versions, has_policies=has_policies)
+        self.proofs = Proofs(versions, has_policies=has_policies, trusted=trusted)
         self.files = self._best_versions()
         # The files that pass through or end at each point.
         self._passing: defaultdict[Point, list[ArchiveFile]] = defaultdict(list)

@@ -8,19 +8,23 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, day_of, name_of
 from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, try_verify_checkpoint
+from replicad.archive.orders import stored_orders
 from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target, sha256_of
 from replicad.archive.verify import ArchiveVerification, Listing, Remnant, VerifyOptions, check_archives
 from replicad.errors import PeerError, UnreadableFileError, VerificationError
 from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
 from replicad.log.batch import signed_bytes
 from replicad.log.erasure import ErasureAudit, Order, Orders
+from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.position import POSITION_PREFIX, Position, parse_position
 from replicad.progress import Progress, ReportProgress, ignore_progress
+from replicad.text.human import count_text
+
+_SHOWN_ORDERS = 5
 
 
 def verify(target: Target, options: VerifyOptions, progress: ReportProgress = ignore_progress) -> ArchiveVerification:
@@ -52,6 +56,7 @@ class ArchiveReader:
         self.clusters = sorted({name.cluster for name in self.stored if options.includes(name.cluster)})
         self._progress = progress
         self._entries: dict[FileName, PathVersions] = {}  # the paths read so far
+        self._trusted: dict[str, Orders] = {}  # the stored orders that an erasure key has signed, by cluster
         self._firsts = sorted({name.first for name in self.stored})  # the offsets at which files start
         # A file can contain a million batches, so keep only the points at these sizes.
         self._point_sizes = {*self._firsts, *(checkpoint.size for checkpoint in options.kept.values())}
@@ -73,39 +78,38 @@ class ArchiveReader:
         for count, name in enumerate(names):
             if name not in self._entries:
                 self._progress(Progress("verifying", count, len(names), "files"))
-                self._entries[name] = self._read_versions(name, has_all_points=False)
-        archive = self._model(names)
+                self._entries[name] = self._read_versions(name, self.stored[name], has_all_points=False)
+        archive = self._model(cluster, names)
         # Overlapping files can end or diverge at any batch, so reread them and keep every point.
         overlapping = {file.name for pair in archive.overlaps() for file in pair}
         for count, name in enumerate(overlapping):
             self._progress(Progress("comparing overlaps", count, len(overlapping), "files"))
-            self._entries[name] = self._read_versions(name, has_all_points=True)
-        return self._model(names) if overlapping else archive
+            self._entries[name] = self._read_versions(name, self.stored[name], has_all_points=True)
+        return self._model(cluster, names) if overlapping else archive
 
-    def orders(self, cluster: str, warn: Callable[[str], None]) -> Orders:
-        """Return the verified orders of all histories, ignoring ``before_offset``. Only marked files are searched."""
-        if self.options.before_offset is not None:
-            return ArchiveReader(self.target, replace(self.options, before_offset=None)).orders(cluster, warn)
-        orders: set[Order] = set()
-        for name in self.listing.names:
-            if name.cluster != cluster or name.marker_path not in self._listed:
+    def order_book(self, cluster: str, warn: Callable[[str], None]) -> OrderBook:
+        """Return the orders of all histories, ignoring ``before_offset``, and warn about those that are not trusted."""
+        orders = stored_orders(self.target, cluster, warn)
+        for path, stored in sorted(self._listed.items()):
+            name = name_of(path)
+            if name is None or name.cluster != cluster or name.marker_path not in self._listed:
                 continue
-            if name not in self._entries:
-                self._entries[name] = self._read_versions(name, has_all_points=False)
-            entry = self._entries[name]
+            entry = self._entries.get(name) or self._read_versions(name, stored, has_all_points=False)
             if not entry.files:
-                warn(f"the erasure orders in {name.path} were not applied: {entry.error}")
-                continue
-            claimed = {erasure.order for file in entry.files for erasure in file.audit.erasures}
-            orders.update(self._model([name]).proofs.orders)
-            if not claimed <= orders:  # after a key change, only a later file's checkpoint can verify them
-                orders.update(self.read_from(cluster, name.first).proofs.orders)
-            if not claimed <= orders:
-                warn(
-                    f"the erasure orders in {name.path} were not applied, because no policy verifies them; "
-                    "the output may contain erased content unless you add the newest --policy"
-                )
-        return Orders(orders)
+                warn(f"the erasure orders in {path} cannot be read: {entry.error}")
+            orders += [erasure.order for file in entry.files for erasure in file.audit.erasures]
+        book = self._book_of(cluster, orders)
+        if untrusted := [order for order in book.orders if order not in book.trusted]:
+            reasons = ", ".join(repr(order.reason) for order in untrusted[:_SHOWN_ORDERS])
+            more = ", ..." if len(untrusted) > _SHOWN_ORDERS else ""
+            warn(
+                f"did not apply {count_text(len(untrusted), 'erasure order')} ({reasons}{more}) that no --erasure-key "
+                "has signed; the output may contain erased content if the archiver had not finished them"
+            )
+        return book
+
+    def _book_of(self, cluster: str, orders: Iterable[Order]) -> OrderBook:
+        return OrderBook(ErasureKeys(cluster, self.options.erasure_keys), orders, legacy=self.options.legacy_orders)
 
     def remnants(self, cluster: str, archive: Archive) -> Iterator[Remnant]:
         """Yield the current files, old versions and set-aside files that contain covered content."""
@@ -136,25 +140,29 @@ class ArchiveReader:
                 if covered is not None:
                     yield Remnant(name, path, version, covered, is_current)
 
-    def _model(self, names: Iterable[FileName]) -> Archive:
-        return Archive((self._entries[name] for name in names), has_policies=bool(self.options.policies))
+    def _model(self, cluster: str, names: Iterable[FileName]) -> Archive:
+        if cluster not in self._trusted:
+            orders = stored_orders(self.target, cluster, warn=lambda _: None) if self.options.erasure_keys else ()
+            self._trusted[cluster] = self._book_of(cluster, orders).trusted
+        entries = (self._entries[name] for name in names)
+        return Archive(entries, has_policies=bool(self.options.policies), trusted=self._trusted[cluster])
 
-    def _read_versions(self, name: FileName, *, has_all_points: bool) -> PathVersions:
+    def _read_versions(self, name: FileName, stored: StoredFile, *, has_all_points: bool) -> PathVersions:
         """Read all stored versions of a file. Errors in individual versions are returned rather than raised."""
         files = []
         errors: dict[str, VerificationError | UnreadableFileError] = {}
-        for version in self.stored[name].versions:
+        for version in stored.versions:
             try:
-                files.append(self._read_file(name, version, has_all_points=has_all_points))
+                files.append(self._read_file(name, stored, version, has_all_points=has_all_points))
             except (VerificationError, UnreadableFileError) as error:
                 errors[version] = _without_frames(error)
             except PeerError as error:
                 errors[version] = VerificationError("signature", str(error))
             except ValueError as error:  # malformed position or retention record
                 errors[version] = VerificationError("format", str(error))
-        return PathVersions(name, self.stored[name], files, errors)
+        return PathVersions(name, stored, files, errors)
 
-    def _read_file(self, name: FileName, version: str, *, has_all_points: bool) -> ArchiveFile:
+    def _read_file(self, name: FileName, stored: StoredFile, version: str, *, has_all_points: bool) -> ArchiveFile:
         """Read one version of a file and check it against its footer.
 
         If ``has_all_points`` is set, keep the log size and Merkle root at every batch boundary. Otherwise, keep them
@@ -188,7 +196,7 @@ class ArchiveReader:
         return ArchiveFile(
             name=name,
             version=version,
-            is_current=version == self.stored[name].current,
+            is_current=version == stored.current,
             sha256=sha256,
             start=Point(name.first, reader.first_root),
             end=Point(footer.end, footer.root),

@@ -51,7 +51,7 @@ def receipt_of(
     """Find a record by ID or offset and return (proof, record).
 
     If any policies are supplied, the proof must satisfy at least one policy. ``warn`` is called for each file that
-    could not be searched. If the record is erased or an order covers it, the proof is bare.
+    could not be searched. If the record is erased or a trusted order covers it, the proof is bare.
 
     Raises:
         CommandRejected: No record matches, or more than one does.
@@ -60,12 +60,16 @@ def receipt_of(
     failures: list[VerificationError | TargetError] = []
     # Keyed by leaf and origin to deduplicate copies of the same record.
     verified: dict[tuple[bytes, str], tuple[RecordProof, _Match]] = {}
-    orders = {cluster: reader.orders(cluster, warn) for cluster in reader.clusters}
+    books = {cluster: reader.order_book(cluster, warn) for cluster in reader.clusters}
     for file in _candidates(reader, id_or_offset):
         try:
-            for match in _matches(reader.target, file, id_or_offset, orders[file.name.cluster]):
+            book = books[file.name.cluster]
+            for match in _matches(reader.target, file, id_or_offset, book.trusted):
                 proof = _prove(reader, match)
-                verified.setdefault((proof.leaf, proof.checkpoint.origin), (proof, match))
+                key = (proof.leaf, proof.checkpoint.origin)
+                # A bucket keeps the version from before an erasure. Without a key, rely on the archiver's rewrite.
+                if key not in verified or (not reader.options.erasure_keys and _is_erased_by(match, book.known)):
+                    verified[key] = (proof, match)
         except VerificationError as error:
             failures.append(VerificationError(error.check, f"{file.name.path}: {error}"))
         except UnreadableFileError as error:
@@ -83,6 +87,11 @@ def receipt_of(
     [(proof, match)] = verified.values()
     [record] = body_records(encode_records(match.records.cut(0, 1)), proof.checkpoint.size)
     return proof, record
+
+
+def _is_erased_by(match: _Match, orders: Orders) -> bool:
+    record = match.records.at(0, offset=match.offset)
+    return record.is_erased and orders.covers(record.id, offset=record.offset, time_ms=record.time_ms)
 
 
 def _not_found(reader: ArchiveReader, id_or_offset: str | int) -> CommandRejected:

@@ -19,7 +19,7 @@ its last record.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from replicad.archive import parquet
@@ -42,6 +42,7 @@ from replicad.log.batch import Batch
 from replicad.log.body import leaf_hashes_of
 from replicad.log.erasure import Orders, apply_orders, erased_leaves
 from replicad.log.keyring import NoKeyring
+from replicad.log.order_book import OrderBook
 from replicad.log.policy import OUTDATED
 from replicad.log.state import Membership
 from replicad.log.tree import Tree, tree_from_edge
@@ -236,18 +237,6 @@ def _unusable_error(archive: Archive, name: FileName, consequence: str) -> Excep
 # --- write ------------------------------------------------------------------------------------------------------------
 
 
-def orders_to_apply(reader: ArchiveReader, archive: Archive, history: History, warn: Callable[[str], None]) -> Orders:
-    """Return the orders of all verified histories, plus those of ``history`` even if the user accepted it unproved."""
-    own = {erasure.order for file, stop, _ in history.links for erasure in file.audit.erasures if erasure.offset < stop}
-    orders = Orders({*own, *archive.proofs.orders, *reader.orders(reader.options.cluster, warn)})
-    if any(offset in range(history.begin, history.size) for order in set(orders) - own for offset in order.offsets):
-        warn(
-            "erasure orders from outside the restored records are applied too; `replicad-cli verify` will report the "
-            "records that they erase, and each node needs the current erasures_file to restore this backup"
-        )
-    return orders
-
-
 def write_backup(
     target: Target,
     archive: Archive,
@@ -255,10 +244,18 @@ def write_backup(
     out: Path,
     *,
     keys: BatchKeys,
-    orders: Orders,
+    book: OrderBook,
     progress: ReportProgress,
 ) -> None:
-    """Write the history's retained records to a new backup file. Raises VerificationError or StorageError."""
+    """Write the history's retained records and all orders to a new backup file.
+
+    Only trusted orders are applied. A record that is already erased may also be covered by a verified erasure record,
+    or by one in this history if the user has accepted it unproved.
+
+    Raises VerificationError or StorageError.
+    """
+    own = [erasure.order for file, stop, _ in history.links for erasure in file.audit.erasures if erasure.offset < stop]
+    accepted = Orders({*own, *archive.proofs.orders, *book.trusted})
     links = [link for link in history.links if link.stop > history.begin]
     first = links[0].file
     last = history.last
@@ -272,7 +269,7 @@ def write_backup(
         for link in links:
             proved_size = archive.proofs.size(link.file)
             try:
-                for archived in _batches(target, link, orders, begin=history.begin):
+                for archived in _batches(target, link, accepted=accepted, applied=book.trusted, begin=history.begin):
                     if archived.first_offset < history.begin:
                         dropped.append(leaf_hashes_of(archived))
                         continue
@@ -290,6 +287,7 @@ def write_backup(
         if (copy.tree.size, copy.tree.root()) != last.end:
             raise VerificationError("root", "the archive changed while it was being read")
         copy.flush()
+        store.store_orders([order for order in book.orders if order.signatures])  # `restore` verifies them
         store.set_commit_size(copy.tree.size)
         # In a valid log, the promised epoch is at least the epoch of the last record.
         store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
@@ -302,14 +300,14 @@ def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:
     return Base(retain, dropped.edge())
 
 
-def _batches(target: Target, link: ChainLink, orders: Orders, *, begin: int) -> Iterator[Batch]:
+def _batches(target: Target, link: ChainLink, *, accepted: Orders, applied: Orders, begin: int) -> Iterator[Batch]:
     """Yield the file's batches that belong to the history, with the orders applied. Raises VerificationError."""
     with target.open(link.file.name.path, link.file.version) as content:
         for batch in parquet.FileReader(content, link.file.name).batches():
             if batch.head.end > link.stop:
                 continue
             for leaf in erased_leaves(batch.records):
-                if leaf.offset >= begin and not orders.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
+                if leaf.offset >= begin and not accepted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
                     text = f"the record at offset {leaf.offset} was erased, but no verified erasure record covers it"
-                    raise VerificationError("erasure", text)
-            yield apply_orders(batch.as_append(with_body=True), orders).batch
+                    raise VerificationError("erasure", f"{text}, and no order that an --erasure-key has signed")
+            yield apply_orders(batch.as_append(with_body=True), applied).batch

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Sequence
 from contextlib import closing
-from pathlib import Path
 from random import Random
 
 from replicad.admin.console import Console
@@ -15,12 +15,12 @@ from replicad.archive.writing import FILE_RECORDS
 from replicad.client import Client, Consumer
 from replicad.client.retry import may_retry
 from replicad.client.streams import require_all_streams
-from replicad.errors import ConfigError, OffsetExpired, PeerError, ServiceError, TargetError
-from replicad.log.erasure import NO_ORDERS, Orders
+from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
+from replicad.log.erasure import Order
+from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import STATUS_S, Notifier
 from replicad.progress import Estimator, Progress, progress_text
-from replicad.security import erasures_file
 from replicad.text.human import escape_text
 from replicad.text.units import period_text
 
@@ -41,7 +41,8 @@ class ArchiveService:
         consumer: The name of the archiver's consumer.
         once: Whether to return after archiving the records that exist at startup.
         every_s: How long a record may be pending before a file is written.
-        erasures: The order file, if any. It is reread whenever it changes.
+        erasure_keys: The public keys whose erasure orders are obeyed.
+        legacy_orders: The orders in the order file of release 0.6, which are obeyed without a signature.
         retry_s: The initial retry delay.
     """
 
@@ -54,7 +55,8 @@ class ArchiveService:
         consumer: str,
         once: bool,
         every_s: float,
-        erasures: Path | None = None,
+        erasure_keys: Sequence[str] = (),
+        legacy_orders: Sequence[Order] = (),
         retry_s: float = RETRY_S,
     ) -> None:
         self._client = client
@@ -64,8 +66,13 @@ class ArchiveService:
         self._schedule = _Schedule(every_s=0 if once else every_s)
         self._notifier = Notifier()
         self._printer = _Printer(target, output, self._notifier)
-        self._archiver = Archiver(client, target, consumer, self._printer)
-        self._order_file = _OrderFile(erasures, self._printer) if erasures else None
+        self._archiver = Archiver(
+            client,
+            target,
+            consumer,
+            self._printer,
+            configured=lambda cluster: OrderBook(ErasureKeys(cluster, erasure_keys), legacy=legacy_orders),
+        )
         self._is_prepared = False
 
     def run(self) -> None:
@@ -101,7 +108,7 @@ class ArchiveService:
         try:
             if not self._is_prepared:
                 self._prepare(consumer)
-            has_new_orders = self._archiver.update_orders(self._order_file.read() if self._order_file else NO_ORDERS)
+            has_new_orders = self._archiver.update_orders()
             if has_new_orders or self._schedule.is_round_due(consumer):
                 self._printer.start_round(range(consumer.position, consumer.commit_size))
                 consumer = self._archiver.run_round(self._schedule.is_file_due)
@@ -111,10 +118,7 @@ class ArchiveService:
                 raise
             self._step()  # retention deleted records during the round; retry from the new start offset
         else:
-            status = f"position {consumer.position}, lag {consumer.lag}"
-            if consumer.erasures_finished:
-                status += f", erasures finished: {consumer.erasures_finished}"  # the erase playbook waits for this
-            self._notifier.status(status)
+            self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
 
     def _prepare(self, consumer: Consumer) -> None:
         """Check the token and target, signal readiness to systemd, and warn if the archiving interval is too long."""
@@ -129,33 +133,6 @@ class ArchiveService:
                 "is due; to raise the threshold, run "
                 f"`replicad-cli consumers reset {consumer.name} --warn-after {period_text(3 * every_s)}`"
             )
-
-
-class _OrderFile:
-    """The archiver's erasure orders. An invalid file raises ConfigError at startup, but never stops archiving later."""
-
-    def __init__(self, path: Path, printer: _Printer) -> None:
-        self._path = path
-        self._printer = printer
-        self._loaded = self._fingerprint()
-        self._orders = erasures_file.load(path)
-
-    def read(self) -> Orders:
-        """Return the orders from the last valid version of the file."""
-        if (fingerprint := self._fingerprint()) != self._loaded:
-            self._loaded = fingerprint
-            try:
-                self._orders = erasures_file.load(self._path)
-            except ConfigError as error:
-                self._printer.warn(f"{error}; the previous orders remain in effect")
-        return self._orders
-
-    def _fingerprint(self) -> tuple[int, ...]:
-        try:
-            status = self._path.stat()
-        except OSError:
-            return ()
-        return status.st_ino, status.st_size, status.st_ctime_ns
 
 
 class _Schedule:

@@ -16,7 +16,7 @@ from replicad.archive.layout import FileName, directory_of
 from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
-from replicad.log.erasure import Orders
+from replicad.log.erasure import Order, Orders
 from replicad.log.keyring import Keyring
 from replicad.log.policy import OUTDATED, PolicyFor
 
@@ -32,6 +32,8 @@ class VerifyOptions:
 
     policies: Sequence[PolicyFor] = ()
     keyring: Keyring | None = None  # verifies batch signatures
+    erasure_keys: Sequence[str] = ()
+    legacy_orders: Sequence[Order] = ()  # trusted without a signature
     origins: Sequence[str] = ()  # the origins that the policies cover
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # the user's saved checkpoints, by file name
     consumer: str = "archive"  # the consumer whose position records contain the manifest entries

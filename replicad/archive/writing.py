@@ -17,7 +17,9 @@ from replicad.errors import PeerError, TargetError, UnreadableFileError, Verific
 from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import decode_records
 from replicad.log.check import check_records
-from replicad.log.erasure import ERASURE_PREFIX, Orders, apply_orders
+from replicad.log.erasure import ERASURE_PREFIX, Orders, apply_orders, erased_leaves
+from replicad.log.order_book import OrderBook
+from replicad.log.record import ERASED_SALT
 
 FILE_GROUPS = 8  # maximum row groups per file
 FILE_RECORDS = FILE_GROUPS * parquet.GROUP_RECORDS
@@ -39,7 +41,7 @@ def batches_of(client: Client, start: int, stop: int, prefetched: Sequence[Batch
 
 
 def write_file(
-    client: Client, target: Target, directory: str, offsets: range, *, orders: Orders, progress: Callable[[int], None]
+    client: Client, target: Target, directory: str, offsets: range, *, book: OrderBook, progress: Callable[[int], None]
 ) -> ManifestEntry | None:
     """Write the records in the range ``offsets`` to one archive file, then read the file back to verify it.
 
@@ -55,7 +57,7 @@ def write_file(
             for batch in batches_of(client, offsets.start, offsets.stop, prefetched):
                 if writer.groups >= FILE_GROUPS or day_of(batch.time_ms) != name.day:
                     break
-                writer.add(_erased(batch, orders))
+                writer.add(_erased(batch, book))
                 heads.update(_head_and_signature(batch))
                 last = batch
                 progress(batch.end)
@@ -78,12 +80,21 @@ def write_file(
     )
 
 
-def _erased(batch: Batch, orders: Orders) -> Batch:
-    """Apply the orders to a batch, because the node that sent it may not have done so yet. Raises PeerError."""
-    if not orders.affecting(range(batch.first_offset, batch.end)).length:
+def _erased(batch: Batch, book: OrderBook) -> Batch:
+    """Apply the orders to a batch, because the node that sent it may not have done so yet.
+
+    Raises PeerError if a record arrives erased without a trusted order. Archiving it would let the nodes delete it.
+    """
+    is_listed = book.erasable.affecting(range(batch.first_offset, batch.end)).length > 0
+    if not is_listed and ERASED_SALT not in batch.body:
         return batch
     records = decode_records(batch.body)
-    return apply_orders(Append(batch, check_records(batch, records), (), records), orders).batch
+    ids = check_records(batch, records)
+    for leaf in erased_leaves(records):
+        if not book.trusted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
+            text = f"the record at offset {leaf.offset} is erased, but no order for it is signed by an --erasure-key"
+            raise PeerError("erased", f"{text}; pass the nodes' erasure_keys, and run `replicad-cli status`")
+    return apply_orders(Append(batch, ids, (), records), book.erasable).batch
 
 
 def write_erased(reader: parquet.FileReader, name: FileName, orders: Orders, draft: BinaryIO) -> None:

@@ -1,15 +1,20 @@
-"""The ``replicad-cli erase`` command, a front end to :mod:`replicad.admin.erasure`."""
+"""The ``replicad-cli erase`` command, a front end to :mod:`replicad.admin.erasure` and :mod:`replicad.admin.orders`."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
-from replicad.admin.erasure import Pair, Selection, Terms, append_orders, current_orders, parse_pairs
+from replicad.admin.erasure import Pair, Selection, Terms, parse_pairs, records_at
+from replicad.admin.orders import Outcome, Survey, carry_out, check_trusted, orders_for, survey
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
+from replicad.cli.errors import Failure
 from replicad.cli.filters import QUERY_HELP, QueryCommand, filter_options
 from replicad.cli.listing import KEY_FILE_HELP
 from replicad.cli.options import (
@@ -20,14 +25,20 @@ from replicad.cli.options import (
     epilog,
     key_file_option,
     offset,
+    period,
     timeout_option,
 )
 from replicad.cli.output import Output, OutputClosed, confirm
-from replicad.client import AsyncClient, Record, Status
+from replicad.client import AsyncClient, Record
 from replicad.client.streams import filter_of
-from replicad.errors import Forbidden, ServiceError
-from replicad.log.erasure import make_order
+from replicad.errors import ExitCode, Forbidden
+from replicad.log.erasure import Order, Orders, make_order
+from replicad.log.order_book import ErasureKeys, OrderBook, sign_order
+from replicad.security.order_files import read_orders, save_orders
+from replicad.security.signing_key import Signer, load_erasure_signer
 from replicad.text.human import count_text, escape_text
+
+SAVED_ORDERS = "erasure.orders"
 
 _SELECTORS = ("query", "stream", "id", "author", "headers", "text", "since", "until")
 _CAVEATS = {
@@ -41,6 +52,8 @@ _CAVEATS = {
     "incomplete": "may have further parts that are not on the nodes; check the archive",
     "not_on_nodes": "could not be previewed, and will be erased only where both offset and time match exactly",
 }
+#: The caveats about records that are selected, but that the nodes cannot erase because they do not have them.
+_UNMATCHED = ("other_time", "not_on_nodes")
 _WHAT_REMAINS = (
     "Erasure keeps each record's ID, author, time and length, and an ID derived from the content can confirm a guess. "
     "Backups, snapshots, exports, freed disk blocks and rare fragments in log.db are not erased, and a sender can post "
@@ -57,14 +70,22 @@ _WHAT_REMAINS = (
 Words also match in headers. Use --include-system to erase the read records
   of earlier searches for the same words as well.
 JSON output: the records as in `list`, then a summary with records,
-  read_records (matching but not selected), caveats and orders.""",
+  read_records (matching but not selected), caveats, complete (false if
+  matches may remain), orders (their numbers), pending_nodes,
+  pending_archives and copies.
+Exit code 0: the order is committed, and all nodes that respond have finished;
+  7: they have not finished within --wait, and it is safe to run the command
+  again; 3: a node does not trust the key, and nothing was erased.""",
         """\
 Examples:
-  # Order the erasure of all records that contain an address
-  replicad-cli erase anna@example.org --reason "request 17" --file erasures.jsonl
+  # Erase all records that contain an address
+  replicad-cli erase anna@example.org --reason "request 17" --signing-key erasure.key
 
-  # After distributing the file, confirm that nothing is left
-  replicad-cli erase anna@example.org --dry-run""",
+  # Confirm that nothing is left
+  replicad-cli erase anna@example.org --dry-run
+
+  # Submit the saved orders again, for example after a restore
+  replicad-cli erase --orders erasure.orders""",
     ),
 )
 @filter_options
@@ -76,10 +97,32 @@ Examples:
     metavar="FILE",
     help="Select the records in a CSV file of OFFSET,TIME rows, such as the result of SQL on the archive.",
 )
-@click.option("--file", type=OutputPath(), metavar="FILE", help="The order file to append to; created if necessary.")
+@click.option(
+    "--orders",
+    "orders_file",
+    type=FilePath(),
+    metavar="FILE",
+    help="Submit the saved orders in this file or directory. With --signing-key, sign them first.",
+)
+@click.option("--signing-key", type=FilePath(), metavar="FILE", help="The private erasure key; can be a pipe.")
+@click.option(
+    "--file",
+    type=OutputPath(),
+    metavar="FILE",
+    help=f"Append a copy of the order to this file, for restores.  [default: {SAVED_ORDERS} next to the key]",
+)
 @click.option("--reason", metavar="TEXT", help="A reference, such as a ticket number. It stays in the log.")
 @click.option("--dry-run", is_flag=True, help="Only show the matching records.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=period,
+    default="10m",
+    show_default=True,
+    metavar="PERIOD",
+    help="How long to wait for the nodes to finish.",
+)
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @common_options
@@ -90,91 +133,252 @@ def command(
     *,
     offsets: tuple[int, ...],
     records_file: Path | None,
+    orders_file: Path | None,
+    signing_key: Path | None,
     file: Path | None,
     reason: str | None,
     dry_run: bool,
     yes: bool,
+    wait_s: float,
     key_file: Path | None,
     timeout_s: float,
     **filters: Any,
 ) -> None:
-    """Write an order to erase the content of records.
+    """Permanently erase the content of records.
 
-    The command previews the matches and appends an order to a local file. Nothing is erased until every node has that
-    file as its erasures_file. Receipts and checkpoints stay valid.
+    The command previews the matches, signs an order with the erasure key, saves a copy, submits it, and waits for the
+    nodes to finish. An order cannot be canceled. Receipts and checkpoints stay valid.
 
     Records are downloaded and matched locally, because nodes may record search terms in the log. Only --stream,
     --author and the time range are sent, so use them to speed up the search. Requires the `reader` role for all
     streams.
     """
-    is_listed = bool(offsets or records_file)
-    if is_listed == any(filters[name] for name in _SELECTORS):
-        raise click.UsageError("select records either with a query and filters, or with --offset and --records")
+    has_query = any(filters[name] for name in _SELECTORS)
+    if [has_query, bool(offsets or records_file), bool(orders_file)].count(True) != 1:
+        raise click.UsageError("select records with a query and filters, with --offset and --records, or with --orders")
     if filters.pop("extract"):
         raise click.UsageError("erase does not support --extract")
     filters["stream"] = filters["stream"] or False  # REPLICAD_STREAM must not hide matches in other streams
     terms = Terms(filter_of(filters, default_stream=""))  # type: ignore[arg-type]
-    if not dry_run:
-        _check_order_options(file, reason, terms)
-    pairs = _pairs_in(records_file) if records_file else set()
+    if orders_file and reason is not None:
+        raise click.UsageError("saved orders keep their reasons; omit --reason")
+    if not (dry_run or orders_file):
+        _check_reason(reason, terms, has_key=signing_key is not None)
+    signer = load_erasure_signer(signing_key) if signing_key else None
+    if signing_key and not (file or dry_run):
+        file = _file_next_to(signing_key)
     output = Output(session)
-    progress = output.progress_line()
+    connect = partial(make_client, session, timeout_s=timeout_s, encryption=find_encryption(key_file))
+    pairs = _pairs_in(records_file) if records_file else set()
+    saved = read_orders(orders_file, output.warn) if orders_file else []
 
-    def show(record: Record) -> None:
-        progress.close()
-        with suppress(OutputClosed):  # otherwise `| head` would exit with 0 before writing the order
-            output.records([record])
+    async def preview() -> _Plan:
+        async with connect() as client:
+            planner = await _Planner.start(client, output, signer)
+            if orders_file:
+                return await planner.plan_saved(saved)
+            selection = await planner.select(filters, terms if has_query else None, offsets, pairs)
+            return planner.plan_new(selection, reason, is_search=has_query)
 
-    async def select() -> tuple[str, Status, Selection]:
-        async with make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file)) as client:
-            principal = await client.principal()
-            if principal.streams:
-                raise Forbidden(f"{principal.name} is limited to streams; erase needs a reader token for all streams")
-            status = await _newest_status(client, output)
-            if file:
-                current_orders(file, status)  # fail before the long search
-            selection = Selection(client, include_system=filters["include_system"], show=show)
-            if is_listed:
-                await selection.add_listed(offsets, pairs, begin=status.begin)
-            else:
-                await selection.add_matches(filters, terms, progress.fraction("searching"))
-            return principal.name, status, selection
-
-    with closing(progress):
-        by, status, selection = run(select())
+    plan = run(preview())
     with suppress(OutputClosed):
         output.flush()
-    _show_caveats(output, selection, begin=0 if is_listed else status.begin)
-    records = count_text(len(selection.pairs), "record")
-    numbers = range(0)
-    if not selection.pairs:
-        text = "no records to erase"
-    elif dry_run or file is None or reason is None:
-        text = f"{records} to erase"
-    else:
+    if dry_run:
+        output.show_completed("; ".join([plan.intention, *plan.left_out]), plan.summary | {"orders": []})
+        return
+    if plan.orders and not yes:
         output.hint(_WHAT_REMAINS)
-        if not yes:
-            confirm(f"Order the permanent erasure of {records} in cluster {escape_text(status.cluster)}?", "erase")
-        numbers = append_orders(file, selection.pairs, status, by=by, reason=reason)
-        added = f"added order {', '.join(map(str, numbers))} to" if numbers else "the order is already in"
-        text = f"{added} {file}; to erase {records}, run the erase playbook, or reload all nodes with this file"
-    output.show_completed(text, _summary(selection) | {"orders": list(numbers)})
+        confirm(f"Permanently erase {plan.scope} in cluster {escape_text(plan.cluster)}?", "erase")
+    if plan.orders and signer and file:
+        save_orders(file, plan.orders)  # first, so that a restore can never lack a committed order
+        output.hint(f"saved a copy in {file}; keep that file with your backups")
+    _report(output, plan, run(_carry_out(connect, output, plan.orders, wait_s)))
 
 
-def _summary(selection: Selection) -> dict[str, Any]:
-    caveats = {name: caveat.count for name, caveat in selection.caveats.items()}
-    return {"records": len(selection.pairs), "read_records": len(selection.skipped_reads), "caveats": caveats}
+@dataclass
+class _Plan:
+    """What the command is about to do."""
+
+    cluster: str
+    orders: list[Order]  # signed, unless this is a dry run
+    records: int  # the number of records that are selected or listed
+    matched: int  # how many of them the nodes have
+    scope: str
+    left_out: list[str] = field(default_factory=list)  # the reasons that matches may remain
+    read_records: int = 0
+    caveats: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def intention(self) -> str:
+        if self.records:
+            return f"{self.scope} to erase"
+        return "nothing is selected" if self.left_out else "no records to erase"
+
+    @property
+    def summary(self) -> dict[str, object]:
+        counts = {"records": self.records, "read_records": self.read_records, "caveats": self.caveats}
+        return {**counts, "complete": not self.left_out}
 
 
-def _check_order_options(file: Path | None, reason: str | None, terms: Terms) -> None:
-    if file is None or reason is None:
-        raise click.UsageError("specify --file and --reason, or --dry-run")
+@dataclass
+class _Planner:
+    """Previews an erasure. Nothing leaves this process until the operator has confirmed it."""
+
+    client: AsyncClient
+    output: Output
+    signer: Signer | None
+    principal: str
+    nodes: Survey
+
+    @classmethod
+    async def start(cls, client: AsyncClient, output: Output, signer: Signer | None) -> _Planner:
+        """Check the token and the key before the long search, and warn about nodes that it cannot cover."""
+        principal = await client.principal()
+        if principal.streams:
+            raise Forbidden(f"{principal.name} is limited to streams; erase needs a reader token for all streams")
+        planner = cls(client, output, signer, principal.name, await survey(client))
+        if signer:
+            check_trusted(planner.nodes, planner._signed([make_order([(0, 0)], by="-", reason="-")]))
+        master = planner.nodes.master
+        for name in planner.nodes.unreachable:
+            output.warn(f"{name} is unreachable; it will apply the erasures when it returns")
+        for status in planner.nodes.statuses:
+            if status.erasures_finished < master.erasures:
+                output.warn(f"{status.node} has not finished erasure {master.erasures} yet")
+            if status.begin < master.begin:
+                output.warn(f"{status.node} retains older records than the master; select them with --records")
+        return planner
+
+    def _signed(self, orders: list[Order]) -> list[Order]:
+        if self.signer is None:
+            return orders
+        cluster = self.nodes.first.cluster
+        return [
+            sign_order(order, cluster=cluster, key_id=self.signer.key_id, sign=self.signer.sign) for order in orders
+        ]
+
+    async def select(
+        self, filters: dict[str, Any], terms: Terms | None, offsets: Sequence[int], pairs: set[Pair]
+    ) -> Selection:
+        """Show and return the records that match ``terms``, or else the listed ones."""
+        progress = self.output.progress_line()
+
+        def show(record: Record) -> None:
+            progress.close()
+            with suppress(OutputClosed):  # otherwise `| head` would exit with 0 before ordering the erasure
+                self.output.records([record])
+
+        selection = Selection(self.client, include_system=filters["include_system"], show=show)
+        with closing(progress):
+            if terms:
+                await selection.add_matches(filters, terms, progress.fraction("searching"))
+            else:
+                await selection.add_listed(offsets, pairs, begin=self.nodes.master.begin)
+        with suppress(OutputClosed):
+            self.output.flush()
+        return selection
+
+    def plan_new(self, selection: Selection, reason: str | None, *, is_search: bool) -> _Plan:
+        """Show what the selection has left out, and create its orders."""
+        caveats = {name: caveat.count for name, caveat in selection.caveats.items()}
+        records = len(selection.pairs)
+        orders = orders_for(selection.pairs, by=self.principal, reason=reason) if reason and self.signer else []
+        return _Plan(
+            self.nodes.first.cluster,
+            self._signed(orders),
+            records=records,
+            matched=records - sum(caveats.get(name, 0) for name in _UNMATCHED),
+            scope=count_text(records, "record"),
+            left_out=_show_caveats(self.output, selection, begin=self.nodes.master.begin if is_search else 0),
+            read_records=len(selection.skipped_reads),
+            caveats=caveats,
+        )
+
+    async def plan_saved(self, saved: Sequence[Order]) -> _Plan:
+        """Show saved orders, each with the number of records that it matches on the nodes."""
+        first = self.nodes.first
+        orders = self._signed(list(OrderBook(ErasureKeys(first.cluster, first.erasure_keys), saved).orders))
+        check_trusted(self.nodes, orders)
+        matched: set[int] = set()
+        for order in orders:
+            covers = Orders([order]).covers
+            matches = []
+            async for record in records_at(self.client, set(order.offsets), begin=self.nodes.master.begin):
+                if covers(record.id, offset=record.offset, time_ms=record.time_ms):
+                    matches.append(record)
+            matched.update(record.offset for record in matches)
+            unerased = sum(not record.erased for record in matches)
+            text = f"{order.reason} (by {order.by}): {count_text(len(order.offsets), 'record')}, "
+            text += f"{len(matches)} on the nodes, {unerased} not erased yet"
+            fields = {"reason": order.reason, "by": order.by, "records": len(order.offsets)}
+            with suppress(OutputClosed):
+                self.output.show(escape_text(text), fields | {"matches": len(matches), "unerased": unerased})
+        records = len({pair for order in orders for pair in zip(order.offsets, order.times_ms, strict=True)})
+        scope = f"{count_text(records, 'record')} in {count_text(len(orders), 'order')}"
+        return _Plan(first.cluster, orders, records=records, matched=len(matched), scope=scope)
+
+
+async def _carry_out(
+    connect: Callable[[], AsyncClient], output: Output, orders: Sequence[Order], wait_s: float
+) -> Outcome:
+    with closing(output.progress_line()) as progress:
+        async with connect() as client:
+            return await carry_out(client, orders, wait_s=wait_s, progress=progress.show)
+
+
+def _report(output: Output, plan: _Plan, outcome: Outcome) -> None:
+    """Print the result, whose last line names everything that is left. Raises Failure if a node has not finished."""
+    pending_nodes = [*outcome.unfinished, *outcome.unreachable]
+    fields = plan.summary | {
+        "orders": outcome.numbers,
+        "pending_nodes": pending_nodes,
+        "pending_archives": outcome.archives,
+        "copies": outcome.copies,
+    }
+    if outcome.unfinished:
+        state = "committed" if outcome.numbers or not plan.orders else "submitted but not committed yet"
+        reasons = "; ".join(f"{node}: {why}" for node, why in outcome.unfinished.items())
+        raise Failure(
+            f"The erasure is {state}, and has not finished: {escape_text(reasons)}",
+            exit_code=ExitCode.TRY_AGAIN,
+            remedy="the nodes continue on their own; follow them with `replicad-cli status`, or run this command again",
+            facts=fields,
+        )
+    for node, text in outcome.copies.items():
+        output.warn(f"{node}: {text}")
+    parts = [plan.intention]
+    if plan.orders:
+        orders = f"order{'s' if len(outcome.numbers) > 1 else ''} {', '.join(map(str, outcome.numbers))}"
+        parts = [f"erased {count_text(plan.matched, 'record')} with {orders}"]
+        if not plan.matched:
+            parts = [f"committed {orders}, but no record on the nodes matches"]
+        elif plan.matched < plan.records:
+            parts.append(f"the nodes do not have the other {plan.records - plan.matched}")
+    if pending_nodes:
+        parts.append(f"not confirmed on {', '.join(pending_nodes)}")
+    if outcome.archives:
+        parts.append(f"pending in the archive (consumer {', '.join(outcome.archives)})")
+    if outcome.copies:
+        parts.append(f"copies may remain on {', '.join(outcome.copies)}")
+    output.show_completed(escape_text("; ".join([*parts, *plan.left_out])), fields)
+
+
+def _check_reason(reason: str | None, terms: Terms, *, has_key: bool) -> None:
+    if not has_key or reason is None:
+        raise click.UsageError("specify --signing-key and --reason, or --dry-run")
     if terms.occur_in(reason):
         raise click.UsageError("--reason contains the search terms and can never be erased; use a ticket number")
     try:
         make_order([(0, 0)], by="unknown", reason=reason)
     except ValueError as exc:
         raise click.UsageError(str(exc)) from exc
+
+
+def _file_next_to(signing_key: Path) -> Path:
+    if signing_key.is_fifo():
+        raise click.UsageError(f"the key is a pipe, so specify where to save the order, as in --file {SAVED_ORDERS}")
+    file: Path = OutputPath().convert(signing_key.with_name(SAVED_ORDERS), None, None)
+    return file
 
 
 def _pairs_in(file: Path) -> set[Pair]:
@@ -184,34 +388,23 @@ def _pairs_in(file: Path) -> set[Pair]:
         raise click.UsageError(f"{file}: {exc}") from exc
 
 
-async def _newest_status(client: AsyncClient, output: Output) -> Status:
-    """Return the master's status, and warn about nodes that may hold content that a search there cannot find."""
-    first = await client.status()
-    statuses = []
-    for node in first.nodes:
-        try:
-            statuses.append(first if node.name == first.node else await client.status(node.address))
-        except ServiceError:
-            output.note(f"{escape_text(node.name)} is unreachable; an erasure requires all nodes")
-    master = max(statuses, key=lambda status: (status.erasures, status.role == "master"), default=first)
-    for status in statuses:
-        name = escape_text(status.node)
-        if status.erasures_finished < master.erasures:
-            output.note(f"{name} has not finished erasure {master.erasures}; run `replicad-cli status`")
-        if status.begin < master.begin:
-            output.note(f"{name} retains older records than the master; select them with --records")
-    return master
-
-
-def _show_caveats(output: Output, selection: Selection, *, begin: int) -> None:
+def _show_caveats(output: Output, selection: Selection, *, begin: int) -> list[str]:
+    """Print a note for everything that needs attention, and return short phrases for what was left out."""
+    left_out = []
     for name, caveat in selection.caveats.items():
         offsets = ", ".join(map(str, caveat.examples))
         more = ", ..." if caveat.count > len(caveat.examples) else ""
         output.note(f"{count_text(caveat.count, 'record')} (at {offsets}{more}) {_CAVEATS[name]}")
+    if count := sum(caveat.count for name, caveat in selection.caveats.items() if name not in _UNMATCHED):
+        left_out.append(f"matches may remain in {count_text(count, 'record')} (see the notes)")
     if selection.skipped_reads:
         reads = count_text(len(selection.skipped_reads), "read record")
         output.note(f"{reads} also matched; they show who searched for this, so pass --include-system to erase them")
+        left_out.append(f"matches remain in {reads}")
     if len(selection.histories) > 1:
         output.note("records lost in a restore or forced promotion were not searched; query the archive for them")
+        left_out.append("earlier histories were not searched")
     if begin:
         output.note(f"offsets below {begin} have expired and were not searched; query the archive and use --records")
+        left_out.append("expired records were not searched")
+    return left_out

@@ -1,4 +1,4 @@
-"""The ``replicad-cli keys`` commands for node signing keys, payload encryption keys and the gateway ID key."""
+"""The ``replicad-cli keys`` commands for node keys, erasure keys, payload encryption keys and the gateway ID key."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output
 from replicad.cli.output import Output
 from replicad.config.values import is_name
 from replicad.files import is_file
+from replicad.log.order_book import KEY_NAME
 from replicad.security import fernet_keys, id_key, signing_key
 
 SUFFIX = ".key"
@@ -22,8 +23,8 @@ SUFFIX = ".key"
 def command() -> None:
     """Create, show and rotate keys.
 
-    There are three kinds of key: each node signs the log with its own private key, clients can encrypt payloads with
-    Fernet keys, and all gateways share an ID key.
+    There are four kinds of key: each node signs the log with its own private key, an offline key signs erasure orders,
+    clients can encrypt payloads with Fernet keys, and all gateways share an ID key.
     """
 
 
@@ -105,6 +106,43 @@ def show(session: Session, file_or_node: str, node: str | None) -> None:
         raise click.UsageError(f"{node!r} is not a valid node name; use --node NAME")
     key = signing_key.load_signer(key_file, node).verifier
     Output(session).show(key.line, {"node": key.name, "key_file": str(key_file), "public_key": key.line})
+
+
+@command.command(
+    "generate-erasure",
+    epilog=epilog(
+        """\
+JSON fields: key_file, public_key.""",
+        """\
+Examples:
+  # On your own machine, not on a node
+  replicad-cli keys generate-erasure --out erasure.key""",
+    ),
+)
+@click.option(
+    "--out",
+    "path",
+    type=FilePath(),
+    default=f"{KEY_NAME}{SUFFIX}",
+    metavar="FILE",
+    help=f"Key file to create. An existing file is never overwritten.  [default: ./{KEY_NAME}{SUFFIX}]",
+)
+@output_option
+@click.pass_obj
+def generate_erasure(session: Session, path: Path) -> None:
+    """Create a key that signs erasure orders, and print its public key.
+
+    Anyone with this key and a reader token can permanently erase records, so keep it off the nodes. To enable erasure,
+    add the public key to erasure_keys in every node's config, and pass it to each archiver as --erasure-key.
+    """
+    public_key = signing_key.generate(KEY_NAME, path)
+    output = Output(session)
+    output.show_completed(
+        public_key,
+        {"key_file": str(path), "public_key": public_key},
+        completed=f"the key was created; run `replicad-cli keys show {path}` to print its public key",
+    )
+    output.hint(f"private key: {path} (keep it off the nodes); add the public key above to erasure_keys on every node")
 
 
 @command.command(

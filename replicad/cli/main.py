@@ -68,7 +68,7 @@ SECTIONS: dict[str, dict[str, Listed]] = {
         "bundle": Listed("bundle", "Set up the hosts of a new cluster."),
         "status": Listed("status", "Show the state of all nodes."),
         "switchover": Listed("switchover", "Move the master role to another node without data loss."),
-        "erase": Listed("erase", "Write an order to erase the content of records."),
+        "erase": Listed("erase", "Permanently erase the content of records."),
         "promote": Listed("promote", "Promote a node to replace a failed master."),
     },
     "Local node": {

@@ -109,6 +109,10 @@ class Output:
         # Avoid click.echo, which would garble an active progress bar.
         print_error(to_json({"note": text, **json_fields}) if self.json else f"note: {text}")
 
+    def warn(self, text: str) -> None:
+        """Like :meth:`note`, for text that may quote a file or a node."""
+        self.note(escape_text(text))
+
     def search_hint(self, hint: Hint) -> None:
         """Print a search hint to standard error. JSON output includes its code and values."""
         self.note(hint.text, hints=[hint_json(hint)])

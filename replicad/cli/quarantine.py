@@ -136,7 +136,7 @@ def show(session: Session, *, name: str, config_file: Path, key_file: Path | Non
         """\
 The command is safe to repeat: it skips messages that are already in the log,
   including any that the original client has reposted. It also skips erased
-  records and those that the node's erasures_file covers.
+  records and those that one of the node's erasure orders covers.
 JSON fields, one object per message: id, was_at, offset, result (posted,
   present, erased, or conflict: the ID belongs to a different message).
 Exit code 6: there are conflicts; all other messages were posted.""",

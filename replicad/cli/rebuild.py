@@ -12,7 +12,6 @@ from replicad.cli.options import Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.node.missing_keys import require_keys
-from replicad.security import erasures_file
 from replicad.security.keyring import keyring_of
 from replicad.text.human import count_text
 
@@ -55,7 +54,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
 
     output = Output(session)
     # A rebuild does not sign anything, so the node's signing key is not required.
-    config = erasures_file.with_orders(load_config(config_file, signs=False, unused=["PORT"]))
+    config = load_config(config_file, signs=False, unused=["PORT"])
     client = repair_client(config)
     require_keys(config, config_file)
     with closing(output.progress_line()) as progress:
@@ -65,6 +64,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
                 keyring=keyring_of(config),
                 fetch=client.batches,
                 base_of=client.base,
+                peer_orders=asyncio.run(client.all_orders()),
                 drop_older=drop_older,
                 progress=progress.show,
             )

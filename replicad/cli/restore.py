@@ -29,16 +29,21 @@ from replicad.config.model import Config
 from replicad.errors import CorruptionError, ExitCode
 from replicad.log.policy import OUTDATED
 from replicad.node.missing_keys import missing_keys
+from replicad.security.order_files import read_orders
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.evidence import TRUNCATED
 from replicad.storage.restore import UNPROVED
-from replicad.storage.verify import MISSING_ORDERS, VerificationReport
+from replicad.storage.verify import VerificationReport
+from replicad.text.human import count_text
 
 _WARNING = """\
 Restore only if all nodes have been lost. Every node must be stopped and restored from the same file.
 Records newer than the backup will be lost.
 To replace a single node in a cluster, start it with an empty data directory instead."""
-_LATER_ERASURES = "erasures newer than the backup are known only from erasures_file; ensure that it is current"
+_NO_ORDERS = (
+    "no --orders were given, so content that was erased after the backup has returned; start the nodes and run "
+    "`replicad-cli erase --orders FILE` with the saved orders"
+)
 _HOW_TO_PROVE = (
     "pass the --policy in effect when the backup was made, or a --checkpoint that covers it; if you are sure that the "
     "file has not been modified, pass --unproved"
@@ -61,7 +66,8 @@ def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str 
     epilog=epilog(
         """\
 JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
-  log_id, proved, proved_size, origin, cosigners.
+  log_id, proved, proved_size, origin, cosigners, newer_orders,
+  skipped_orders.
 Exit code 10: the backup is corrupt, incomplete, rewritten or unverified;
   3: the file is not a backup or belongs to another cluster, the data
   directory is in use or not empty, or a node is running; 11: disk error or
@@ -87,6 +93,15 @@ Examples:
     help="Also restore records not covered by a checkpoint, such as those in a backup made without a majority. "
     "The nodes will then cosign them.",
 )
+@click.option(
+    "--orders",
+    "order_files",
+    type=FilePath(),
+    multiple=True,
+    metavar="FILE",
+    help="Erasure orders that `replicad-cli erase` saved, or the archive's _erasures/CLUSTER directory. Without them, "
+    "content that was erased after the backup returns. Can be repeated.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 @click.pass_obj
@@ -99,6 +114,7 @@ def command(
     policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
     unproved: bool,
+    order_files: tuple[Path, ...],
     yes: bool,
 ) -> None:
     """Restore a node's log from a backup after losing the entire cluster.
@@ -113,6 +129,7 @@ def command(
     output = Output(session)
     config = load_for_tool(config_file)
     evidence = evidence_of(config, policy_files, checkpoint_files)
+    orders = [order for file in order_files for order in read_orders(file, output.warn)]
     if config.retention:
         output.note("retention is configured, so the nodes will delete any restored records that have expired")
     if not yes:
@@ -124,7 +141,14 @@ def command(
     with closing(output.progress_line()) as progress:
         try:
             report = restore_node(
-                config, backup, log_id=log_id, evidence=evidence, unproved=unproved, progress=progress.show
+                config,
+                backup,
+                log_id=log_id,
+                evidence=evidence,
+                newer_orders=orders,
+                unproved=unproved,
+                progress=progress.show,
+                warn=output.warn,
             )
         except CorruptionError as exc:
             raise Failure(
@@ -132,10 +156,6 @@ def command(
                 exit_code=ExitCode.VERIFY_FAILED,
                 remedy="use another copy of this backup, or another backup",
             ) from exc
-    if report.fault and report.fault.check == MISSING_ORDERS:
-        for erasure in report.erasures:
-            line = erasure.order.line.decode()
-            output.show(line, {"erasure": erasure.number, "order": line})
     _require_restored(report, config, backup)
     text = (
         f"{data_dir}: node {config.node} of cluster {report.cluster} has "
@@ -143,7 +163,21 @@ def command(
     )
     if is_first_node and len(config.nodes) > 1:
         text += f"; restore the other nodes with --log-id {log_id:016x}"
-    output.show_completed(f"{text}\n{proof_text(report)}\n{_LATER_ERASURES}", _fields(report, config, log_id))
+    book = report.order_book
+    skipped = {order for order in orders if order not in book.trusted}
+    if skipped:
+        output.note(
+            f"skipped {count_text(len(skipped), 'erasure order')} that no key in erasure_keys has signed for cluster "
+            f"{config.cluster}, so the content may have returned; correct erasure_keys, start the nodes and run "
+            "`replicad-cli erase --orders FILE`"
+        )
+    lines = [text, proof_text(report)]
+    if book.pending:
+        lines.append(f"applied {count_text(len(book.pending), 'erasure order')} that the backup's log lacks")
+    if not order_files and (config.erasure_keys or book.known):
+        lines.append(_NO_ORDERS)
+    counts = {"newer_orders": len(book.pending), "skipped_orders": len(skipped)}
+    output.show_completed("\n".join(lines), _fields(report, config, log_id) | counts)
 
 
 def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:
@@ -153,8 +187,6 @@ def _require_restored(report: VerificationReport, config: Config, backup: Path) 
         return
     if missing := missing_keys(config, backup):
         remedy = "; ".join(key.remedy for key in missing)
-    elif fault.check == MISSING_ORDERS:
-        remedy = "install the latest erasures_file; if it is lost, review the backup's orders on standard output"
     elif fault.check == TRUNCATED:
         remedy = NEWER_CHECKPOINT
     elif fault.check in (UNPROVED, OUTDATED):

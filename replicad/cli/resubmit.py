@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from replicad.admin.resubmit import Repost, RepostResult, repost_records
+from replicad.admin.resubmit import Repost, RepostResult, known_orders, repost_records
 from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
@@ -13,7 +13,6 @@ from replicad.cli.output import Output, confirm
 from replicad.client import Record
 from replicad.config.model import Config
 from replicad.errors import ErrorVariant, ExitCode, ServiceError
-from replicad.security.erasures_file import with_orders
 from replicad.text.human import count_text
 
 TIMEOUT_S = 30.0  # per message; long enough to ride out a failover
@@ -25,7 +24,7 @@ def post_again(
     """Repost each record under its original ID. Raises Failure if any post fails or conflicts."""
     output = Output(session)
     results = Counter[RepostResult]()
-    orders = with_orders(config).orders
+    orders = known_orders(config)
     fill_from_config(session, config)
 
     def report(repost: Repost) -> None:

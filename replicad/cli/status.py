@@ -59,7 +59,7 @@ HEALTH: as reported by the master. A DEGRADED node is responding but is too
 The verdict (ok, warning or critical) follows the table. The last line shows
   whether failover is possible and how many more failures can be tolerated.
 Exit code 0: ok or warning; 12: critical (posts with the default write
-  concern cannot commit, an erasure blocks reads, or the log has forked);
+  concern cannot commit, or the log has forked);
   7: no node responded.
 JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,

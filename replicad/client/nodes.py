@@ -107,8 +107,11 @@ class Nodes:
 
         Each new instance uses this instance's per-attempt timeout as its total timeout.
         """
-        addresses = [address for address in self.route.addresses if address != self.route.current]
-        return [Nodes([address], self._connections, timeout_s=self._attempt_s) for address in addresses]
+        return [self.at(address) for address in self.route.addresses if address != self.route.current]
+
+    def at(self, address: str) -> Nodes:
+        """Return an instance for a single node, which need not be one of this instance's addresses."""
+        return Nodes([address], self._connections, timeout_s=self._attempt_s)
 
     async def retry(self, attempt: Callable[[Connection, float], Awaitable[T]], timeout_s: float | None = None) -> T:
         """Call ``attempt(connection, seconds_left)`` until it succeeds. Raises the last ServiceError on giving up."""

@@ -26,6 +26,7 @@ def status_from_message(message: log_pb2.StatusResponse) -> Status:
             fields[optional] = None
     fields["wait_for"] = tuple(message.wait_for)
     fields["public_keys"] = tuple(message.public_keys)
+    fields["erasure_keys"] = tuple(message.erasure_keys)
     fields["nodes"] = tuple(map(_node_status, message.nodes))
     fields["problems"] = tuple(map(problem_of, message.problems))
     fields["consumers"] = tuple(map(consumer_of, message.consumers))

@@ -214,3 +214,4 @@ class Status(NamedTuple):
     erasures_finished: int = 0  # how many of them the node has finished
     progress: tuple[Progress, ...] = ()  # running long operations
     id_filter_capacity: int = 0  # retained records that the node's memory suffices to deduplicate quickly; 0 if unknown
+    erasure_keys: tuple[str, ...] = ()  # the public keys whose erasure orders the node obeys

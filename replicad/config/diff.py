@@ -57,10 +57,8 @@ def plan(running: Config, in_file: Config) -> ReloadPlan:
         # the former_nodes change as well; otherwise the node would appear in both lists.
         config = replace(config, former_nodes=running.former_nodes)
         changes = [replace(change, live=False) if change.path[0] == "former_nodes" else change for change in changes]
-    # Principals and erasure orders come from their own files rather than from config keys, so the merge skipped them.
-    config = replace(config, principals=in_file.principals, orders=in_file.orders)
-    if running.orders != in_file.orders:
-        changes.append(Change(("orders",), str(len(running.orders)), str(len(in_file.orders)), live=True))
+    # Principals come from their own file rather than from config keys, so the merge skipped them.
+    config = replace(config, principals=in_file.principals)
     changes += _principal_changes(running, in_file)
     if faults := rules.check(asdict(config)):
         raise ConfigError(

@@ -100,6 +100,10 @@ def _check_nodes(draft: Draft) -> Iterator[Fault]:
                 if "name" in node and (name := parse_vkey(line).name) != node["name"]:
                     remedy = f"copy the line that `replicad-cli keys show` prints on {node['name']}"
                     yield Fault(path, f"this key belongs to {shown(name)}, not {node['name']}", remedy)
+    bare_keys = {_bare_key(line) for _, line in keys}
+    if any(_bare_key(line) in bare_keys for line in draft.get("erasure_keys", ())):
+        remedy = "create a separate key with `replicad-cli keys generate-erasure`, and keep it off the nodes"
+        yield Fault(("erasure_keys",), "a node's own key must not be able to order erasures", remedy)
     names = [*_values_with_paths(draft, "nodes", "name"), *_values_with_paths(draft, "former_nodes", "name")]
     yield from _check_distinct(names, str, "give every node a unique name, including former_nodes")
     yield from _check_distinct(

@@ -19,7 +19,9 @@ from typing import Any, ClassVar, NamedTuple
 
 from replicad.address import split_address
 from replicad.errors import KeyFileError
+from replicad.log.erasure import MAX_SIGNATURES
 from replicad.log.limits import MAX_INT64
+from replicad.log.order_book import KEY_NAME, parse_erasure_key
 from replicad.log.public_key import parse_vkey
 from replicad.text.units import DAY_S, SIZE_UNITS, YEAR_S, parse_duration, parse_period, parse_size
 
@@ -188,6 +190,25 @@ class PublicKey(Text):
 
     def form(self) -> str:
         return "a public key: NAME+8 hex digits+base64"
+
+
+class ErasurePublicKeys(Names):
+    """A list of erasure keys in NAME+ID+KEY form, sorted and deduplicated when read."""
+
+    def read(self, value: object) -> tuple[str, ...]:
+        if not isinstance(value, list | tuple):
+            raise BadValue(f"must be a list, not {shown(value)}", f"put the keys in brackets: [{KEY_NAME}+...]")
+        remedy = "copy the line that `replicad-cli keys generate-erasure` printed"
+        try:
+            keys = {parse_erasure_key(Text(doc="").read(item)) for item in value}
+        except KeyFileError as exc:
+            raise BadValue(str(exc), remedy) from exc
+        if len(keys) > MAX_SIGNATURES:
+            raise BadValue(f"there are {len(keys)} keys", f"list at most {MAX_SIGNATURES}")
+        return tuple(sorted(keys))
+
+    def form(self) -> str:
+        return f"a list of public keys: {KEY_NAME}+8 hex digits+base64"
 
 
 @dataclass(frozen=True)

@@ -36,7 +36,6 @@ class Reason(StrEnum):
     """
 
     FORK = "fork"
-    ERASURE_DIFFERS = "erasure_differs"
     ROLLED_BACK = "rolled_back"
     DISK_STALLED = "disk_stalled"
     DISK_FULL = "disk_full"
@@ -59,6 +58,7 @@ class Reason(StrEnum):
     CHECKPOINT_BLOCKED = "checkpoint_blocked"
     CERTIFICATE_EXPIRY = "certificate_expiry"
     NEEDS_RESTART = "needs_restart"
+    ERASURE_UNTRUSTED = "erasure_untrusted"
     ERASURE_PENDING = "erasure_pending"
     ERASURE_COPIES = "erasure_copies"
     RETENTION_WAITS = "retention_waits"

@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
-from replicad.errors import CorruptionError, invariant
+from replicad.errors import CorruptionError, PeerError, invariant
 from replicad.log.batch import Append, Batch
+from replicad.log.erasure import ERASURE_PREFIX, erasure_record_id
 from replicad.log.state import EpochRecord, Membership, StoreState
 from replicad.log.tree import EMPTY_ROOT, Tree
 from replicad.log.voters import EpochLists, VoterList, lists_in_force, parse_lists
@@ -83,6 +84,7 @@ class LocalLog:
     lists: EpochLists | None = None  # the voter lists in that record
     membership: Membership = Membership()  # as stored on disk
     begin: int = 0  # the start offset
+    erasure_offsets: tuple[int, ...] | None = ()  # as in StoreState, but maintained only by :meth:`received`
     pending_root_reads: int = 0  # outstanding ReadRoot effects, which block truncation
     _root_before_recent: bytes = field(init=False)  # the root just before the first batch in ``recent``
 
@@ -103,6 +105,7 @@ class LocalLog:
             lists=lists,
             membership=start.membership,
             begin=start.begin,
+            erasure_offsets=start.erasure_offsets,
         )
 
     @property
@@ -128,6 +131,21 @@ class LocalLog:
         self.tree = tree
         self.last_epoch = append.batch.epoch
         self.recent.add(append.batch)
+
+    def received(self, append: Append, tree: Tree) -> None:
+        """Like :meth:`appended`, for another node's batch. Raises PeerError if it misnumbers an erasure record.
+
+        Nodes and auditors count erasures by these numbers, so they would overlook such a record.
+        """
+        if self.erasure_offsets is not None and ERASURE_PREFIX in "".join(append.ids):
+            offsets = list(self.erasure_offsets)
+            for offset, record_id in enumerate(append.ids, start=append.batch.first_offset):
+                if record_id.startswith(ERASURE_PREFIX):
+                    offsets.append(offset)
+                    if record_id != erasure_record_id(len(offsets)):
+                        raise PeerError("malformed", f"the erasure at offset {offset} is not number {len(offsets)}")
+            self.erasure_offsets = tuple(offsets)
+        self.appended(append, tree)
 
     def stored(self, size: int) -> None:
         """Mark all records below ``size`` as stored on disk."""
@@ -165,6 +183,8 @@ class LocalLog:
         self.epoch_offset, self.lists = _parse_epoch_record(epoch_record)
         self.recent.clear()
         self._root_before_recent = tree.root()
+        if self.erasure_offsets:
+            self.erasure_offsets = tuple(offset for offset in self.erasure_offsets if offset < tree.size)
 
     def lists_in_force(self, configured: VoterList) -> tuple[VoterList, ...]:
         """Return the voter lists in which a new master with this log must win a majority.

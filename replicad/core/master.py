@@ -279,7 +279,7 @@ class Master:
             raise PeerError(
                 "epoch", f"fetched a batch from epoch {batch.epoch}, but epoch {self.epoch} has not started yet"
             )
-        log.appended(append, tree)
+        log.received(append, tree)
         self.posts.ids.fetched(append.ids)
         return StoreBatch(append, log.commit_size)
 

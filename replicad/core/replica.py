@@ -119,9 +119,9 @@ class Replica:
         append, tree = check_batch(
             batch, tree=log.tree, last_epoch=log.last_epoch, cluster=self.settings.cluster, keyring=self.keyring
         )
+        log.received(append, tree)
         self._agreed_epoch = session.epoch  # the signed root covers all earlier records, too
         self.advance_commit(frame.commit_size)
-        log.appended(append, tree)
         return [StoreBatch(append, log.commit_size, is_backlog=batch.end < frame.commit_size)]
 
     def _check_epoch(self, batch: Batch) -> None:
@@ -330,6 +330,7 @@ class Replica:
         log.reset(state.tree, state.last_epoch, state.epoch_record)
         log.commit(state.commit_size)
         log.dropped(state.begin)
+        log.erasure_offsets = state.erasure_offsets
         text = f"this node's log now starts at offset {log.begin}, matching {session.master}"
         effects: list[Effect] = [LogEvent("info", "base_stored", text, {"size": log.tip})]
         if session.stream and session.base is not None:

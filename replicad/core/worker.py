@@ -316,7 +316,7 @@ class Worker:
 
     @property
     def rejects_erasure(self) -> bool:
-        """Whether replication is stuck at an erasure that this node's orders do not authorize."""
+        """Whether replication is stuck at an erasure for which this node has no trusted order."""
         return self._erasure_rejected_at == self.log.tip
 
     @property

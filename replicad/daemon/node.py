@@ -38,6 +38,7 @@ from replicad.errors import (
 )
 from replicad.files import sync_directory
 from replicad.log.batch import Batch
+from replicad.log.keyring import Keyring
 from replicad.log.seal import Sealer
 from replicad.log.state import StoreState
 from replicad.net import listening
@@ -219,8 +220,7 @@ class Node:
     # --- running ------------------------------------------------------------------------------------------------------
 
     async def _apply_config(self, config: Config, signer: signing_key.Signer) -> None:
-        """Apply a reloaded config and signing key. Raises ConfigError before changing anything."""
-        self._services.erasure.check_reload(config)
+        """Apply a reloaded config and signing key."""
         had_tokens = not self._gate.access.principals.is_open
         set_up_logging(config.log.level, config.log.format, burst=self._live.tuning.log_burst)
         self._services.keys.use(signer)
@@ -229,7 +229,7 @@ class Node:
         self._live.replace(config)
         if had_tokens:
             self._warn_without_tokens()
-        self._runtime.feed(Reconfigured(self._settings(), keyring_of(config), self._sealer()))
+        self._runtime.feed(Reconfigured(self._settings(), self._keyring(), self._sealer()))
         if self._tls is not None:
             await self._tls.reload()  # last, because it waits for the disk
 
@@ -244,11 +244,14 @@ class Node:
 
     def _next_machine(self, effect: RoleChange, state: StoreState) -> Machine:
         """Create the state machine for the role that ``effect`` requests."""
-        keyring = keyring_of(self._live.config)
+        keyring = self._keyring()
         if isinstance(effect, Follow):
             return Worker(self._settings(), state, keyring=keyring, follow=effect)
         self._services.audit.recorder.campaign_started(self._runtime.machine, effect)
         return Master(self._settings(), state, effect, sealer=self._sealer(), keyring=keyring)
+
+    def _keyring(self) -> Keyring:
+        return keyring_of(self._live.config, lambda: self._store.order_book)
 
     def _settings(self) -> CoreSettings:
         """Build the core settings from the current config, preserving this process's start ID and start time."""

@@ -7,6 +7,8 @@ import secrets
 import signal
 import sys
 import time
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 # The query parser imports this on first use, but by then a package upgrade may have removed its files.
@@ -24,7 +26,9 @@ from replicad.errors import (
     BusyError,
     CorruptionError,
     DirectoryInUseError,
+    ReplicadError,
 )
+from replicad.log.batch import Batch
 from replicad.log.state import StoreState
 from replicad.net import event_loop, listening
 from replicad.node.repair import repair_and_load, with_remedy
@@ -32,6 +36,9 @@ from replicad.process.hangup import EarlySighup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier, run_extending_timeout
 from replicad.security.keyring import keyring_of
+from replicad.security.order_files import order_book_of
+from replicad.services.repair import RepairClient
+from replicad.storage.erasure import load_orders, save_orders
 from replicad.storage.lock import check_one_instance
 from replicad.storage.sqlite import SqliteStore
 from replicad.transport import tls
@@ -61,7 +68,8 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
         await wait_for_ports(config, notifier=notifier, journal=_log)
         start_id = 1 + secrets.randbits(62)  # distinguishes processes of the same node; 0 means unset
         settings = machine_settings(config, tuning, start_id=start_id, started_at=asyncio.get_running_loop().time())
-        machine = Worker(settings, state, keyring=keyring_of(config))  # even the previous master must be reelected
+        keyring = keyring_of(config, lambda: store.order_book)
+        machine = Worker(settings, state, keyring=keyring)  # even the previous master must be reelected
     except BaseException:
         store.close()
         raise
@@ -91,12 +99,26 @@ async def _load_and_repair_state(setup: NodeSetup, store: SqliteStore, notifier:
     """Load the log state, first repairing a corrupt tail from another node's copy if necessary."""
     config = setup.config
     node_tls = tls.NodeTls(LiveConfig(config), setup.identity, log=_log) if setup.identity else None
+    fetch_batches = same_log_fetcher(config, node_tls, store)
+
+    async def fetch(name: str, start: int, end: int) -> Sequence[Batch]:
+        batches = await fetch_batches(name, start, end)
+        with suppress(ReplicadError):  # the peer may have erased these records while this node was down
+            _, orders = await RepairClient(config, tls=node_tls).orders(name)
+            await asyncio.to_thread(lambda: save_orders(store, store.order_book.including(orders)))
+        return batches
+
+    await run_extending_timeout(
+        lambda: load_orders(store, order_book_of(config), commit_size=store.commit_size()),
+        notifier,
+        status=f"loading {config.data_dir}",
+    )
     return await repair_and_load(
         store,
         lambda: run_extending_timeout(store.load, notifier, status=f"loading {config.data_dir}"),
         config=config,
-        keyring=keyring_of(config),
-        fetch=same_log_fetcher(config, node_tls, store),
+        keyring=keyring_of(config, lambda: store.order_book),
+        fetch=fetch,
         journal=_log,
     )
 

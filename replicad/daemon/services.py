@@ -60,7 +60,6 @@ class Services:
         outcomes = OutcomeService(node)
         retention = RetentionService(node, written_ms=store.written_ms)
         search = SearchService(node)
-        self.erasure = ErasureService(node, store, search, corruption)
         self.keys = KeyService(node, signer)
         self.audit = AuditService(node, gate, self.keys)
         self.monitoring = Monitoring(node, gate, health)
@@ -83,7 +82,7 @@ class Services:
             RepairService(node, store, corruption, fetch=same_log_fetcher(node.config, node.tls, store)),
             ReplicationService(node, peers),
             search,
-            self.erasure,
+            ErasureService(node, store, search, corruption),
         ]
         self.status = StatusService(node, features)
         self.all = [*features, self.status]

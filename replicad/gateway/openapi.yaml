@@ -1001,7 +1001,7 @@ components:
           type: string
           enum: [ok, warning, critical]
           description: >-
-            critical: a post with the default write concern cannot commit, an erasure blocks reads, or the log has forked.
+            critical: a post with the default write concern cannot commit, or the log has forked.
             warning: something needs attention.
         reason:
           type: string

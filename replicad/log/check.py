@@ -11,7 +11,7 @@ from hashlib import sha256
 from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import decode_records
-from replicad.log.erasure import ERASURE_PREFIX, Orders, erased_leaves, erasure_record_id, unauthorized_text
+from replicad.log.erasure import ERASURE_PREFIX, erased_leaves, order_in_record
 from replicad.log.keyring import Keyring
 from replicad.log.record import (
     LEAF_HEAD,
@@ -43,7 +43,7 @@ def check_batch(
     1. The batch starts at the end of the log.
     2. Its epoch is at least the last record's epoch.
     3. It is signed by a configured node, with a key that is valid at these offsets.
-    4. Each leaf matches its record's position, payload and headers, and the keyring's orders authorize any erasure.
+    4. Each leaf matches its record's position, payload and headers, and a trusted order authorizes any erasure.
     5. If the batch starts an epoch, its voter lists are valid.
     6. Appending the records to the tree produces the signed root.
 
@@ -57,8 +57,8 @@ def check_batch(
     keyring.check(batch, signed_bytes(batch, cluster=cluster))
     records = decode_records(batch.body)
     ids = check_records(batch, records)
-    _check_erased(records, keyring.orders)
-    _check_erasure_records(batch, ids, records, keyring.orders)
+    _check_erased(records, keyring)
+    _check_erasure_records(batch, ids, records, keyring)
     if records.headers and not any(records.headers):  # the encoding must be canonical
         raise PeerError(
             "malformed",
@@ -77,29 +77,39 @@ def check_batch(
     return Append(batch, ids, tiles, records, lists), after
 
 
-def _check_erased(records: Records, orders: Orders | None) -> None:
+def _check_erased(records: Records, keyring: Keyring) -> None:
     try:
         leaves = list(erased_leaves(records))
     except ValueError as exc:
         raise PeerError("leaf", "an erased record has an invalid leaf") from exc
+    if not (leaves and keyring.checks_erasures):
+        return
+    trusted = keyring.order_book().trusted
     for leaf in leaves:
-        if orders is not None and not orders.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
-            raise PeerError("erased", unauthorized_text(leaf.offset))
+        if not trusted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
+            text = f"the record at offset {leaf.offset} is erased, but this node has no order for it"
+            raise PeerError("erased", f"{text} that is signed by a key in erasure_keys")
 
 
-def _check_erasure_records(batch: Batch, ids: list[str], records: Records, orders: Orders | None) -> None:
-    """Reject erasure records that are not in the node's file.
+def _check_erasure_records(batch: Batch, ids: list[str], records: Records, keyring: Keyring) -> None:
+    """Reject erasure records whose orders are not trusted.
 
     Merely ignoring them would let a compromised master commit one. It would then be cosigned, so offline verifiers
-    would accept the erasure, and a restore would carry it out.
+    would accept the erasure.
     """
-    if orders is None or ERASURE_PREFIX not in "".join(ids):
+    if not keyring.checks_erasures or ERASURE_PREFIX not in "".join(ids):
         return
-    lines = {erasure_record_id(number): order.line for number, order in enumerate(orders, start=1)}
     for index, record_id in enumerate(ids):
-        if record_id.startswith(ERASURE_PREFIX) and lines.get(record_id) != records.payloads[index]:
-            text = f"the erasure order at offset {batch.first_offset + index} is not in this node's erasures_file"
-            raise PeerError("erased", f"{text}: either it is forged, or that file must be updated and reloaded")
+        if not record_id.startswith(ERASURE_PREFIX):
+            continue
+        record = records.at(index, offset=batch.first_offset + index)
+        try:
+            order = order_in_record(record.payload, record.headers)
+        except ValueError as exc:
+            raise PeerError("malformed", f"the erasure order at offset {record.offset} is invalid: {exc}") from exc
+        if not keyring.order_book().trusts(order):
+            text = f"the erasure order at offset {record.offset} is not signed by a key in this node's erasure_keys"
+            raise PeerError("erased", text)
 
 
 def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:

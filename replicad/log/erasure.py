@@ -2,23 +2,21 @@
 
 Erasure removes a record's payload, headers and salt, but keeps its leaf, so every Merkle root and proof stays valid.
 Because anyone could blank a record in this way without breaking a signature, an erased record is accepted only if an
-*order* covers it. Each order exists twice:
+*order* covers it. An order is signed with a key that no node has (:mod:`replicad.log.order_book`).
 
-- as line N of each node's ``erasures_file``, which neither a token nor another node can change;
-- as the payload of *erasure record* N, which makes the erasure part of the signed history.
-
-Nodes check erased records against their file (:class:`Orders`), because the erasure record comes later in the log.
-They replicate an erasure record only if it is in that file too, so offline verifiers can rely on the erasure records
-that a majority has cosigned (:class:`ErasureAudit`).
+The master commits each order as the payload of an *erasure record*, which makes the erasure part of the signed history.
+Nodes replicate an erasure record only if they trust its order, so offline verifiers that lack the erasure keys can rely
+on the erasure records that a majority has cosigned (:class:`ErasureAudit`).
 """
 
 from __future__ import annotations
 
 import heapq
 import json
+import re
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, field, replace
@@ -34,12 +32,14 @@ from replicad.log.record import (
     ERASED_SALT,
     NO_HEADERS,
     READ_PREFIX,
+    RESERVED_HEADER_PREFIX,
     RESERVED_ID_PREFIX,
     SALT_BYTES,
     TYPE_HEADER,
     Leaf,
     Messages,
     Records,
+    decode_headers,
     encode_headers,
     erased_digests,
     erased_headers,
@@ -47,26 +47,43 @@ from replicad.log.record import (
 )
 
 ERASURE_PREFIX = f"{RESERVED_ID_PREFIX}erasure:"
+SIGNATURES_HEADER = f"{RESERVED_HEADER_PREFIX}signatures"
 # These limits ensure that an order fits into one batch.
 MAX_ORDER_RECORDS = 10_000
 MAX_ORDER_BYTES = 512 << 10
 MAX_REASON_CHARS = 1000
+MAX_SIGNATURES = 32  # one per key; they must fit into one header
+
+_SIGNATURE = re.compile(r"[0-9a-f]{8}:[A-Za-z0-9+/]{86}==")
+_DIGEST = re.compile(r"([0-9a-f]{64})?")
 
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """A request to erase records. ``offsets`` and ``times_ms`` are parallel and sorted by offset."""
+    """A request to erase records.
+
+    1. Orders with the same ``line`` are equal, whatever their signatures and their place in a history.
+    2. ``offsets`` and ``times_ms`` are parallel and sorted by offset.
+    3. ``signatures`` and ``previous`` are well formed, but not verified.
+    """
 
     line: bytes  # without the line ending
     by: str  # the requesting principal; an unverified claim
     reason: str
     offsets: Sequence[int] = field(repr=False, compare=False)
     times_ms: Sequence[int] = field(repr=False, compare=False)  # needed because a restore reuses offsets
+    signatures: tuple[str, ...] = field(default=(), compare=False)  # each is KEY_ID:BASE64
+    previous: str = field(default="", compare=False)  # the digest of the OrderChain that it extends, if known
 
     def message(self, number: int) -> Messages:
         """Return the message that the master posts to commit this order."""
-        headers = encode_headers({TYPE_HEADER: "erasure"})
+        headers = encode_headers({TYPE_HEADER: "erasure", SIGNATURES_HEADER: " ".join(self.signatures)})
         return Messages([erasure_record_id(number)], [self.line], [headers], len(self.line) + len(headers))
+
+    def encode(self) -> bytes:
+        """Return the line of JSON in which the order is saved, stored and sent. See :func:`decode_order`."""
+        fields = {"order": self.line.decode(), "signatures": self.signatures, "previous": self.previous}
+        return json.dumps(fields, separators=(",", ":")).encode()
 
 
 def make_order(records: Iterable[tuple[int, int]], *, by: str, reason: str) -> Order:
@@ -76,7 +93,7 @@ def make_order(records: Iterable[tuple[int, int]], *, by: str, reason: str) -> O
 
 
 def parse_order(line: bytes) -> Order:
-    """Parse a line of an order file, or the payload of an erasure record. Raises ValueError."""
+    """Parse the signed part of an order, which is also the payload of its erasure record. Raises ValueError."""
     if len(line) > MAX_ORDER_BYTES:
         raise ValueError(f"the order is larger than {MAX_ORDER_BYTES} bytes")
     try:
@@ -97,6 +114,46 @@ def parse_order(line: bytes) -> Order:
     return Order(line, fields["by"], fields["reason"], array("q", offsets), array("q", times_ms))
 
 
+def decode_order(encoded: bytes) -> Order:
+    """Parse the result of :meth:`Order.encode`. Raises ValueError."""
+    try:
+        fields = json.loads(encoded)
+        line = fields["order"].encode()
+        signatures = tuple(fields["signatures"])
+        previous = fields["previous"]
+        is_well_formed = all(map(_SIGNATURE.fullmatch, signatures)) and _DIGEST.fullmatch(previous)
+    except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as exc:
+        raise ValueError("expected a JSON object with the keys `order`, `signatures` and `previous`") from exc
+    if not is_well_formed or len(signatures) > MAX_SIGNATURES:
+        raise ValueError("`signatures` or `previous` is malformed")
+    return replace(parse_order(line), signatures=signatures, previous=previous)
+
+
+def order_in_record(payload: bytes, headers: bytes) -> Order:
+    """Parse an erasure record, given its encoded headers. Raises ValueError."""
+    words = decode_headers(headers).get(SIGNATURES_HEADER, "").split()
+    return replace(parse_order(payload), signatures=tuple(filter(_SIGNATURE.fullmatch, words))[:MAX_SIGNATURES])
+
+
+def parse_order_file(content: bytes, warn: Callable[[str], None]) -> list[Order]:
+    """Parse saved orders, one per line. Invalid lines are reported to ``warn`` and skipped.
+
+    A file from release 0.6 consists of bare, unsigned orders in the sequence in which they were committed.
+    """
+    orders = []
+    chain = OrderChain()
+    for number, line in enumerate(map(bytes.strip, content.splitlines()), start=1):
+        try:
+            if b'"signatures":' in line:  # a string cannot contain these unescaped quotes
+                orders.append(decode_order(line))
+            elif line:
+                orders.append(replace(parse_order(line), previous=chain.digest))
+                chain = chain.extended(line)
+        except ValueError as exc:
+            warn(f"line {number} is not a valid erasure order: {exc}")
+    return orders
+
+
 def _is_pair(value: object) -> bool:
     if not isinstance(value, list) or len(value) != 2:
         return False
@@ -114,7 +171,7 @@ def is_erasable(record_id: str) -> bool:
 
 
 class OrderChain(NamedTuple):
-    """Identifies the first ``length`` orders by a hash chain, so that files and logs can be compared cheaply."""
+    """Identifies the first ``length`` orders by a hash chain, so that logs can be compared cheaply."""
 
     length: int = 0
     digest: str = ""
@@ -123,21 +180,28 @@ class OrderChain(NamedTuple):
         return OrderChain(self.length + 1, sha256(self.digest.encode() + line).hexdigest())
 
 
-class Orders:
-    """An immutable sequence of orders, indexed by the offsets that they list."""
+NO_CHAIN = OrderChain()
 
-    def __init__(self, orders: Iterable[Order] = ()) -> None:
+
+class Orders:
+    """An immutable sequence of orders, indexed by the offsets that they list.
+
+    If the sequence is part of a history, ``start`` is the chain of the orders that precede it.
+    """
+
+    def __init__(self, orders: Iterable[Order] = (), *, start: OrderChain = NO_CHAIN) -> None:
+        self.start = start
         self._orders = tuple(orders)
-        self._chains = list(accumulate((order.line for order in self), OrderChain.extended, initial=OrderChain()))
-        # Parallel arrays, sorted by offset. A file can list millions of records.
+        self._chains = list(accumulate((order.line for order in self), OrderChain.extended, initial=start))
+        # Parallel arrays, sorted by offset. The orders can list millions of records.
         self._offsets = array("q")
         self._times_ms = array("q")
-        self._numbers = array("q")
-        listed = [zip(order.offsets, order.times_ms, repeat(number)) for number, order in enumerate(self, start=1)]
-        for offset, time_ms, number in heapq.merge(*listed):
+        self._counts = array("q")  # the length of the shortest prefix that includes the order
+        listed = [zip(order.offsets, order.times_ms, repeat(count)) for count, order in enumerate(self, start=1)]
+        for offset, time_ms, count in heapq.merge(*listed):
             self._offsets.append(offset)
             self._times_ms.append(time_ms)
-            self._numbers.append(number)
+            self._counts.append(count)
 
     def __len__(self) -> int:
         return len(self._orders)
@@ -145,28 +209,29 @@ class Orders:
     def __iter__(self) -> Iterator[Order]:
         return iter(self._orders)
 
+    def __contains__(self, order: Order) -> bool:
+        return order in self._orders
+
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Orders) and self.chain() == other.chain()
+        return isinstance(other, Orders) and (self.start, self.chain) == (other.start, other.chain)
 
     def __hash__(self) -> int:
-        return hash(self.chain())
+        return hash(self.chain)
 
-    def order(self, number: int) -> Order:
-        """Return an order by its number, which starts at 1."""
-        return self._orders[number - 1]
+    @property
+    def chain(self) -> OrderChain:
+        """The chain up to the last order."""
+        return self._chains[len(self)]
 
-    def first(self, count: int) -> Orders:
-        """Return the first ``count`` orders. They share this object's index."""
+    def numbered(self) -> Iterator[tuple[int, Order]]:
+        """Yield each order with its number in the history."""
+        return enumerate(self, start=self.start.length + 1)
+
+    def up_to(self, number: int) -> Orders:
+        """Return the orders up to and including this number. They share this object's index."""
         prefix = copy(self)
-        prefix._orders = self._orders[:count]
+        prefix._orders = self._orders[: max(0, number - self.start.length)]
         return prefix
-
-    def chain(self, length: int = MAX_INT64) -> OrderChain:
-        """Return the chain of the first ``length`` orders, or of all if there are fewer."""
-        return self._chains[min(length, len(self))]
-
-    def starts_with(self, chain: OrderChain) -> bool:
-        return self.chain(chain.length) == chain
 
     def covers(self, record_id: str, *, offset: int, time_ms: int) -> bool:
         """Return whether any of these orders authorizes erasing the record."""
@@ -179,25 +244,15 @@ class Orders:
 
     def affecting(self, offsets: range) -> OrderChain:
         """Return the chain up to the last order that lists an offset within the range."""
-        return self.chain(max((self._numbers[index] for index in self._indexes(offsets)), default=0))
+        count = max((self._counts[index] for index in self._indexes(offsets)), default=0)
+        return self._chains[count] if count else NO_CHAIN
 
     def _indexes(self, offsets: range) -> Iterator[int]:
         indexes = range(bisect_left(self._offsets, offsets.start), bisect_left(self._offsets, offsets.stop))
-        return (index for index in indexes if self._numbers[index] <= len(self._orders))
+        return (index for index in indexes if self._counts[index] <= len(self._orders))
 
 
 NO_ORDERS = Orders()
-
-
-def parse_orders(content: bytes) -> Orders:
-    """Parse an order file. Raises ValueError with the number of the first invalid line."""
-    orders = []
-    for number, line in enumerate(content.rstrip().splitlines(), start=1):
-        try:
-            orders.append(parse_order(line.strip()))
-        except ValueError as exc:
-            raise ValueError(f"line {number}: {exc}") from exc
-    return Orders(orders)
 
 
 def erased_leaves(records: Records) -> Iterator[Leaf]:
@@ -208,14 +263,6 @@ def erased_leaves(records: Records) -> Iterator[Leaf]:
         salt = records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
         if erased_digests(salt, headers, records.payloads[index]):
             yield parse_leaf(records.leaves[index])
-
-
-def unauthorized_text(offset: int) -> str:
-    """Describe a record that is erased although the node's file does not cover it."""
-    return (
-        f"the record at offset {offset} was erased without an order in this node's erasures_file: "
-        "either the log was tampered with, or that file must be updated and reloaded"
-    )
 
 
 def apply_orders(append: Append, orders: Orders) -> Append:
@@ -257,8 +304,9 @@ def erasures_in(append: Append) -> Iterator[Erasure]:
         if record_id.startswith(ERASURE_PREFIX):
             with suppress(ValueError):
                 number = int(record_id.removeprefix(ERASURE_PREFIX))
-                order = parse_order(append.records.payloads[index])
-                yield Erasure(number, batch.first_offset + index, batch.time_ms, order)
+                record = append.records.at(index, offset=batch.first_offset + index)
+                order = order_in_record(record.payload, record.headers)
+                yield Erasure(number, record.offset, batch.time_ms, order)
 
 
 class ErasureAudit:
@@ -295,12 +343,17 @@ class ErasureAudit:
                 return offset
         return self._system_offset
 
-    def check(self, *, size: int = MAX_INT64) -> None:
-        """Raise VerificationError unless the erasure records below offset ``size`` cover all erased records."""
-        offset = self.uncovered(Orders(erasure.order for erasure in self.erasures if erasure.offset < size))
+    def check(self, trusted: Iterable[Order] = (), *, size: int = MAX_INT64) -> None:
+        """Check that ``trusted`` and the erasure records below offset ``size`` cover all erased records.
+
+        Raises VerificationError.
+        """
+        logged = [erasure.order for erasure in self.erasures if erasure.offset < size]
+        offset = self.uncovered(Orders({*logged, *trusted}))
         if offset is not None:
             raise VerificationError(
                 "erasure",
-                f"the record at offset {offset} was erased, but no verified erasure record covers it: either the log "
-                "was tampered with, or the copy or its checkpoint predates the erasure record",
+                f"the record at offset {offset} was erased, but no verified erasure record covers it, and no order "
+                "signed by a key in erasure_keys: either the log was tampered with, or the copy predates the erasure "
+                "record and needs a config with that key",
             )

@@ -6,14 +6,14 @@ it cannot be used to sign new records if it is stolen.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass
 from typing import Protocol
 
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
-from replicad.log.erasure import NO_ORDERS, Orders
+from replicad.log.order_book import OrderBook
 
 
 class SignatureCheck(Protocol):
@@ -37,12 +37,15 @@ class TrustedKey:
 class Keyring:
     """The public keys of all nodes. Verification is stateless, so its result never depends on earlier calls."""
 
-    def __init__(self, keys: Mapping[str, Sequence[TrustedKey]], orders: Orders | None = NO_ORDERS) -> None:
+    def __init__(
+        self, keys: Mapping[str, Sequence[TrustedKey]], order_book: Callable[[], OrderBook] = OrderBook
+    ) -> None:
         """``keys`` maps each node name to its keys, newest first.
 
-        Signatures do not reveal erasure, so ``orders`` determines which erasures to accept. None accepts all.
+        Batch signatures do not reveal erasure, so ``order_book`` returns the orders that can currently authorize one.
         """
-        self.orders = orders
+        self.order_book = order_book
+        self.checks_erasures = True
         self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}
         # Each node's most recently matched key is tried first, so most batches need only one verification.
         self._matched: dict[str, TrustedKey] = {}
@@ -50,7 +53,7 @@ class Keyring:
     def accepting_erased(self) -> Keyring:
         """Return a copy that accepts every erased record, for callers that check them with an ErasureAudit."""
         keyring = copy(self)
-        keyring.orders = None
+        keyring.checks_erasures = False
         return keyring
 
     def check(self, batch: Batch, statement: bytes) -> None:

@@ -61,3 +61,4 @@ class StoreState:
     tree: Tree  # covers all `size` records; the caller may modify it
     membership: Membership = Membership()
     begin: int = 0  # start offset; at most commit_size, and less than size unless both are 0
+    erasure_offsets: tuple[int, ...] | None = ()  # of each erasure record, 0 if deleted; None if they are unreadable

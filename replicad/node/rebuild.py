@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,8 +21,10 @@ from replicad.core.messages import InstallBase
 from replicad.errors import CorruptionError, OffsetExpired, PeerError, ServiceError
 from replicad.log.base import Base
 from replicad.log.batch import Batch
+from replicad.log.erasure import Order
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
+from replicad.log.order_book import OrderBook
 from replicad.log.tree import Tree
 from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.copying import LogCopy
@@ -61,6 +64,7 @@ async def rebuild(
     keyring: Keyring,
     fetch: FetchOfLog,
     base_of: BaseOf,
+    peer_orders: Sequence[Order] = (),
     drop_older: bool = False,
     progress: ReportProgress = ignore_progress,
 ) -> Rebuilt:
@@ -68,12 +72,20 @@ async def rebuild(
 
     The log normally keeps its start offset. However, if retention on a peer has already deleted the records that are
     corrupt on this node, the new log starts from that peer's log base. If this would also discard intact records,
-    ``drop_older`` must be set, because peers must not decide what this node retains.
+    ``drop_older`` must be set, because peers must not decide what this node retains. ``peer_orders`` are the other
+    nodes' erasure orders, which are needed for records that they erased while this node was stopped.
 
     Raises CorruptionError if no reachable node has a committed copy of the corrupt records. Errors from
     :func:`replicad.storage.salvage.rebuilding` also propagate. On error, the log is unchanged.
     """
     with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (old, store):
+        # The node has already obeyed its own orders, so it accepts their result even if their keys are missing now.
+        configured = keyring.order_book()
+        own = old.orders()
+        book = OrderBook(configured.keys, own, legacy=[*configured.legacy, *own]).including(peer_orders)
+        store.store_orders(book.orders)
+        keyring = copy(keyring)
+        keyring.order_book = lambda: book
         work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
         await work.begin()
         while work.tree.size < old.size and not old.is_superseded(size=work.tree.size, last_epoch=work.copy.last_epoch):

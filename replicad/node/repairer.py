@@ -144,7 +144,7 @@ class Repairer:
                 gap,
                 tree,
                 config=self._live.config,
-                keyring=keyring_of(self._live.config),
+                keyring=keyring_of(self._live.config, lambda: self._store.order_book),
                 fetch=self._fetch,
                 accept=lambda after: self._fits_next_batch(after, gap),
             )

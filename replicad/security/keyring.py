@@ -6,13 +6,16 @@ verifies checkpoints.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 
 from replicad.config.model import Config, NodeEntry
 from replicad.log.keyring import Keyring, TrustedKey
+from replicad.log.order_book import OrderBook
 from replicad.log.policy import policy_text
 from replicad.log.public_key import Verifier, parse_vkey
 from replicad.log.voters import VoterList, commit_quorum
+from replicad.security.order_files import order_book_of
 
 
 def node_key(line: str, until: int | None = None) -> TrustedKey:
@@ -50,9 +53,9 @@ def public_lines(config: Config) -> Iterator[str]:
         yield from (key.public_key for key in former_node.keys)
 
 
-def keyring_of(config: Config) -> Keyring:
-    """Return the keyring of all nodes in a config."""
-    return Keyring(keys_by_node(config), config.orders)
+def keyring_of(config: Config, order_book: Callable[[], OrderBook] | None = None) -> Keyring:
+    """Return the keyring of all nodes in a config. The default ``order_book`` has only what the config provides."""
+    return Keyring(keys_by_node(config), order_book or cache(partial(order_book_of, config)))
 
 
 def current_keys(node: NodeEntry) -> list[Verifier]:

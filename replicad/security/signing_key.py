@@ -1,4 +1,4 @@
-"""A node's signing key and its private key file.
+"""A node's signing key or an erasure key, and its private key file.
 
 The file contains an Ed25519 key in standard PEM (PKCS8) format and must be readable only by its owner. Because PKCS8
 does not store the node name, the public key precedes the PEM block as explanatory text (RFC 7468, section 2), in the
@@ -24,8 +24,9 @@ from cryptography.hazmat.primitives.serialization import (
 
 from replicad.config.values import is_name
 from replicad.errors import KeyFileError
+from replicad.log.order_book import KEY_NAME
 from replicad.log.public_key import make_verifier, parse_vkey
-from replicad.security.key_files import read_private, write_private
+from replicad.security.key_files import FILE_BYTES, read_private, write_private
 
 
 class Signer:
@@ -89,6 +90,23 @@ def load_signer(path: str | Path, name: str | None, *, env: Mapping[str, str] = 
     pem = read_private(path, env=env, if_missing=f"create one with `{create_command}`, or correct `key` in the config")
     private = _parse_private(path, pem, create_command)
     return Signer(_name_in(path, pem) if name is None else name, private)
+
+
+def load_erasure_signer(path: Path) -> Signer:
+    """Load an erasure key from a file, or from a pipe so that it can be stored encrypted. Raises KeyFileError."""
+    create_command = "replicad-cli keys generate-erasure"
+    if path.is_fifo():
+        with path.open("rb") as pipe:
+            pem = pipe.read(FILE_BYTES)
+    else:
+        pem = read_private(path, if_missing=f"check the path, or create a key with `{create_command}`")
+    if pem.startswith(b"$ANSIBLE_VAULT"):
+        raise KeyFileError(f"{path}: key is encrypted; specify it as <(ansible-vault view {path})")
+    if b"ENCRYPTED PRIVATE KEY" in pem:
+        raise KeyFileError(f"{path}: key is encrypted; specify it as <(openssl pkey -in {path})")
+    if b"PRIVATE KEY" not in pem:
+        raise KeyFileError(f"{path}: no private key found; specify the file that `{create_command}` wrote")
+    return Signer(KEY_NAME, _parse_private(path, pem, create_command))
 
 
 def _name_in(path: Path, pem: bytes) -> str:

@@ -17,7 +17,6 @@ Only the last check contacts other nodes. A partitioned master that has unknowin
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from replicad.config.live import LiveConfig
@@ -62,8 +61,6 @@ class NodeContext:
     is_stopping: bool = False
     #: Set in the second phase of shutdown, in which the node only completes posts that it has already accepted.
     is_draining: bool = False
-    #: Raises Unavailable if the log may contain erased content. Set by the erasure service.
-    check_content_readable: Callable[[], None] = lambda: None
 
     @property
     def config(self) -> Config:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 from grpc import aio
@@ -21,10 +22,12 @@ from replicad.errors import (
     BadRequest,
     PeerError,
     ReplicadError,
+    ServiceError,
     Unavailable,
 )
 from replicad.log.batch import Batch
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
+from replicad.log.erasure import Order
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
 from replicad.node.corruption import KnownCorruption
@@ -41,9 +44,15 @@ from replicad.transport.call import Call, Methods
 from replicad.transport.peers.calls import PEER_TIMEOUT_S, call_node, calling, token_metadata
 from replicad.transport.tls import NodeTls
 from replicad.wire import problems, rpcs
-from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
+from replicad.wire.frames import (
+    decode_master_frame,
+    decode_worker_frame,
+    encode_master_frame,
+    encode_worker_frame,
+    orders_of,
+)
 from replicad.wire.v1 import replication_pb2 as pb
-from replicad.wire.v1.log_pb2 import StatusResponse
+from replicad.wire.v1.log_pb2 import OrdersRequest, OrdersResponse, StatusResponse
 
 MAX_FETCH_BYTES = 256 << 20  # fetched batches are held in memory until verified
 
@@ -169,6 +178,24 @@ class RepairClient:
         if not isinstance(frame, InstallBase):
             raise PeerError("malformed", "the response contains no log base")
         return frame
+
+    async def orders(self, name: str, *, known_digests: Sequence[str] = ()) -> tuple[str, list[Order]]:
+        """Fetch the digest of node ``name``'s erasure orders and, unless it is already known, the orders."""
+        request = OrdersRequest(known_digests=known_digests).SerializeToString()
+        data = await call_node(name, rpcs.PEER_ORDERS, request, config=self._config, tls=self._tls)
+        response = parse_peer(OrdersResponse, data)
+        return response.digest, await asyncio.to_thread(orders_of, response)
+
+    async def all_orders(self) -> list[Order]:
+        """Fetch the erasure orders of all other nodes that respond."""
+
+        async def orders_or_nothing(name: str) -> list[Order]:
+            with suppress(ServiceError, PeerError):
+                return (await self.orders(name))[1]
+            return []
+
+        peers = [node.name for node in self._config.nodes if node.name != self._config.node]
+        return [order for orders in await asyncio.gather(*map(orders_or_nothing, peers)) for order in orders]
 
     async def checkpoint(self) -> Checkpoint:
         """Fetch the latest checkpoint from the master, which is located by querying all voters concurrently.

@@ -241,7 +241,6 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
 
     # A digest could confirm a guess of an order.
     status.erasures_digest = ""
-    del status.pending_orders[:]
 
     # The index ends at a block boundary, which would leak information about record sizes.
     status.indexed -= status.indexed % BLOCK_RECORDS

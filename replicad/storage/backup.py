@@ -30,6 +30,7 @@ from replicad.errors import (
 from replicad.files import sync_directory
 from replicad.log.base import retention_record_id
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
+from replicad.log.erasure import Orders
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Stamps
@@ -111,7 +112,9 @@ def back_up(
             copy = LogCopy(store, cluster=cluster, keyring=keyring.accepting_erased())
             _copy_base(reader, copy, size=size)
             _copy_batches(reader, copy, size=size, read_bytes=read_bytes, progress=progress)
-            _check_erasures(reader, copy)
+            orders = reader.stored_orders()  # after the batches, because a node stores an order before obeying it
+            _check_erasures(reader, copy, keyring.order_book().including(orders).trusted)
+            store.store_orders(orders)
             root = copy.tree.root()
             # Read the state last, so that the promised epoch is at least the epoch of every copied record.
             size_now, state = reader.size_and_state()
@@ -225,14 +228,18 @@ def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: in
     copy.flush()
 
 
-def _check_erasures(reader: LogReader, copy: LogCopy) -> None:
-    """Check that the copy includes the erasure record of every erased record, without which it would not verify."""
+def _check_erasures(reader: LogReader, copy: LogCopy, trusted: Orders) -> None:
+    """Check that the copy has an order for every erased record, without which it would not verify."""
     try:
         copy.erasure_audit.check()
     except VerificationError as exc:
-        if logged_orders(reader, size=MAX_INT64) != logged_orders(reader, size=copy.tree.size):
+        # A copy that includes the erasure records is preferable, because it can be verified without the erasure keys.
+        if logged_orders(reader, size=MAX_INT64).chain != logged_orders(reader, size=copy.tree.size).chain:
             raise OffsetExpired("records were erased during the backup; try again") from exc
-        raise CorruptionError(f"{exc}; run `replicad-cli status` and back up another node") from exc
+        try:
+            copy.erasure_audit.check(trusted)
+        except VerificationError as error:
+            raise CorruptionError(f"{error}; run `replicad-cli status` and back up another node") from error
 
 
 def _invalid_log_error(offset: int, exc: PeerError | CorruptionError) -> CorruptionError:

@@ -2,20 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple
 
 from replicad.errors import CorruptionError, OffsetExpired
-from replicad.log.erasure import OrderChain, Orders, erasure_record_id
-from replicad.storage.store import Readable
+from replicad.log.erasure import NO_CHAIN, Order, OrderChain, Orders, erasure_record_id, order_in_record
+from replicad.log.order_book import OrderBook
+from replicad.storage.store import ErasableStore, Readable
+
+STEP_RECORDS = 64  # records checked per read, so that other readers are not delayed
 
 
-def logged_orders(store: Readable, *, size: int, known: OrderChain | None = None) -> OrderChain:
-    """Return the chain of the erasure records below offset ``size``, including those that retention has deleted.
+class LoggedOrders(NamedTuple):
+    """The erasure records in a log."""
+
+    chain: OrderChain  # of all of them, including those that retention has deleted
+    orders: list[Order]  # of the records that were read
+
+
+def logged_orders(store: Readable, *, size: int, known: OrderChain = NO_CHAIN) -> LoggedOrders:
+    """Find the erasure records below offset ``size``.
 
     ``known`` is an earlier result, whose records are not read again. Raises CorruptionError or OffsetExpired.
     """
     base = store.base()
-    chain = known or OrderChain()
+    chain = known
+    orders = []
     if base and base.retain.erasures.length > chain.length:
         chain = base.retain.erasures
     while True:
@@ -28,15 +42,45 @@ def logged_orders(store: Readable, *, size: int, known: OrderChain | None = None
         [record] = store.records([offset])
         if record.id != record_id:
             raise CorruptionError(f"the ID index has a wrong entry for offset {offset}", offset=offset)
+        with suppress(ValueError):  # a malformed order authorizes nothing
+            orders.append(replace(order_in_record(record.payload, record.headers), previous=chain.digest))
         chain = chain.extended(record.payload)
     if store.base() != base:  # the next erasure record may have been deleted before we looked for it
         raise OffsetExpired("retention deleted records during the read", offset=store.begin)
-    return chain
+    return LoggedOrders(chain, orders)
 
 
-def first_unerased(store: Readable, orders: Orders, offsets: Sequence[int]) -> int | None:
-    """Return the first of these sorted offsets that has covered content. Raises CorruptionError or OffsetExpired."""
-    for record in store.records(offsets):
-        if not record.is_erased and orders.covers(record.id, offset=record.offset, time_ms=record.time_ms):
-            return record.offset
-    return None
+def load_orders(store: ErasableStore, configured: OrderBook, *, commit_size: int) -> None:
+    """Make a store that was just opened use its own orders, with the keys and legacy orders of ``configured``."""
+    logged = LoggedOrders(NO_CHAIN, [])
+    with suppress(CorruptionError):  # the running node reads the erasure records again, and repairs them
+        logged = logged_orders(store, size=commit_size)
+    orders = [*store.stored_orders(), *logged.orders]
+    store.use_orders(OrderBook(configured.keys, orders, legacy=configured.legacy, logged=logged.chain))
+
+
+def save_orders(store: ErasableStore, book: OrderBook) -> None:
+    """Store a book, and then use it. Raises StorageError.
+
+    Unsigned orders alone are not stored, so that a downgrade to release 0.6 remains possible. The log has them too.
+    """
+    if any(order.signatures for order in book.orders):
+        store.store_orders(book.orders)
+    store.use_orders(book)
+
+
+def find_unerased(store: Readable, orders: Orders, offsets: Sequence[int]) -> Iterator[tuple[int, int | None]]:
+    """Search sorted offsets for covered content, in short steps. Raises CorruptionError or OffsetExpired.
+
+    Each step yields the number of offsets that are known to be clean, and the offset of a record with covered content,
+    if it found one. The next step starts at that record, so the caller must erase it or stop.
+    """
+    clean = 0
+    while clean < len(offsets):
+        found = None
+        for record in store.records(offsets[clean : clean + STEP_RECORDS]):
+            if not record.is_erased and orders.covers(record.id, offset=record.offset, time_ms=record.time_ms):
+                found = record.offset
+                break
+            clean += 1
+        yield clean, found

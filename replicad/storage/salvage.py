@@ -79,9 +79,10 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
     path = database.existing_database(data_dir)
     with _locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
         apply_wal(path)
-        SqliteStore(draft, cluster=cluster, node=node).close()  # creates the empty log
         with open_log(data_dir) as old:
             old.check_owner(cluster=cluster, node=node)
+            with closing(SqliteStore(draft, cluster=cluster, node=node)) as empty:
+                empty.store_orders(old.stored_orders())  # they may cover quarantined records
             yield old
         _swap(path, database.database_path(draft), kept_as="replaced")
         # Remove the markers that keep the node out of the cluster. Do this last, so that a crash can never let a cloned

@@ -19,8 +19,9 @@ from replicad.errors import CorruptionError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import EncodedBlock, next_border
-from replicad.log.erasure import Orders
+from replicad.log.erasure import Order, Orders
 from replicad.log.limits import MAX_INT64
+from replicad.log.order_book import OrderBook
 from replicad.log.record import StoredRecord
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.streams import ALL_STREAMS, Streams
@@ -300,6 +301,8 @@ class IdRepair(Protocol):
 class RepairableStore(Store, Protocol):
     """A store that can detect and repair on-disk corruption."""
 
+    order_book: OrderBook  # authorizes the erased records in a peer's copy; see ErasableStore
+
     @property
     def log_id(self) -> int:
         """The log ID, which is available even if :meth:`load` detects corruption."""
@@ -352,19 +355,25 @@ class ErasableStore(RepairableStore, Protocol):
     """A store that enforces erasure orders.
 
     Attributes:
-        accepted_orders: Reads treat an erased record as corrupt unless these orders cover it. None skips the check.
-        committed_orders: :meth:`erase` and :meth:`replace` erase the records that these orders cover.
+        order_book: The node's orders. Only :meth:`use_orders` replaces it.
         applied_orders: The scrub reports content that these orders cover.
     """
 
-    accepted_orders: Orders | None
-    committed_orders: Orders
     applied_orders: Orders
+
+    def stored_orders(self) -> list[Order]:
+        """Return the orders on disk, skipping corrupt ones."""
+
+    def store_orders(self, orders: Sequence[Order]) -> None:
+        """Replace the orders on disk, unless ``orders`` is empty. Afterward, release 0.6 rejects the log."""
+
+    def use_orders(self, book: OrderBook) -> None:
+        """Treat erased records that the book does not know as corrupt, and erase its records in :meth:`replace`."""
 
     def verified_append(self, offset: int) -> Append:
         """Return the batch containing ``offset``, checked against its root. Raises CorruptionError, OffsetExpired."""
 
-    def erase(self, append: Append) -> None:
+    def erase(self, append: Append, orders: Orders) -> None:
         """Rewrite a committed batch from :meth:`verified_append` without the covered content. Raises StorageError."""
 
     def empty_wal(self) -> bool:

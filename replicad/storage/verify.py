@@ -4,7 +4,8 @@ There are two levels of assurance:
 
 1. The log is *intact* if every retained batch passes the same checks as during replication, and the indexes and stored
    tree match the batches exactly. If the start offset is above 0, the log must also contain the retention record that
-   authorized deleting the older records. Likewise, every erased record requires an erasure record.
+   authorized deleting the older records. Likewise, every erased record requires an erasure record or a
+   trusted order.
 2. Anyone with a single node's key can forge an intact log, so records are *verified* only if they are covered by a
    checkpoint signed by a majority (:mod:`replicad.storage.evidence`).
 """
@@ -12,7 +13,7 @@ There are two levels of assurance:
 from __future__ import annotations
 
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -26,8 +27,9 @@ from replicad.errors import (
 from replicad.log.base import parse_retention_record, retention_record_id, tree_of
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
-from replicad.log.erasure import Erasure, ErasureAudit, OrderChain, Orders, unauthorized_text
+from replicad.log.erasure import NO_CHAIN, Erasure, ErasureAudit
 from replicad.log.keyring import Keyring
+from replicad.log.order_book import OrderBook
 from replicad.log.tree import Tree, root_at
 from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.errors import translated
@@ -35,8 +37,6 @@ from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, inspecting
-
-MISSING_ORDERS = "orders"  # the check that fails if a log does not match the erasures_file of the node to restore
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +80,7 @@ class VerificationReport:
     begin: int = 0  # start offset; ``records`` includes the deleted records below it
     erasures: tuple[Erasure, ...] = ()  # the retained erasure records
     erased_records: int = 0
+    order_book: OrderBook = field(default_factory=OrderBook, compare=False)  # the log's committed or signed orders
 
     @property
     def ok(self) -> bool:
@@ -92,7 +93,6 @@ def verify_directory(
     cluster: str,
     keyring: Keyring,
     evidence: Evidence = NO_EVIDENCE,
-    orders: Orders | None = None,
     progress: ReportProgress = ignore_progress,
 ) -> VerificationReport:
     """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
@@ -102,10 +102,8 @@ def verify_directory(
     Args:
         data_dir: A stopped node's data directory, a copy of one, or a backup file.
         cluster: The expected cluster name.
-        keyring: The public keys of all nodes that may have signed batches.
+        keyring: The public keys of all nodes that may have signed batches, and the erasure keys, if known.
         evidence: The operator's policy and checkpoints.
-        orders: For a restore, the node's erasure orders. They must include those in the log, and they authorize erased
-            records in place of the log's erasure records.
         progress: Receives progress reports.
 
     Returns:
@@ -119,13 +117,13 @@ def verify_directory(
     path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
         database.check_backup(path)
-        return _verify_file(path, cluster, keyring, evidence, orders, progress=progress)
+        return _verify_file(path, cluster, keyring, evidence, progress=progress)
     with closing(DirectoryLock(data_dir, shared=True)):
-        return _verify_file(path, cluster, keyring, evidence, orders, progress=progress)
+        return _verify_file(path, cluster, keyring, evidence, progress=progress)
 
 
 def _verify_file(
-    path: Path, cluster: str, keyring: Keyring, evidence: Evidence, orders: Orders | None, *, progress: ReportProgress
+    path: Path, cluster: str, keyring: Keyring, evidence: Evidence, *, progress: ReportProgress
 ) -> VerificationReport:
     """Verify a database file, recording the first error as the report's fault."""
     with inspecting(path, cluster=cluster) as stored:
@@ -134,7 +132,7 @@ def _verify_file(
             with translated(f"read {path}"):
                 verification.check_intact(progress)
                 verification.prove(evidence)
-                verification.check_erasures(orders)
+                verification.check_erasures()
                 verification.check_comparable()
         except VerificationError as exc:
             return verification.report(Violation(None, str(exc), check=exc.check))
@@ -157,6 +155,7 @@ class _Verification:
         self._cluster = cluster
         self._keyring = keyring.accepting_erased()
         self._erasure_audit = ErasureAudit()
+        self._order_book = keyring.order_book()
         self._tree = Tree()
         self._batches = 0
         self._last_epoch = 0
@@ -220,23 +219,19 @@ class _Verification:
                 f"{text}: either older records were removed without authorization, or you need a newer checkpoint",
             )
 
-    def check_erasures(self, orders: Orders | None) -> None:
-        """Check that every erased record is authorized. Raises VerificationError."""
+    def check_erasures(self) -> None:
+        """Collect the log's orders, and check that every erased record is authorized. Raises VerificationError."""
         audit = self._erasure_audit
-        if orders is None:
-            # As with retention, one node's key is enough to append an erasure record that no checkpoint covers.
-            audit.check(size=self._proof.size if self._proof.cosigned else self.size)
-            return
         base = self._stored.base
-        chain = base.retain.erasures if base else OrderChain()
-        lines = {erasure.number: erasure.order.line for erasure in audit.erasures}
-        while chain.length + 1 in lines:
-            chain = chain.extended(lines[chain.length + 1])
-        if not orders.starts_with(chain) or not {erasure.order for erasure in audit.erasures} <= set(orders):
-            text = f"this node's erasures_file does not start with the orders in the log, which has {chain.length}"
-            raise VerificationError(MISSING_ORDERS, text)
-        if (offset := audit.uncovered(orders)) is not None:
-            raise VerificationError(MISSING_ORDERS, unauthorized_text(offset))
+        chain = base.retain.erasures if base else NO_CHAIN
+        orders = self._stored.orders()
+        for erasure in audit.erasures:
+            if erasure.number == chain.length + 1:
+                orders.append(replace(erasure.order, previous=chain.digest))
+                chain = chain.extended(erasure.order.line)
+        self._order_book = self._order_book.including(orders, logged=chain)
+        # As with retention, one node's key is enough to append an erasure record that no checkpoint covers.
+        audit.check(self._order_book.trusted, size=self._proof.size if self._proof.cosigned else self.size)
 
     def check_comparable(self) -> None:
         """Raise VerificationError if retention has overtaken a checkpoint. This is inconclusive, so it comes last."""
@@ -262,6 +257,7 @@ class _Verification:
             begin=self._stored.begin,
             erasures=tuple(self._erasure_audit.erasures),
             erased_records=self._erasure_audit.erased_records,
+            order_book=self._order_book,
         )
 
     def _check_batch(self, batch: Batch) -> None:

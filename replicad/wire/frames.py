@@ -37,11 +37,13 @@ from replicad.core.messages import (
 )
 from replicad.log.base import Base, parse_retention_record
 from replicad.log.batch import Batch
+from replicad.log.erasure import Order, decode_order
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.splice import bytes_field, integer_field
 from replicad.log.tree import HASH_BYTES
 from replicad.wire.v1 import replication_pb2 as pb
+from replicad.wire.v1.log_pb2 import OrdersResponse
 
 MAX_NAMES = 64  # per list in a Ping; exceeds the maximum cluster size
 
@@ -119,6 +121,14 @@ def encode_batch(batch: Batch) -> bytes:
 def decode_batch(data: bytes) -> Batch:
     """Decode a Batch message."""
     return _batch_from(parse_peer(pb.Batch, data))
+
+
+def orders_of(response: OrdersResponse) -> list[Order]:
+    """Decode a node's erasure orders. Their signatures are not verified here."""
+    try:
+        return list(map(decode_order, response.orders))
+    except ValueError as exc:
+        raise malformed(f"invalid erasure order: {exc}") from exc
 
 
 def _kind_and_values(frame: MasterFrame | WorkerFrame) -> dict[str, Any]:

@@ -176,6 +176,9 @@ BATCHES = Rpc(
 FULL_STATUS_REQUEST = internal.StatusRequest(knows_erasure=True)
 FULL_STATUS = Rpc(f"{_INTERNAL}/Status", internal.StatusRequest, internal.StatusResponse, _OBSERVERS)
 PRINCIPAL = Rpc(f"{_INTERNAL}/Principal", internal.PrincipalRequest, internal.PrincipalResponse, _CLIENTS)
+# The signatures authorize an erasure. The role only keeps out callers who could not have seen the records.
+ERASE = Rpc(f"{_INTERNAL}/Erase", internal.EraseRequest, internal.EraseResponse, _READERS)
+ORDERS = Rpc(f"{_INTERNAL}/Orders", internal.OrdersRequest, internal.OrdersResponse, _READERS, Shape.UNARY_WITH_RECORDS)
 PROMOTE = Rpc(f"{_CONTROL}/Promote", control.PromoteRequest, control.PromoteResponse, _ADMINS)
 SWITCHOVER = Rpc(f"{_CONTROL}/Switchover", control.SwitchoverRequest, control.SwitchoverResponse, _ADMINS)
 
@@ -189,6 +192,7 @@ PEER_BATCHES = Rpc(
     f"{_REPLICATION}/Batches", replication.BatchesRequest, replication.WorkerFrame, _NODES, Shape.SERVER_STREAM
 )
 PEER_BASE = Rpc(f"{_REPLICATION}/Base", replication.BaseRequest, replication.MasterFrame, _NODES)
+PEER_ORDERS = Rpc(f"{_REPLICATION}/Orders", internal.OrdersRequest, internal.OrdersResponse, _NODES)
 PEER_CHECKPOINT = Rpc(
     f"{_REPLICATION}/Checkpoint", replication.CheckpointRequest, replication.CheckpointResponse, _NODES
 )
@@ -240,6 +244,8 @@ _WITHOUT_RECORDS: frozenset[Rpc[Any, Any]] = frozenset(
         RESET_CONSUMER,
         REMOVE_CONSUMER,
         COMMIT_CONSUMER,
+        ERASE,
+        ORDERS,
         PROMOTE,
         SWITCHOVER,
     }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 import shutil
@@ -26,7 +25,7 @@ from replicad.archive.keys import BatchKeys
 from replicad.archive.layout import FileName, Footer, day_of, directory_of, name_of
 from replicad.archive.manifest import ManifestEntry
 from replicad.archive.reading import ArchiveReader
-from replicad.archive.restore import history_to_restore, orders_to_apply, write_backup
+from replicad.archive.restore import history_to_restore, write_backup
 from replicad.archive.target import Directory, StoredFile, Target, sha256_of
 from replicad.archive.verify import VerifyOptions
 from replicad.archive.writing import write_erased
@@ -35,17 +34,18 @@ from replicad.dev import DevCluster
 from replicad.errors import ColdFileError
 from replicad.log.body import decode_records, encode_records
 from replicad.log.checkpoint import Checkpoint, Consistency, cosigner_key, origin_of
-from replicad.log.erasure import NO_ORDERS, Orders, make_order, parse_orders
+from replicad.log.erasure import Order, Orders, make_order
+from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.policy import parse_policy, policy_text
 from replicad.log.position import COMMIT, Position
 from replicad.log.tree import Hashes, consistency_proof, edge_of, leaf_hashes, root_at, subtree_root
 from replicad.progress import Progress, ignore_progress
 from tests.support.builders import CLUSTER, NODES, LogBuilder, signer
 from tests.support.commandline import CommandLine, CommandResult
-from tests.support.nodes import edit_config, reload
+from tests.support.erasure import KEY, erase_records
 from tests.support.programs import ROOT
 from tests.support.results import all_posted
-from tests.support.waiting import PATIENCE_S, eventually_true
+from tests.support.waiting import PATIENCE_S
 
 ORIGIN = origin_of(CLUSTER, 1, "a" * 16)
 VOTERS = NODES[:3]
@@ -136,8 +136,8 @@ def restore(root: Path, out: Path, options: VerifyOptions, *, log: str | None = 
     reader = ArchiveReader(Directory(root), replace(options, cluster=CLUSTER))
     archive, history = history_to_restore(reader, log=log, unproved=unproved)
     keys = BatchKeys(CLUSTER, [signer(node).verifier for node in NODES])
-    orders = orders_to_apply(reader, archive, history, print)
-    write_backup(reader.target, archive, history, out, keys=keys, orders=orders, progress=ignore_progress)
+    book = reader.order_book(CLUSTER, print)
+    write_backup(reader.target, archive, history, out, keys=keys, book=book, progress=ignore_progress)
 
 
 def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
@@ -191,12 +191,14 @@ def succeeds_with_note(program: CommandLine, note: str, *arguments: str) -> Comm
 class ArchiverRound:
     """Runs one round of a new archiver in this process and collects its reports."""
 
-    def __init__(self, client: Client, target: Target, orders: Orders = NO_ORDERS) -> None:
+    def __init__(self, client: Client, target: Target, keys: Sequence[str] = (KEY.public,)) -> None:
         self.are_new = list[bool]()  # one entry per recorded file
         self.warnings = ""
-        archiver = Archiver(client, target, "archive", self)
+        archiver = Archiver(
+            client, target, "archive", self, configured=lambda cluster: OrderBook(ErasureKeys(cluster, keys))
+        )
         archiver.prepare()
-        archiver.update_orders(orders)
+        archiver.update_orders()
         archiver.run_round(lambda consumer: bool(consumer.lag))
 
     def on_maintenance(self, progress: Progress) -> None:
@@ -236,21 +238,10 @@ def unpacked(directory: Path) -> bytes:
     return b"".join(values)
 
 
-def erase_on_nodes(cluster: DevCluster, client: Client, file: Path, offset: int) -> Orders:
-    """Append an order to ``file``, wait until the nodes have erased the record, and return all orders."""
-    record = next(iter(client.list(offset, before_offset=offset + 1, level="linearizable")))
-    file.touch(0o600)
-    with file.open("ab") as lines:
-        lines.write(make_order([(offset, record.time_ms)], by="anna", reason="request 17").line + b"\n")
-    orders = parse_orders(file.read_bytes())
-    for node in cluster.nodes:
-        edit_config(node, erasures_file=str(file))
-        asyncio.run(reload(cluster, node.name))
-    eventually_true(
-        lambda: all(client.status(node.address).erasures_finished == len(orders) for node in cluster.nodes),
-        what="the nodes have erased the record",
-    )
-    return orders
+def erase_on_nodes(cluster: DevCluster, client: Client, offset: int) -> Order:
+    """Erase a record with KEY, and wait until the nodes have finished."""
+    records = client.list(offset, before_offset=offset + 1, level="linearizable")
+    return erase_records(cluster, records, reason="request 17")
 
 
 def blank(root: Path, file: Path, offset: int) -> None:
@@ -270,10 +261,11 @@ def restore_all_nodes(cluster: DevCluster, backup: Path, *options: str) -> None:
     log_id_option: list[str] = []  # the first restore generates the log ID, and the others must reuse it
     for node in cluster.nodes:
         shutil.rmtree(node.data_dir, ignore_errors=True)
-        [result] = CommandLine({}).objects(
-            "restore", str(backup), "--config", str(node.config_file), "--yes", *options, *log_id_option
+        ran = CommandLine({}).run(
+            "restore", str(backup), f"--config={node.config_file}", "--yes", "--output=json", *options, *log_id_option
         )
-        log_id_option = ["--log-id", result["log_id"]]
+        assert ran.code == 0, ran
+        log_id_option = ["--log-id", ran.objects[0]["log_id"]]
     cluster.start(timeout_s=PATIENCE_S)
 
 

@@ -107,10 +107,12 @@ def split_tuning(settings: Mapping[str, object] | None) -> tuple[dict[str, objec
 
 
 def edit_config(node: DevNode, **changes: object) -> None:
-    """Update keys in the node's configuration file. A dict is merged into the existing section."""
+    """Update keys in the node's configuration file. A dict is merged into the section, and None removes a key."""
     config = yaml.safe_load(node.config_file.read_text())
     for key, value in changes.items():
         config[key] = {**config.get(key, {}), **value} if isinstance(value, dict) else value
+        if value is None:
+            del config[key]
     node.config_file.write_text(yaml.safe_dump(config, sort_keys=False))
 
 

@@ -24,7 +24,7 @@ from replicad.errors import (
 )
 from replicad.files import exists, has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
-from replicad.security import certificates, erasures_file, signing_key, tokens_file
+from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
 from replicad.services.retention.preview import preview_text
 from replicad.storage import lock
@@ -102,7 +102,7 @@ def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STO
 
 
 def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Finding]:
-    """Check the tokens file, the erasures file and the data directory.
+    """Check the tokens file and the data directory.
 
     The daemon user needs access to them, because the daemon opens them directly even under systemd.
     """
@@ -111,9 +111,6 @@ def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Findin
             yield denied
         else:
             yield from _tokens(config)
-    if config.erasures_file:
-        denied = _skip_if_denied("erasures", config.erasures_file, must_read=has_daemon_rights)
-        yield denied or _erasures(config)
     if has_daemon_rights:
         data_finding = _data(config)
     else:
@@ -195,14 +192,6 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
             yield warning("certificate", f"{until} and expires soon", f"renew it {HOW_TO_RENEW}")
         else:
             yield ok("certificate", until)
-
-
-def _erasures(config: Config) -> Finding:
-    try:
-        orders = erasures_file.with_orders(config).orders
-    except ConfigError as exc:
-        return from_error("erasures", exc.faults[0])
-    return ok("erasures", f"{config.erasures_file} contains {count_text(len(orders), 'order')}")
 
 
 def _tokens(config: Config) -> list[Finding]:

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Sequence
 from replicad.admin.status import retention
 from replicad.admin.status.failover import failover_of
 from replicad.admin.status.rows import Condition, Row, newest_master, open_master, statuses_of
-from replicad.admin.status.verdict import READS_REJECTED, Verdict
+from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Status
 from replicad.core.effects import Obstacle
 from replicad.core.health import Reason, is_warning, rank_of
@@ -228,27 +228,6 @@ def _fork(master: Status, rows: Sequence[Row]) -> Verdict | None:
     return None
 
 
-def _erasure_differs(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report a node that disagrees with the log's erasures. It may be serving erased content, or an order is forged."""
-    for row in rows:
-        for problem in row.problems:
-            if problem.reason == Reason.ERASURE_DIFFERS:
-                summary = f"{row.name} rejects an erasure: {problem.text}"
-                return Verdict(Condition.CRITICAL, problem.reason, summary, problem.remedy)
-    return None
-
-
-def _reads_rejected(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report that every responding node has started with an erasure order that it has not applied yet."""
-    if any(row.is_out_of_reach for row in rows):  # a node behind the proxy may be serving reads
-        return None
-    for status in statuses_of(rows):
-        if not any(problem.value("reads") == "rejected" for problem in status.problems):
-            return None
-    summary = f"Reads are rejected until an erasure order is applied: {_STILL_ACCEPTS}"
-    return Verdict(Condition.CRITICAL, READS_REJECTED, summary, _remedy(rows, otherwise=_SEE_NOTES))
-
-
 def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
     names = _unreachable(rows)
     if not names:
@@ -355,8 +334,6 @@ _CHECKS = (
     _two_masters,
     _master_cannot_commit,
     _fork,
-    _erasure_differs,
-    _reads_rejected,
     _node_unreachable,
     _nodes_differ,
     _node_has_fault,

@@ -36,7 +36,7 @@ def archive_erasure_pending(master: Status, _: Sequence[Row]) -> Verdict | None:
     if not progress:
         return None
     summary = f"Erasures are pending in the archive: {'; '.join(progress)}"
-    remedy = "give the current order file to `replicad-archive run --erasures FILE`, and check the archiver's log"
+    remedy = "check that the archiver is running and has the --erasure-key, and read its log"
     return Verdict(Condition.WARNING, Reason.ERASURE_PENDING.value, summary, remedy)
 
 

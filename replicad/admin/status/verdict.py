@@ -7,10 +7,6 @@ from dataclasses import dataclass
 from replicad.admin.status.rows import Condition
 from replicad.core.health import Reason
 
-READS_REJECTED = "reads_rejected"
-#: These critical reasons are reported only if the master can still commit. All others mean that it cannot.
-_CRITICAL_WITH_POSTS = (Reason.FORK, Reason.ERASURE_DIFFERS, READS_REJECTED)
-
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
@@ -24,7 +20,8 @@ class Verdict:
     @property
     def accepts_posts(self) -> bool:
         """Whether posts can commit at the default write concern."""
-        return self.condition is not Condition.CRITICAL or self.reason in _CRITICAL_WITH_POSTS
+        # A fork is reported only if the master can still commit. All other critical reasons mean that it cannot.
+        return self.condition is not Condition.CRITICAL or self.reason == Reason.FORK
 
     @property
     def message(self) -> str:

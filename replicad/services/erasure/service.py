@@ -1,34 +1,39 @@
-"""The erasure service and its status, metrics and problems. See eraser.py for the algorithm."""
+"""The erasure service's RPCs, status, metrics and problems."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterator
 from pathlib import Path
 
-from replicad.config.model import Config
 from replicad.core.health import Problem, Reason
 from replicad.core.worker import Worker
-from replicad.errors import ConfigError, CorruptionError, DiskFullError, ServiceError, Unavailable
+from replicad.errors import CorruptionError, DiskFullError, ServiceError
+from replicad.log.parsing import parse_request
 from replicad.node.corruption import KnownCorruption
 from replicad.process.metric import Metric, Values
 from replicad.progress import Progress
 from replicad.services.context import NodeContext
 from replicad.services.erasure.eraser import DerivedData, Eraser
-from replicad.services.service import Service
-from replicad.storage.erasure import logged_orders
+from replicad.services.erasure.orders import CHECK_S, OrderKeeper
+from replicad.services.service import Service, run_together
 from replicad.storage.store import ErasableStore
-from replicad.wire.v1.log_pb2 import StatusResponse
+from replicad.text.human import count_text
+from replicad.transport.call import Call, Methods
+from replicad.wire import rpcs
+from replicad.wire.v1 import log_pb2 as pb
 
-CHECK_S = 0.5
 SHOWN_COPIES = 5
 #: Files in the data directory that hold records outside the log. They may be evidence, so only operators delete them.
 _COPIES = ("log.db.*", "quarantine/*")
+_ADD_OR_SIGN = (
+    "if a key is missing, add it to erasure_keys and reload the node; otherwise review the orders and sign them with "
+    "`replicad-cli erase --orders FILE --signing-key KEY`"
+)
 
 
 class ErasureService(Service):
-    """Erases the records that the orders in ``erasures_file`` cover."""
+    """Accepts signed erasure orders, shares them with peers and archivers, and erases the records that they cover."""
 
     METRICS = (Metric("erasures", "Erasure orders that have been committed to this node's log."),)
 
@@ -36,29 +41,28 @@ class ErasureService(Service):
         self, node: NodeContext, store: ErasableStore, derived: DerivedData, corruption: KnownCorruption
     ) -> None:
         self._node = node
-        self._corruption = corruption
+        self._store = store
         self._copies: list[str] = []
-        self._eraser = Eraser(
-            node.live,
-            node.runtime,
-            store,
-            derived,
-            pending_on=self._pending_on,
-            append=lambda messages: node.append_committed(messages, f"node:{node.config.node}"),
-            log=node.logger,
-        )
-        # Even the first status response must include all erasures, because auditors rely on that number.
-        with suppress(CorruptionError):  # the first step reports it
-            self._eraser.logged = logged_orders(store, size=node.runtime.commit_on_disk)
-        node.check_content_readable = self._check_content_readable
+        self._expired_orders = 0  # the number of erasure records that retention has deleted
+        # If a stored order was corrupt, its erased records have been reported as corrupt too.
+        self._keeper = OrderKeeper(node, store, changed=corruption.recheck)
+        self._eraser = Eraser(node.runtime, store, derived, log=node.logger)
+
+    def methods(self) -> Methods:
+        return {rpcs.ERASE: self._erase, rpcs.ORDERS: self._orders, rpcs.PEER_ORDERS: self._orders}
 
     async def run(self) -> None:
+        await run_together(self._keeper.run(), self._apply_orders())
+
+    async def _apply_orders(self) -> None:
         eraser = self._eraser
         runtime = self._node.runtime
         while True:
             try:
-                if eraser.logged.length:
+                if self._keeper.logged.length:
                     self._copies = await runtime.disk.read(self._find_copies)
+                    base = await runtime.disk.read(self._store.base)
+                    self._expired_orders = base.retain.erasures.length if base else 0
                 await eraser.step()
             except CorruptionError as exc:
                 runtime.report_corruption(exc)
@@ -66,75 +70,69 @@ class ErasureService(Service):
             except DiskFullError:
                 eraser.progress = "the disk is full"
             except ServiceError:
-                pass  # the start offset moved or the master changed; the next step retries
-            differed = eraser.differs
+                pass  # the start offset moved; the next step retries
             await asyncio.sleep(CHECK_S)
-            if differed and not eraser.differs:
-                self._corruption.recheck()  # without their orders, erased records were reported as corrupt
 
-    def check_reload(self, config: Config) -> None:
-        """Raise ConfigError if the new config changes or removes a committed order."""
-        committed = self._eraser.committed
-        for number in range(1, len(committed) + 1):
-            if not config.orders.starts_with(committed.chain(number)):
-                text = f"erasures_file: order {number} is already committed and cannot be changed or removed"
-                raise ConfigError([f"{text}; restore line {number} of {self._node.config.erasures_file}"])
+    async def _erase(self, call: Call) -> bytes:
+        """Handle Erase: store signed orders and return their numbers."""
+        request = parse_request(pb.EraseRequest, call.request)
+        numbers = await self._keeper.submit(request.orders, call.principal.name)
+        return pb.EraseResponse(numbers=numbers).SerializeToString()
 
-    @property
-    def _differs(self) -> bool:
-        machine = self._node.runtime.machine
-        return self._eraser.differs or (isinstance(machine, Worker) and machine.rejects_erasure)
-
-    def _check_content_readable(self) -> None:
-        if self._differs:  # typically a snapshot that includes an old file, and therefore erased content
-            raise Unavailable(
-                f"{self._node.config.node} is rejecting reads because its erasures_file does not match the log; "
-                "run `replicad-cli status`"
-            )
-        if self._eraser.blocks_reads:
-            raise Unavailable(
-                f"{self._node.config.node} is rejecting reads until it has applied the orders in its erasures_file; "
-                "run `replicad-cli status` to see what it is waiting for"
-            )
+    async def _orders(self, call: Call) -> bytes:
+        """Handle Orders for archivers and peers."""
+        request = parse_request(pb.OrdersRequest, call.request)
+        book = self._store.order_book
+        chain = book.committed.chain
+        orders = () if book.digest in request.known_digests else book.encoded
+        response = pb.OrdersResponse(
+            orders=orders, digest=book.digest, erasures=chain.length, chain_digest=chain.digest
+        )
+        return response.SerializeToString()
 
     def problems(self) -> Iterator[Problem]:
-        eraser = self._eraser
-        config = self._node.config
-        if self._differs:
-            text = "the log contains an erasure that is not in erasures_file, so reads are rejected"
-            remedy = (
-                f"copy the current erasures_file to {config.node} and reload it; "
-                "if it is already current, stop the master, which may be compromised"
-            )
-            yield Problem(Reason.ERASURE_DIFFERS.value, text, remedy)
-        elif eraser.finished < len(config.orders):
-            text = f"{eraser.finished} of {len(config.orders)} erasures are finished"
-            details = [eraser.progress, "reads are rejected" if eraser.blocks_reads else ""]
-            remedy = "ensure that all nodes are running and have reloaded the same erasures_file"
-            problem = Problem(Reason.ERASURE_PENDING.value, "; ".join(filter(None, [text, *details])), remedy)
-            yield problem.with_values(reads="rejected") if eraser.blocks_reads else problem
+        node = self._node.config.node
+        if text := self._untrusted_text():
+            yield Problem(Reason.ERASURE_UNTRUSTED.value, text, _ADD_OR_SIGN)
+        count = self._keeper.logged.length + len(self._store.order_book.pending)
+        if self._eraser.finished < count:
+            details = [f"{self._eraser.finished} of {count} erasures are finished"]
+            details += filter(None, [self._eraser.progress, self._keeper.obstacle])
+            remedy = "wait, or remove the obstacle; until then, the content may be readable on this node"
+            yield Problem(Reason.ERASURE_PENDING.value, "; ".join(details), remedy)
         if self._copies:
             more = " and other files" if len(self._copies) > SHOWN_COPIES else ""
             text = f"erased content may remain in {', '.join(self._copies[:SHOWN_COPIES])}{more}"
-            remedy = f"once you no longer need them, delete them from the data directory of {config.node}"
+            remedy = f"once you no longer need them, delete them from the data directory of {node}"
             yield Problem(Reason.ERASURE_COPIES.value, text, remedy)
 
+    def _untrusted_text(self) -> str:
+        machine = self._node.runtime.machine
+        if isinstance(machine, Worker) and machine.rejects_erasure:
+            return "replication has stopped at an erasure that no key in erasure_keys has signed"
+        book = self._store.order_book
+        # An order whose erasure record has expired covers only expired records, so no node needs it any longer.
+        expired = book.committed.up_to(self._expired_orders)
+        unsigned = set(book.known) - book.signed - set(expired)
+        if uncommitted := unsigned - set(book.committed):
+            return f"{count_text(len(uncommitted), 'erasure order')} cannot be committed without a trusted signature"
+        if unsigned:
+            orders = count_text(len(unsigned), "erasure order")
+            return f"a new node cannot catch up, because no key in erasure_keys has signed {orders}"
+        return ""
+
     def metrics(self) -> Values:
-        return {"erasures": self._eraser.logged.length}
+        return {"erasures": self._keeper.logged.length}
 
     def progress(self) -> Iterator[Progress]:
         if self._eraser.running:
             yield self._eraser.running
 
-    def add_status(self, status: StatusResponse) -> None:
-        status.erasures = self._eraser.logged.length
-        status.erasures_digest = self._eraser.logged.digest
+    def add_status(self, status: pb.StatusResponse) -> None:
+        status.erasures = self._keeper.logged.length
+        status.erasures_digest = self._keeper.logged.digest
         status.erasures_finished = self._eraser.finished
-        status.pending_orders.extend(self._eraser.pending_digests)
-
-    async def _pending_on(self, name: str) -> Sequence[str]:
-        status = await self._node.peer_status(name)
-        return status.pending_orders
+        status.erasure_keys.extend(self._node.config.erasure_keys)
 
     def _find_copies(self) -> list[str]:
         data_dir = Path(self._node.config.data_dir)

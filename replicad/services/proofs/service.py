@@ -98,7 +98,6 @@ class ProofService(Service):
         """Handle Receipt: return a record and proof of its inclusion in a cosigned checkpoint."""
         request = parse_request(pb.ReceiptRequest, call.request)
         master = self._acting_master()
-        self._node.check_content_readable()
         deadline = _deadline(request.timeout_ms)
         cosigners = _required_cosigners(master, request.cosigners)
         offset = await self._committed_offset(request, call, master, deadline)

@@ -52,7 +52,6 @@ class LogReader:
         if level not in allowed:
             raise BadRequest(f"level {level[:32]!r} is not one of {', '.join(allowed)}")
         self._runtime.check_readable(level)
-        self._node.check_content_readable()
         return level
 
     async def readable_size(self, level: str, min_size: int = 0) -> int:
@@ -88,7 +87,6 @@ class LogReader:
     def is_stale(self, level: str) -> bool:
         """Return whether other nodes may have more records. Raises Unavailable if the committed logs have forked."""
         self._runtime.check_readable(level)
-        self._node.check_content_readable()
         return not self._runtime.is_in_sync
 
     async def check_kept(self, offset: int) -> None:

@@ -217,7 +217,7 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> RetentionRecord 
     batch = head_at(store, first_kept)  # only whole batches are deleted
     if batch.first_offset <= proposed_begin:
         return None
-    erasures = logged_orders(store, size=batch.first_offset)
+    erasures = logged_orders(store, size=batch.first_offset).chain
     # A retention record embeds the first record of the epoch at its start offset. The original may already be deleted.
     if last and last.epoch == batch.epoch:
         return last._replace(begin=batch.first_offset, erasures=erasures)
@@ -237,7 +237,7 @@ def base_for(store: Readable, retain: RetentionRecord) -> Base:
     batch = batch_at(store, begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):
         raise CorruptionError(f"retention record mismatch: no batch of epoch {retain.epoch} starts at offset {begin}")
-    if retain.erasures != logged_orders(store, size=begin):
+    if retain.erasures != logged_orders(store, size=begin).chain:
         raise CorruptionError(f"retention record mismatch: it misstates the erasures below offset {begin}")
     base = Base(retain, tuple(store.with_tree(begin, lambda hashes: edge_of(hashes, begin))))
     tree = base.tree()

@@ -341,7 +341,7 @@ class Answers:
         """Fill the explanation, and return the prefix of ``offsets`` for which it is valid."""
         explanation.query = question.canonical
         explanation.query_version = QUERY_VERSION
-        explanation.has_erasures = bool(self._index.orders)
+        explanation.has_erasures = self._index.orders.chain.length > 0
         explanation.streams.extend(question.streams.patterns)
         explanation.clock = CLOCK_NUMBERS[question.request.filter.clock]
         explanation.has_words = any(isinstance(leaf, HasText) for leaf in leaves_of(question.condition))

@@ -115,8 +115,8 @@ class Indexer:
         tuning = self._live.tuning
         try:
             await self._check_if_due()
+            await self._delete_expired()  # first, because it stands in for the orders that this node never saw
             await self._delete_erased()
-            await self._delete_expired()
             if records := await self._thread.run(partial(self._extend, self._runtime.commit_on_disk)):
                 self._lag.note_indexed(records, used_s=self._thread.last_cpu_s)
                 return 0.0

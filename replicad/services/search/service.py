@@ -73,8 +73,7 @@ class SearchService(Service):
         await run_together(self._maintain_index(), self._release_resources())
 
     async def _maintain_index(self) -> None:
-        if self._node.config.orders:  # otherwise the splits that were rebuilt after an erasure would look outdated
-            await self._knows_orders.wait()
+        await self._knows_orders.wait()  # otherwise the splits that were rebuilt after an erasure would look outdated
         await self._indexer.run()
 
     def forget(self, orders: Orders) -> None:
@@ -194,7 +193,6 @@ class SearchService(Service):
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Tail: send pages of matches as the log grows, and empty pages while it does not."""
         runtime = self._runtime
-        self._node.check_content_readable()
         request = public.decode_tail(call.request)
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter)

@@ -18,6 +18,7 @@ from replicad.errors import CorruptionError, IdIndexCorruptionError, PromiseLost
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.block import BLOCK_RECORDS, next_border
+from replicad.log.erasure import Order
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Hashes
 from replicad.progress import Progress, ReportProgress
@@ -31,6 +32,7 @@ from replicad.storage.sqlite.ids.entries import are_in_order
 from replicad.storage.sqlite.ids.lookup import IndexCheck
 from replicad.storage.sqlite.ids.repair import bucket_ranges
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
+from replicad.storage.sqlite.orders import stored_orders
 from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
 from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
 from replicad.storage.store import Corruption
@@ -90,6 +92,10 @@ class Inspection:
         self._older_reserved: set[tuple[str, int]] = set()  # additional rows that it may contain
         self._unchecked: list[Append] = []  # verified batches whose IDs have not been looked up yet
         self._unchecked_bytes = 0
+
+    def orders(self) -> list[Order]:
+        """Return the stored erasure orders, whose signatures the caller must verify."""
+        return stored_orders(self._connection)
 
     def start(self) -> None:
         """Check the schema and load the state and log base."""

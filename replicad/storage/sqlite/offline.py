@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from replicad.log.erasure import Order
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.orders import stored_orders, write_orders
 from replicad.storage.sqlite.state import StoredState, intact_state, write_state
 
 
@@ -25,6 +27,13 @@ class OfflineLog:
     def set_state(self, state: StoredState) -> None:
         """Replace the node's state, bypassing the store's invariant checks."""
         write_state(self._connection, state)
+
+    def set_orders(self, orders: Sequence[Order]) -> None:
+        """Replace the stored erasure orders."""
+        if orders or stored_orders(self._connection):
+            self._connection.execute("BEGIN")
+            write_orders(self._connection, [order.encode() for order in orders])
+            self._connection.execute("COMMIT")
 
     def assign_to(self, node: str) -> None:
         """Assign a copied backup to ``node``, removing its embedded checkpoint and old rollback counters."""

@@ -18,7 +18,7 @@ from replicad.errors import CorruptionError, OffsetExpired, RootMismatchError, i
 from replicad.log.base import Base, check_kept, start_offset_of
 from replicad.log.batch import Batch
 from replicad.log.block import EncodedBlock
-from replicad.log.erasure import Orders
+from replicad.log.erasure import Order, Orders
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import ERASED_SALT, Records, StoredRecord
 from replicad.log.source_ids import names_for
@@ -33,6 +33,7 @@ from replicad.storage.sqlite.ids.duplicates import DuplicateCheck
 from replicad.storage.sqlite.ids.filters import FilterStep
 from replicad.storage.sqlite.ids.lookup import FilteredLookup, Lookup, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
+from replicad.storage.sqlite.orders import stored_orders
 from replicad.storage.sqlite.scrub import check_authorized
 from replicad.storage.sqlite.state import (
     StoredState,
@@ -154,6 +155,10 @@ class LogReader:
     def base(self) -> Base | None:
         with self._connection() as connection:
             return stored_base(connection)
+
+    def stored_orders(self) -> list[Order]:
+        with self._connection() as connection:
+            return stored_orders(connection)
 
     def node_name(self, cluster: str) -> str:
         """Return the name of the node that owns the log. Raises DataDirectoryError if the cluster name differs."""

@@ -15,11 +15,13 @@ from pathlib import Path
 from replicad.errors import CorruptionError, PromiseLostError
 from replicad.log.base import Base
 from replicad.log.batch import Batch
+from replicad.log.erasure import Order
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import NO_STAMPS, Membership, Stamps
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import intact_batch, next_intact
+from replicad.storage.sqlite.orders import stored_orders
 from replicad.storage.sqlite.state import intact_state, stored_base, stored_stamps
 
 
@@ -55,6 +57,10 @@ class Salvaged:
         with suppress(sqlite3.DatabaseError):
             return stored_stamps(self.connection)
         return NO_STAMPS
+
+    def orders(self) -> list[Order]:
+        """Return the erasure orders that are still readable."""
+        return stored_orders(self.connection)
 
     def batch_at(self, offset: int) -> Batch | None:
         """Return the batch that starts at ``offset``, if it is intact."""

@@ -23,6 +23,9 @@ STAMPS_KEY = "stamps"  # rollback counters; absent until the node first hears fr
 SCHEMA_VERSION = 5
 #: The same tables, but with erased records, which release 0.5 would report as tampering.
 ERASED_SCHEMA_VERSION = 6
+#: Adds ORDERS_TABLE when the first signed erasure order is stored, which release 0.6 could neither verify nor keep.
+ORDERS_SCHEMA_VERSION = 7
+ORDERS_TABLE = "CREATE TABLE orders (number INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT"
 
 
 # STRICT makes SQLite reject writes of the wrong type.
@@ -99,11 +102,11 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
     if not all(isinstance(text, str) for row in meta.items() for text in row):
         raise CorruptionError(f"{path}: table `meta` contains values that are not text: the file is corrupt")
     version = meta.get("schema_version")
-    if version not in (str(SCHEMA_VERSION), str(ERASED_SCHEMA_VERSION)):
+    if version not in (str(SCHEMA_VERSION), str(ERASED_SCHEMA_VERSION), str(ORDERS_SCHEMA_VERSION)):
         reject_old_format(connection, path)
         raise DataDirectoryError(
-            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION} and "
-            f"{ERASED_SCHEMA_VERSION}; run the release that wrote the file, and if that release is older, upgrade "
+            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION} to "
+            f"{ORDERS_SCHEMA_VERSION}; run the release that wrote the file, and if that release is older, upgrade "
             "one release at a time"
         )
     if cluster is not None and meta.get("cluster") != cluster:
@@ -114,10 +117,10 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
     return meta
 
 
-def allow_erased_records(connection: sqlite3.Connection) -> None:
-    """Set the schema version that a log needs before it stores an erased record."""
-    update = "UPDATE meta SET value = :version WHERE key = 'schema_version' AND value != :version"
-    connection.execute(update, {"version": str(ERASED_SCHEMA_VERSION)})
+def raise_version(connection: sqlite3.Connection, version: int) -> None:
+    """Raise the schema version to at least ``version``, before storing data that older releases cannot handle."""
+    update = "UPDATE meta SET value = :text WHERE key = 'schema_version' AND CAST(value AS INTEGER) < :version"
+    connection.execute(update, {"text": str(version), "version": version})
 
 
 def reject_old_format(connection: sqlite3.Connection, path: Path) -> None:
@@ -143,10 +146,10 @@ def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node
 
 
 def check_schema(connection: sqlite3.Connection) -> None:
-    """Raise CorruptionError unless the tables match SCHEMA exactly."""
+    """Raise CorruptionError unless the tables match SCHEMA exactly, with or without ORDERS_TABLE."""
     expected = set(map(_without_spaces, SCHEMA))
     rows = connection.execute("SELECT sql FROM main.sqlite_schema WHERE sql IS NOT NULL")
-    actual = {_without_spaces(str(sql)) for (sql,) in rows}
+    actual = {_without_spaces(str(sql)) for (sql,) in rows} - {ORDERS_TABLE}
     if actual != expected:
         differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
         raise CorruptionError(

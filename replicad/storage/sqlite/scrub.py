@@ -9,14 +9,14 @@ Progress is tracked by a ``tree`` of the records checked so far, whose size is t
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
 from replicad.errors import CorruptionError
 from replicad.log.base import start_offset_of
 from replicad.log.batch import Append, Batch
 from replicad.log.block import Block
-from replicad.log.erasure import Orders, apply_orders, unauthorized_text
+from replicad.log.erasure import Orders
 from replicad.log.record import ERASED_SALT, SALT_BYTES, erased_digests
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.sqlite.batches import (
@@ -36,14 +36,20 @@ from replicad.storage.store import Corruption, Gap, ScrubStep
 
 
 def check_batches(
-    connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int, accepted: Orders | None, applied: Orders
+    connection: sqlite3.Connection,
+    tree: Tree,
+    *,
+    until: int,
+    max_bytes: int,
+    accepted: Orders | None,
+    must_be_erased: Callable[[Append], bool],
 ) -> tuple[ScrubStep, list[Append]]:
     """Check the batches starting at offset ``tree.size``.
 
     Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Returns the result and the
     batches that passed, which the caller must still check against the ID index buckets.
 
-    A record may be erased only if the ``accepted`` orders cover it, and must be erased if the ``applied`` ones do.
+    A record may be erased only if the ``accepted`` orders cover it.
     """
     begin = start_offset_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
@@ -58,7 +64,7 @@ def check_batches(
                 check_no_overlap(connection, head.first_offset, head.end)
                 checked_bytes += len(append.batch.body)
                 fault = find_entry_corruption(connection, append, begin=begin, ids_from=ids_from)
-                if apply_orders(append, applied) is not append:
+                if must_be_erased(append):
                     fault = Corruption(head.first_offset, "erased content has reappeared")
                 if fault:
                     # The batch is intact, so it can be repaired locally. A corrupt tile hash may belong to a deleted
@@ -102,7 +108,7 @@ def check_authorized(block: Block, orders: Orders | None) -> None:
             offset = block.first_offset + index
             record_id = block.ids[index].decode("ascii", "replace")
             if not orders.covers(record_id, offset=offset, time_ms=block.arrivals[index].time_ms):
-                raise CorruptionError(unauthorized_text(offset), offset=offset)
+                raise CorruptionError(f"the record at offset {offset} was erased without an order", offset=offset)
 
 
 def check_ids(check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep) -> ScrubStep:

@@ -22,7 +22,8 @@ from replicad.errors import CorruptionError, RootMismatchError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import block_of, join_blocks
-from replicad.log.erasure import NO_ORDERS, apply_orders, erased_leaves
+from replicad.log.erasure import NO_ORDERS, Order, Orders, apply_orders, erased_leaves, erasure_record_id
+from replicad.log.order_book import OrderBook
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.tree import Tree
@@ -48,12 +49,14 @@ from replicad.storage.sqlite.insert import (
     insert_batches,
     prepare_inserts,
 )
+from replicad.storage.sqlite.orders import write_orders
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.sqlite.rows import check_deleted_from, store_rows
 from replicad.storage.sqlite.state import (
     StoredState,
     base_unless_expired,
     intact_state,
+    stored_base,
     stored_stamps,
     stored_start_offset,
     write_base,
@@ -103,7 +106,7 @@ class SqliteStore(LogReader):
         super().__init__(database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
         self.memory_limit_bytes = 0
-        self.committed_orders = NO_ORDERS
+        self.order_book = OrderBook()
         self.applied_orders = NO_ORDERS
         with creating_files(data_dir):
             prepare_directory(data_dir)
@@ -203,6 +206,7 @@ class SqliteStore(LogReader):
             tree = read_tree(connection, self._size)
             record = epoch_record(connection, end.last_epoch)
             self._writable_entries(connection)
+            erasure_offsets = self._erasure_offsets(connection)
         return StoreState(
             size=self._size,
             last_epoch=end.last_epoch,
@@ -214,7 +218,21 @@ class SqliteStore(LogReader):
             tree=tree,
             membership=self._state.membership,
             begin=self._begin,
+            erasure_offsets=erasure_offsets,
         )
+
+    def _erasure_offsets(self, connection: sqlite3.Connection) -> tuple[int, ...] | None:
+        base = stored_base(connection)
+        offsets = [0] * base.retain.erasures.length if base else []
+        try:
+            while True:
+                record_id = erasure_record_id(len(offsets) + 1)
+                entry = reserved.last(connection, record_id, f"{record_id} ", begin=self._begin, size=self._size)
+                if entry is None:
+                    return tuple(offsets)
+                offsets.append(entry[1])
+        except (CorruptionError, sqlite3.DatabaseError):  # the running node can repair its ID index
+            return None
 
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
         if not appends:
@@ -248,7 +266,7 @@ class SqliteStore(LogReader):
         """Raise the schema version if the batches contain an erased record."""
         if any(any(erased_leaves(append.records)) for append in appends):
             with self._writer.writing("update the schema version") as connection:
-                schema.allow_erased_records(connection)
+                schema.raise_version(connection, schema.ERASED_SCHEMA_VERSION)
 
     def _state_after(self, appends: Sequence[Append], commit_size: int) -> StoredState:
         return self._state._replace(
@@ -438,7 +456,7 @@ class SqliteStore(LogReader):
                 until=until,
                 max_bytes=max_bytes,
                 accepted=self.accepted_orders,
-                applied=self.applied_orders,
+                must_be_erased=self._must_be_erased,
             )
         if step.fault is not None:
             with suppress(RootMismatchError):  # if the batch was tampered with, this blocks further reads of it
@@ -447,6 +465,11 @@ class SqliteStore(LogReader):
             return step
         with self._looking_up(lambda waiting: IndexCheck(waiting, appends)) as (_, check):
             return scrub.check_ids(check, appends, tree=tree, step=step)
+
+    def _must_be_erased(self, append: Append) -> bool:
+        """Return whether a batch contains content that this node has already erased once, and may erase again."""
+        both = (self.applied_orders, self.order_book.erasable)
+        return all(apply_orders(append, orders) is not append for orders in both)
 
     def duplicate_ids(self) -> Iterator[DuplicateStep]:
         for numbers in check_steps(self._size - self._begin):
@@ -523,11 +546,22 @@ class SqliteStore(LogReader):
             )
         self._replace(gap, appends, checks_reserved=True)
 
-    def erase(self, append: Append) -> None:
+    def store_orders(self, orders: Sequence[Order]) -> None:
+        if orders:
+            with self._writer.transaction("store the erasure orders") as connection:
+                write_orders(connection, [order.encode() for order in orders])
+            self._writer.checkpoint_if_due()
+
+    def use_orders(self, book: OrderBook) -> None:
+        self.accepted_orders = book.known  # first, so that reads accept every record that the book lets in
+        self.order_book = book
+
+    def erase(self, append: Append, orders: Orders) -> None:
         batch = append.batch
         invariant(batch.end <= self._state.commit_size, "only committed records can be erased")
         if batch.first_offset >= self._begin:
-            self._replace(Gap(batch.first_offset, batch.end, batch.epoch, after=None), [append], checks_reserved=False)
+            gap = Gap(batch.first_offset, batch.end, batch.epoch, after=None)
+            self._replace(gap, [apply_orders(append, orders)], checks_reserved=False)
 
     def _matches_stored_row(self, batch: Batch) -> bool:
         """Return whether ``batch`` has the same root or signature as the corrupt ``batches`` row at its offset."""
@@ -544,7 +578,7 @@ class SqliteStore(LogReader):
 
         ``checks_reserved`` also repairs the reserved ID tables, which requires scanning them and can take seconds.
         """
-        appends = [apply_orders(append, self.committed_orders) for append in appends]
+        appends = [apply_orders(append, self.order_book.erasable) for append in appends]
         self._prepare_for_erased(appends)
         with self._writer.transaction("repair") as connection:
             connection.execute("DELETE FROM batches WHERE first_offset >= ? AND first_offset < ?", (gap.start, gap.end))

@@ -11,12 +11,13 @@ from replicad.archive.layout import Footer, parse_footer
 from replicad.errors import KeyFileError, VerificationError
 from replicad.log.base import RetentionRecord, parse_retention_record
 from replicad.log.checkpoint import parse_checkpoint, parse_consistency
-from replicad.log.erasure import parse_orders
+from replicad.log.erasure import Orders, decode_order, make_order, parse_order_file
 from replicad.log.policy import parse_policy
 from replicad.log.position import Position, parse_position, position_id
 from replicad.log.receipt import parse_receipt, verify_receipt
 from replicad.wire.evidence import verify_evidence
 from tests.fuzz.registry import Target
+from tests.support.erasure import KEY
 from tests.support.odd_evidence import evidence_file
 from tests.support.odd_receipts import POLICY, Claim
 
@@ -50,9 +51,9 @@ def evidence(data: bytes) -> None:
 
 
 def orders(data: bytes) -> None:
-    parsed = parse_orders(data)
-    assert parse_orders(b"\n".join(order.line for order in parsed)) == parsed
+    parsed = Orders(parse_order_file(data, lambda _: None))
     for order in parsed:
+        assert decode_order(order.encode()).encode() == order.encode()
         assert parsed.covers("a", offset=order.offsets[0], time_ms=order.times_ms[0])
 
 
@@ -110,8 +111,11 @@ TARGETS = (
         "proofs.orders",
         orders,
         (ValueError,),
-        ("log.erasure.parse_order", "log.erasure.parse_orders", "security.erasures_file.load"),
-        lambda: [b'{"by":"anna","reason":"17","records":[[7,1000],[9,1001]]}\n'],
+        ("log.erasure.parse_order", "log.erasure.decode_order", "log.erasure.parse_order_file"),
+        lambda: [
+            b'{"by":"anna","reason":"17","records":[[7,1000],[9,1001]]}\n',
+            KEY.sign(make_order([(7, 1000)], by="anna", reason="17"), "test").encode(),
+        ],
     ),
     Target(
         "proofs.pairs",

@@ -31,7 +31,7 @@ from replicad.client.types import RecordBatches
 from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.gateway.sources.entry import Entry, SenderIdentity, id_of
-from replicad.log.erasure import parse_orders
+from replicad.log.erasure import Orders
 from replicad.log.receipt import parse_receipt
 from replicad.log.record import ERASED_HEADER, encode_headers
 from replicad.logging import AuditHandler
@@ -42,7 +42,7 @@ from replicad.wire import rpcs
 from replicad.wire.v1.replication_pb2 import AuditEvent, AuditRequest
 from tests.faults.release import previous_release
 from tests.support.commandline import CommandLine
-from tests.support.erasure import erase_records, order_line
+from tests.support.erasure import erase_records, order_for
 from tests.support.gateway import Gateway, add_token, running_gateway, set_streams
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -208,7 +208,7 @@ async def test_resubmit_skips_erased_and_covered_records(site: Site) -> None:
         covered,
         covered._replace(id="resubmitted:new", time_ms=1),
     ]
-    orders = parse_orders(order_line([covered]))
+    orders = Orders([order_for([covered])])
     reposts: list[Repost] = []
     async with site.async_client() as client:
         await repost_records(

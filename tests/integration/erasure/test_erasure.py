@@ -2,34 +2,39 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import shutil
+import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from replicad.client import Client, Record, Unavailable, verify_receipt
+from replicad.client import BadRequest, Client, Record, Unavailable, verify_receipt
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.log.receipt import parse_receipt
-from tests.support.commandline import CommandLine
+from tests.support.commandline import CommandLine, CommandResult
 from tests.support.erasure import (
+    KEY,
+    OTHER_KEY,
     blank_record,
-    current_orders,
-    distribute,
     erase_records,
-    order_file,
-    order_line,
+    order_for,
+    reconfigure,
+    submit,
     wait_finished,
 )
-from tests.support.nodes import PATIENT, TOKEN, events, running_cluster, verify_node
+from tests.support.nodes import PATIENT, TOKEN, edit_config, events, running_cluster, verify_node
 from tests.support.snapshots import roll_back, take_snapshots
 from tests.support.stored_blocks import edit_record, stored_bytes
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-SETTINGS = PATIENT | {"audit": {"events": ["reads"]}, "tuning": {"index_idle_s": 0.1}}
+ENABLED = PATIENT | {"erasure_keys": [KEY.public]}
+SETTINGS = ENABLED | {"audit": {"events": ["reads"]}, "tuning": {"index_idle_s": 0.1}}
 
 
 class Canary(NamedTuple):
@@ -48,6 +53,16 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
 
 def client_of(*nodes: DevNode, timeout_s: float = PATIENCE_S) -> Client:
     return Client([node.address for node in nodes], token=TOKEN, timeout_s=timeout_s, write_concern="all")
+
+
+@pytest.fixture
+def cli(shared: DevCluster, tmp_path: Path) -> CommandLine:
+    KEY.write(tmp_path / "erasure.key")
+    return CommandLine(shared.client_env(), cwd=tmp_path)
+
+
+def erase(cli: CommandLine, *arguments: str, key: str = "erasure.key") -> CommandResult:
+    return cli.run("erase", *arguments, "--reason=case 17", f"--signing-key={key}", "--yes")
 
 
 def post_canary(cluster: DevCluster) -> Canary:
@@ -78,11 +93,10 @@ def wait_for_problem(cluster: DevCluster, node: DevNode, text: str) -> None:
     eventually_true(lambda: text in repr(status_of(cluster.layout, node).problems), what=f"{node.name} reports {text}")
 
 
-def test_erase_removes_content_everywhere_and_keeps_proofs(shared: DevCluster, tmp_path: Path) -> None:
+def test_erase_removes_content_everywhere_and_keeps_proofs(
+    shared: DevCluster, cli: CommandLine, tmp_path: Path
+) -> None:
     canary = post_canary(shared)
-    cli = CommandLine(shared.client_env(), cwd=tmp_path)
-    (tmp_path / "orders").touch(0o600)
-    (tmp_path / "orders").write_bytes(current_orders(shared))
     with client_of(*shared.nodes) as client:
         list(client.post_many([{"user": "bo"}] * 130))
         policy = client.policy()
@@ -94,11 +108,11 @@ def test_erase_removes_content_everywhere_and_keeps_proofs(shared: DevCluster, t
         old_splits = {path for node in shared.nodes for path in index_files(node)}
         assert canary.word in repr(client.count(by="user"))
 
-        preview, _ = cli.objects("erase", canary.word, "--reason", "case 17", "--file", "orders", "--yes")
+        preview, summary = erase(cli, canary.word, "--output=json").objects
         assert preview["id"] == canary.record.id
-        assert all(is_on_disk(node, canary) for node in shared.nodes)
-        distribute(shared, (tmp_path / "orders").read_bytes())
-        wait_finished(shared)
+        assert (summary["records"], summary["complete"], summary["pending_nodes"]) == (1, True, [])
+        assert summary["orders"] == [client.status().erasures]
+        assert canary.word not in (tmp_path / "erasure.orders").read_text()
 
         assert_erased(shared, canary)  # reads are audited, so this also shows that `erase` did not send the word
         assert not any(path.exists() for path in old_splits)
@@ -107,11 +121,10 @@ def test_erase_removes_content_everywhere_and_keeps_proofs(shared: DevCluster, t
     verify_receipt(canary.receipt, policy, payload=canary.record.payload)
     assert cli.succeeds("erase", canary.word, "--dry-run").out == "no records to erase\n"
     assert "finished on all nodes" in cli.run("status").out
-    assert "missing orders" in cli.run("erase", "bo", "--reason", "case 18", "--file", "stale", "--yes").err
+    assert cli.objects("erase", "--orders=erasure.orders", "--yes")[-1]["orders"] == summary["orders"]
 
 
-def test_erase_finds_headers_split_events_and_earlier_searches(shared: DevCluster) -> None:
-    cli = CommandLine.of(shared)
+def test_erase_finds_headers_split_events_and_earlier_searches(shared: DevCluster, cli: CommandLine) -> None:
     with client_of(*shared.nodes) as client:
         in_header = client.post("paid", headers={"card": "4111000011110000"}).offset
         parts = [
@@ -131,65 +144,117 @@ def test_erase_finds_headers_split_events_and_earlier_searches(shared: DevCluste
     assert selected("4111000011110000") == [in_header, *parts]
     assert len(selected("card:4111000011110000", "--include-system")) == 2
     assert sorted(selected("--offset", str(parts[1]), "--offset", "0")) == parts
-    assert "never be erased" in cli.run("erase", "user:anna", "--reason", "Anna asked", "--file", "orders").err
+    assert "never be erased" in cli.run("erase", "user:anna", "--reason=Anna asked", "--signing-key=erasure.key").err
+
+    # The last line must not report a clean result while a read record still quotes the value.
+    assert "matches remain in 1 read record" in erase(cli, "4111000011110000").out.splitlines()[-1]
+    assert (
+        cli.run("erase", "4111000011110000", "--dry-run").out
+        == "nothing is selected; matches remain in 1 read record\n"
+    )
+    erase(cli, "4111000011110000", "--include-system")
+    assert cli.run("erase", "4111000011110000", "--dry-run").out == "no records to erase\n"
 
 
-def test_order_needs_all_nodes_and_can_be_canceled_until_then(shared: DevCluster) -> None:
+def test_key_can_come_from_a_pipe(shared: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
     canary = post_canary(shared)
-    before = current_orders(shared)
-    first, second, _ = shared.nodes
-    distribute(shared, before + order_line([canary.record]), [first, second])
-    wait_for_problem(shared, first, "has not been confirmed by node-3")
+    os.mkfifo(tmp_path / "pipe")
+    writer = threading.Thread(target=(tmp_path / "pipe").write_bytes, args=[(tmp_path / "erasure.key").read_bytes()])
+    writer.start()
+    assert erase(cli, canary.word, "--file=saved.orders", key="pipe").code == 0
+    writer.join()
+    assert_erased(shared, canary)
 
-    shared.restart(second.name)
-    with client_of(second, timeout_s=1) as client, pytest.raises(Unavailable, match="rejecting reads"):
-        list(client.list())
-
-    distribute(shared, before)
-    for node in shared.nodes:
-        with client_of(node) as client:
-            assert client.get(canary.record.id) == canary.record
+    (tmp_path / "erasure.key").write_text("$ANSIBLE_VAULT;1.1;AES256\n3132")
+    assert "<(ansible-vault view erasure.key)" in erase(cli, "anna").err
 
 
-def test_status_is_critical_while_no_node_serves_reads(shared: DevCluster, tmp_path: Path) -> None:
-    cli = CommandLine(shared.client_env(), cwd=tmp_path)
+def test_order_is_applied_on_the_running_nodes_while_one_is_down(shared: DevCluster, cli: CommandLine) -> None:
     canary = post_canary(shared)
     *running, stopped = shared.nodes
-    orders = current_orders(shared) + order_line([canary.record])
-    shared.kill()
-    distribute(shared, orders)
-    shared.start(*(node.name for node in running))
-
-    def verdict() -> dict[str, str]:
-        return dict(cli.run("status", "--output=json").objects[0]["verdict"])
-
-    eventually_true(lambda: verdict()["reason"] == "reads_rejected", what="status reports the outage")
-    assert verdict()["remedy"] == f"start {stopped.name}"
-    assert cli.run("status").code == 12
+    shared.kill(stopped.name)
+    assert erase(cli, canary.word).out.endswith(f"; not confirmed on {stopped.name}\n")
+    for node in running:
+        shared.restart(node.name)
+        with client_of(node) as client:
+            assert client.get(canary.record.id).erased
+    wait_finished(shared)
+    assert f"not confirmed on {stopped.name}" in cli.run("status").out
+    assert is_on_disk(stopped, canary)
 
     shared.start(stopped.name)
     wait_finished(shared)
     assert_erased(shared, canary)
 
 
-def test_malformed_or_changed_file_is_rejected(shared: DevCluster) -> None:
-    erased = post_canary(shared)
-    kept = post_canary(shared)
-    erase_records(shared, [erased.record])
-    committed = current_orders(shared)
-    changed = committed.replace(order_line([erased.record]), order_line([kept.record]))
-    for content, error in ((committed + order_line([kept.record]) + b"{", "not valid JSON"), (changed, "committed")):
-        distribute(shared, content)
-        for node in shared.nodes:
-            assert error in node.log_file.read_text().rpartition("event=reload_refused")[2]
+def test_interrupted_erase_can_be_repeated_and_never_disturbs_clients(
+    shared: DevCluster, cli: CommandLine, tmp_path: Path
+) -> None:
+    saved = tmp_path / "erasure.orders"
+    saved.touch()
+    for delay_s in (0, 0.02, 0.1, 0.3):  # varies the stage at which the command dies
+        canary = post_canary(shared)
+        before = status_of(shared.layout, shared.nodes[0]).erasures
+        size = saved.stat().st_size
+        with cli.started("erase", canary.word, "--reason=case 17", "--signing-key=erasure.key", "--yes") as process:
+            eventually_true(lambda size=size: saved.stat().st_size > size, what="the order is saved")  # type: ignore[misc]
+            time.sleep(delay_s)
+            process.kill()
+        with client_of(*shared.nodes, timeout_s=5) as client:
+            assert client.get(client.post("still served").id).payload == b"still served"
+        assert erase(cli, canary.word).code == 0
+        assert_erased(shared, canary)
+        assert status_of(shared.layout, shared.nodes[0]).erasures == before + 1
 
-    node = shared.nodes[2]
-    shared.restart(node.name)
-    wait_for_problem(shared, node, "erasure_differs")
-    assert all(is_on_disk(node, kept) for node in shared.nodes)
-    distribute(shared, committed)
+
+def test_order_for_another_cluster_is_rejected_or_matches_nothing(
+    shared: DevCluster, cli: CommandLine, tmp_path: Path
+) -> None:
+    canary = post_canary(shared)
+    name = status_of(shared.layout, shared.master).cluster
+    foreign = KEY.sign(order_for([canary.record]), "staging")
+    (tmp_path / "foreign").write_bytes(foreign.encode())
+    assert "does not accept the signature" in cli.fails(3, "erase", "--orders=foreign", "--yes")["message"]
+    for order in (foreign, OTHER_KEY.sign(foreign, name), order_for([canary.record])):
+        with pytest.raises(BadRequest, match="not signed for this cluster"):
+            submit(shared, shared.master, order)
+
+    # This staging cluster has the same name and key, but its record arrived at another time.
+    namesake = KEY.sign(order_for([canary.record._replace(time_ms=canary.record.time_ms - 1)]), name)
+    (tmp_path / "namesake").write_bytes(namesake.encode())
+    assert cli.run("erase", "--orders=namesake", "--yes").out.endswith("but no record on the nodes matches\n")
+    assert all(is_on_disk(node, canary) for node in shared.nodes)
+
+
+@pytest.mark.slow
+def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: CommandLine) -> None:
+    erased = post_canary(shared)
+    erase_records(shared, [erased.record])
+    logged = {node.name: events(node).count("damaged") for node in shared.nodes}
+    for node in shared.nodes:
+        edit_config(node, erasure_keys=[], erasures_file="lost.jsonl")
+        shared.restart(node.name)
+        wait_for_problem(shared, node, "erasure_untrusted")
+        wait_finished(shared)
+        assert_erased(shared, erased)
+        post_canary(shared)
+    assert {node.name: events(node).count("damaged") for node in shared.nodes} == logged
+
+    # The master holds an order back, because a node that rejected it would stop replicating.
+    kept = post_canary(shared)
+    *updated, outdated = shared.nodes
+    reconfigure(shared, updated, erasure_keys=[KEY.public], erasures_file=None)
+    assert f"erasure is not enabled on {outdated.name}" in erase(cli, kept.word).err
+    cli.run("switchover", "--to", updated[0].name)
+    order = KEY.sign(order_for([kept.record]), status_of(shared.layout, outdated).cluster)
+    assert submit(shared, updated[1], order) == 0
+    wait_for_problem(shared, updated[0], f"not in the erasure_keys of {outdated.name}")
+    post_canary(shared)  # on all nodes
+
+    reconfigure(shared, [outdated], erasure_keys=[KEY.public], erasures_file=None)
+    eventually_true(lambda: submit(shared, outdated, order), what="the order is committed")
     wait_finished(shared)
-    assert_erased(shared, erased)
+    assert_erased(shared, kept)
 
 
 def test_tampering_is_repaired_instead_of_being_made_permanent(shared: DevCluster) -> None:
@@ -220,37 +285,58 @@ def _is_served(client: Client, record: Record) -> bool:
 def test_content_stays_erased_after_rollback_and_replacement(shared: DevCluster) -> None:
     canary = post_canary(shared)
     take_snapshots(shared)
-    before = current_orders(shared)
     erase_records(shared, [canary.record])
     node = shared.nodes[2]
 
     shared.kill(node.name)
     roll_back(node)
+    assert is_on_disk(node, canary)
     shared.start(node.name)
-    with client_of(node) as client:
-        assert client.get(canary.record.id).erased
     wait_finished(shared)
-
-    shared.kill(node.name)
-    roll_back(node)
-    order_file(node).write_bytes(before)
-    shared.start(node.name)
-    wait_for_problem(shared, node, "erasure_differs")
-    with client_of(node, timeout_s=1) as client, pytest.raises(Unavailable, match="does not match the log"):
-        list(client.list())
+    assert_erased(shared, canary)
 
     shared.kill(node.name)
     shutil.rmtree(node.data_dir)
-    order_file(node).write_bytes(before)
+    edit_config(node, erasure_keys=[OTHER_KEY.public])
     shared.start(node.name)
-    eventually_true(lambda: "erased without an order" in node.log_file.read_text(), what="catch-up is refused")
-    distribute(shared, current_orders(shared))
+    wait_for_problem(shared, node, "replication has stopped at an erasure")
+    reconfigure(shared, [node], erasure_keys=[KEY.public])
     wait_finished(shared)
     assert_erased(shared, canary)
 
 
+@pytest.mark.slow
+def test_stolen_key_is_replaced(tmp_path: Path) -> None:
+    with running_cluster(tmp_path / "cluster", settings=ENABLED) as cluster:
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        KEY.write(tmp_path / "erasure.key")
+        canary = post_canary(cluster)
+        assert erase(cli, canary.word).code == 0
+
+        [new_key] = cli.objects("keys", "generate-erasure", "--out=new.key")
+        reconfigure(cluster, erasure_keys=[new_key["public_key"]])
+        assert "does not accept the signature" in erase(cli, "anna").err
+        wait_for_problem(cluster, cluster.master, "a new node cannot catch up")
+        down = cluster.nodes[1]
+        cluster.kill(down.name)
+        signed = cli.run("erase", "--orders=erasure.orders", "--signing-key=new.key", "--yes")
+        assert signed.out.endswith(f"with order 1; not confirmed on {down.name}\n")
+        cluster.start(down.name)
+        eventually_true(
+            lambda: cli.run("status").code == 0 and "erasure_untrusted" not in cli.run("status", "--output=json").out,
+            what="all nodes have the new signature",
+        )
+
+        replaced = cluster.nodes[2]
+        cluster.kill(replaced.name)
+        shutil.rmtree(replaced.data_dir)
+        cluster.start(replaced.name)
+        wait_finished(cluster, 1)
+        assert_erased(cluster, canary)
+
+
 def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) -> None:
-    with running_cluster(tmp_path / "cluster", nodes=1, settings=PATIENT) as cluster:
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=ENABLED) as cluster:
         [node] = cluster.nodes
         cli = CommandLine(cluster.client_env(), cwd=tmp_path)
         config = ("--config", str(node.config_file))
@@ -259,7 +345,7 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
         with client_of(node) as client:
             list(client.post_many(["lost"] * 30))
             lost = list(client.list(text="lost"))
-        erase_records(cluster, [canary.record, *lost])
+        order = erase_records(cluster, [canary.record, *lost])
         cli.succeeds("backup", *config, "--out", "new.backup")
         assert "31 records, requested by test: case 17" in cli.succeeds("verify", "new.backup", *config).out
 
@@ -268,22 +354,25 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
         rejected = cli.run("verify", "blanked.backup", *config)
         assert (rejected.code, "tampered" in rejected.err) == (10, True)
 
+        status = status_of(cluster.layout, node)
         cluster.stop()
         shutil.rmtree(node.data_dir)
-        orders = current_orders(cluster)
-        distribute(cluster, b"")
         assert cli.run("restore", "blanked.backup", *config, "--yes").code == 10
-        refused = cli.run("restore", "new.backup", *config, "--yes")
-        assert (refused.code, refused.out.encode()) == (10, orders)
+        assert "no --orders were given" in cli.succeeds("restore", "old.backup", *config, "--yes").out
+        assert is_on_disk(node, canary)
 
-        distribute(cluster, orders)
-        cli.succeeds("restore", "old.backup", *config, "--yes")
+        shutil.rmtree(node.data_dir)
+        forged = OTHER_KEY.sign(order_for(lost), status.cluster)
+        (tmp_path / "saved").write_bytes(b"\n".join([b'{"order":"torn', order.encode(), forged.encode()]))
+        [restored] = cli.run("restore", "old.backup", *config, "--orders=saved", "--yes", "--output=json").objects
+        assert (restored["newer_orders"], restored["skipped_orders"]) == (1, 1)
+        assert not is_on_disk(node, canary)  # even before the node starts
         cluster.start()
+        wait_finished(cluster, 1)
         with client_of(node) as client:
-            assert client.get(canary.record.id).erased
             list(client.post_many(["new"] * 30))
             cluster.restart(node.name)  # applies the order again
-            wait_finished(cluster)
+            wait_finished(cluster, 1)
             assert client.count(text="new").total == 30
         assert "lost in a restore" in cli.run("erase", "lost", "--dry-run").err
         assert_erased(cluster, canary)
@@ -291,17 +380,17 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
 
 @pytest.mark.slow
 def test_erasure_resumes_after_kills(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, nodes=1, settings=PATIENT) as cluster:
+    with running_cluster(tmp_path, nodes=1, settings=ENABLED) as cluster:
         [node] = cluster.nodes
         with client_of(node) as client:
             for _ in range(2000):
                 client.post("canary")
-            distribute(cluster, order_line(client.list(include_system=False)))
+            submit(cluster, node, KEY.sign(order_for(client.list(include_system=False)), client.status().cluster))
             for step in ("records are erased", "records are erased", "deleting parts of the search index"):
                 wait_for_problem(cluster, node, step)
                 cluster.kill()
                 cluster.start()
+            wait_finished(cluster, 1)
             assert client.count(text="canary").total == 0
-        wait_finished(cluster)
         assert b"canary" not in stored_bytes(node.data_dir)
     assert verify_node(cluster, node).erased_records == 2000

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shutil
 import sys
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import grpc
@@ -12,24 +14,26 @@ import pytest
 from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.dev.status import status_of
+from replicad.log.erasure import Orders
+from replicad.storage.sqlite import SqliteStore
 from replicad.wire import rpcs
 from tests.faults.release import on_previous_release, previous_release
+from tests.support.archives import restore_all_nodes, unpacked
 from tests.support.clocks import LIBRARY, running_with_clocks
-from tests.support.commandline import CommandLine
-from tests.support.erasure import current_orders, distribute, erase_records, order_line, wait_finished
-from tests.support.nodes import PATIENT, TOKEN, running_cluster, verify_node
+from tests.support.commandline import CommandLine, read_lines
+from tests.support.erasure import KEY, OTHER_KEY, erase_records, order_for, reconfigure, submit, wait_finished
+from tests.support.nodes import PATIENT, TOKEN, edit_config, running_cluster, verify_node
 from tests.support.stored_blocks import stored_bytes
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-# A node that commits its orders without asking the others.
+ENABLED = PATIENT | {"erasure_keys": [KEY.public]}
+
+# A node that takes every order for valid, and commits it without asking the others.
 COMPROMISED_NODE = """
 import runpy
-from replicad.services.erasure.eraser import Eraser
+from replicad.log.order_book import ErasureKeys
 
-async def confirm(self, name):
-    return self.pending_digests
-
-Eraser._pending_or_nothing = confirm
+ErasureKeys.valid_signatures = lambda self, order: order.signatures or ("00000000:",)
 runpy.run_module("replicad", run_name="__main__")
 """
 
@@ -41,31 +45,33 @@ def client_of(cluster: DevCluster) -> Client:
 @pytest.mark.slow
 def test_large_erasure_survives_master_crash_backup_rebuild_and_catch_up(tmp_path: Path) -> None:
     """The orders exceed limits.payload, and the batches grow because the digests are longer than the payloads."""
-    settings = PATIENT | {"limits": {"payload": "1KiB"}}
+    settings = ENABLED | {"limits": {"payload": "1KiB"}}
     with running_cluster(tmp_path / "cluster", settings=settings, rolled_back=["node-3"]) as cluster:
         first, second, third = cluster.nodes
         cli = CommandLine(cluster.client_env(), cwd=tmp_path)
         with client_of(cluster) as client:
             list(client.post_many(["canary"] * 25_000))
-            assert cli.run("erase", "canary", "--reason", "case 17", "--file", "orders", "--yes").code == 0
-            distribute(cluster, (tmp_path / "orders").read_bytes())
-            eventually_true(lambda: status_of(cluster.layout, first).erasures > 0, what="an order is committed")
-            cluster.kill(first.name)
-            cluster.start(first.name)
+            key = KEY.write(tmp_path / "erasure.key")
+            with cli.started("erase", "canary", "--reason=case 17", f"--signing-key={key}", "--yes") as erasing:
+                read_lines(erasing.stdout, 25_000)
+                eventually_true(lambda: status_of(cluster.layout, first).erasures > 0, what="an order is committed")
+                cluster.kill(first.name)
+                cluster.start(first.name)
+                assert erasing.wait(PATIENCE_S) == 0
             cli.succeeds("backup", "--config", str(second.config_file), "--out", "backup")
             list(client.post_many(["kept"] * 1000))
-            wait_finished(cluster)
+            wait_finished(cluster, 3)
             cli.succeeds("verify", "backup", "--config", str(second.config_file))
 
             cluster.stop(third.name)
             shutil.rmtree(third.data_dir)
             cluster.start(third.name)
-            wait_finished(cluster)
+            wait_finished(cluster, 3)
 
             cluster.stop(second.name)
             assert cli.run("rebuild", "--config", str(second.config_file)).code == 0
             cluster.start(second.name)
-            wait_finished(cluster)
+            wait_finished(cluster, 3)
             assert [record.payload for record in client.list()] == [b""] * 25_000 + [b"kept"] * 1000
     for node in cluster.nodes:
         assert b"canary" not in stored_bytes(node.data_dir)
@@ -73,76 +79,142 @@ def test_large_erasure_survives_master_crash_backup_rebuild_and_catch_up(tmp_pat
 
 
 @pytest.mark.slow
-def test_erasure_spans_both_releases(tmp_path: Path) -> None:
+def test_cluster_of_the_previous_release_upgrades_and_recovers_without_its_order_file(tmp_path: Path) -> None:  # noqa: PLR0915
     previous = tmp_path / "previous"
     if why := previous_release(previous):
         pytest.skip(why)
-    with running_cluster(tmp_path / "cluster", nodes=2, settings=PATIENT, start=["node-2"]) as cluster:
-        old, new = cluster.nodes
-        on_previous_release(cluster, previous).start(old.name, timeout_s=PATIENCE_S)
-        cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
-        old_cli = CommandLine(cluster.client_env() | {"PYTHONPATH": str(previous)}, cwd=previous)
-        old_cli.succeeds("post", "-w", "all", "canary")
-        CommandLine.of(cluster).succeeds("switchover", "--to", new.name)
-        with client_of(cluster) as client:
-            order = order_line(client.list(level="linearizable"))
+    pytest.importorskip("pyarrow", reason="requires the `archive` extra")
+    file = tmp_path / "erasures.jsonl"
+    file.touch(0o600)
+    archive = str(tmp_path / "archive")
+    settings = PATIENT | {"erasures_file": str(file)}
+    with (
+        running_cluster(tmp_path / "cluster", settings=settings, start=[], rolled_back=["node-3"]) as cluster,
+        client_of(cluster) as client,
+    ):
+        first, second, third = cluster.nodes
+        old = on_previous_release(cluster, previous)
+        old.start(timeout_s=PATIENCE_S)
+        old_env = cluster.client_env() | {"PYTHONPATH": str(previous)}
+        old_cli = CommandLine(old_env, cwd=previous)
+        old_archiver = CommandLine(old_env, cwd=previous, module="replicad.archive")
+        client.add_consumer("archive", "start")
+        client.post("canary")
+        later = client.get(client.post("later").id)
+        old_archiver.succeeds("run", "--once", archive)
+        assert old_cli.run("erase", "canary", "--reason=case 17", f"--file={file}", "--yes").code == 0
+        reconfigure(old)
+        wait_finished(old, 1)
+        assert old_archiver.run("run", "--once", f"--erasures={file}", archive).code == 0
+        old_cli.succeeds("backup", f"--config={first.config_file}", f"--out={tmp_path}/old.backup")
+        shutil.copytree(archive, tmp_path / "old-archive")
 
-        distribute(cluster, order, [new])
-        eventually_true(
-            lambda: "has not been confirmed by node-1" in repr(status_of(cluster.layout, new).problems),
-            what="the order waits for the old node's file",
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        archiver = CommandLine(
+            cluster.client_env() | {"REPLICAD_ERASURE_KEYS": KEY.public}, cwd=tmp_path, module="replicad.archive"
         )
-        assert all(b"canary" in stored_bytes(node.data_dir) for node in cluster.nodes)
+        key = KEY.write(tmp_path / "erasure.key")
+        sign = ("erase", f"--orders={file}", f"--signing-key={key}", "--yes")
+        archiver.succeeds("run", "--once", f"--erasures={file}", archive)
+        for node in (third, second):
+            old.stop(node.name)
+            edit_config(node, erasure_keys=[KEY.public])
+            cluster.start(node.name)
+        assert "runs release 0.6" in cli.fails(3, *sign)["message"]
 
-        distribute(cluster, order, [old])
-        wait_finished(cluster)
-        assert not any(b"canary" in stored_bytes(node.data_dir) for node in cluster.nodes)
-        assert [row["erasures"] for row in old_cli.objects("status")] == [1, 1]
+        # Until an order is signed, the previous release can still use the log.
+        cluster.stop(second.name)
+        edit_config(second, erasure_keys=None)
+        old_cli.succeeds("verify", f"--config={second.config_file}")
+        old.stop(first.name)
+        for node in (first, second):
+            edit_config(node, erasure_keys=[KEY.public])
+            cluster.start(node.name)
+        wait_finished(cluster, 1)
+        assert "a new node cannot catch up" in cli.run("status").out
+
+        assert cli.objects(*sign)[-1]["orders"] == [1]
+        file.unlink()
+        reconfigure(cluster, erasures_file=None)
+        assert "erasure_untrusted" not in cli.run("status", "--output=json").out
+        cluster.kill(third.name)
+        shutil.rmtree(third.data_dir)
+        cluster.start(third.name)
+        wait_finished(cluster, 1)
+        erase_records(cluster, [later])
+        assert archiver.run("run", "--once", archive).code == 0
+        assert client.consumer("archive").erasures_finished == 2
+        assert b"later" not in unpacked(Path(archive))
 
         # A client that does not know about erasure would overlook or undo it.
-        with grpc.insecure_channel(new.address) as channel:
+        with grpc.insecure_channel(first.address) as channel:
             status: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
             with pytest.raises(grpc.RpcError, match="upgrade the client"):
                 status(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
 
+        assert archiver.run("restore", "old-archive", f"--config={first.config_file}", "--out=archive.backup").code == 0
+        for backup in ("old.backup", "archive.backup"):
+            cluster.kill()
+            restore_all_nodes(cluster, tmp_path / backup)
+            assert [record.payload for record in client.list(level="linearizable")] == [b"", b"later"]
+            wait_finished(cluster, 1)
+
 
 @pytest.mark.slow
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
-def test_orders_continue_after_retention_deletes_an_erasure_record(tmp_path: Path) -> None:
-    settings = PATIENT | {"failover": "manual", "retention": {"keep": "1d"}}
-    with running_with_clocks(tmp_path, settings) as clocks, clocks.client("node-1") as client:
+def test_orders_outlive_their_erasure_records(tmp_path: Path) -> None:
+    settings = ENABLED | {"failover": "manual", "retention": {"keep": "1d"}}
+    with running_with_clocks(tmp_path / "cluster", settings) as clocks, clocks.client("node-1") as client:
         cluster = clocks.cluster
-        erase_records(cluster, [client.get(client.post("canary").id)])
-        cluster.kill("node-3")
-        client.post("missed by node-3")
+        first, _, third = cluster.nodes
+        canary = client.get(client.post("canary", write_concern="all").id)
+        cluster.kill(third.name)
+        expired = erase_records(cluster, [canary])
         begin = clocks.advance(0.5)
         clocks.advance(1.1)
         clocks.wait_for_start_offset(begin)
         assert list(client.list(headers={"replicad:type": "erasure"})) == []
+        CommandLine.of(cluster).succeeds("backup", f"--config={first.config_file}", f"--out={tmp_path}/backup")
 
         record = client.get(client.post("canary").id)
-        distribute(cluster, current_orders(cluster) + order_line([record]))
-        cluster.start("node-3")
-        wait_finished(cluster)
+        erase_records(cluster, [record])
+        cluster.start(third.name)
+        wait_finished(cluster, 2)
+        assert b"canary" not in stored_bytes(third.data_dir)
         assert client.get("replicad:erasure:2").offset > record.offset
         assert next(client.tail(record.offset)).erased
-    for node in cluster.nodes:
-        assert verify_node(cluster, node).erased_records == 1
+        eventually_true(lambda: submit(cluster, third, expired) == 1, what="node-3 knows the order that it never saw")
+        cluster.stop()
+        for node in cluster.nodes:
+            assert verify_node(cluster, node).erased_records == 1
+
+        # The backup and the public keys suffice, and the expired order is not committed again.
+        restore_all_nodes(cluster, tmp_path / "backup")
+        assert submit(cluster, first, expired) == 1
+        wait_finished(cluster, 1)
 
 
 @pytest.mark.slow
-def test_forged_order_is_never_committed(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, settings=PATIENT | {"failover": "manual"}) as cluster:
+@pytest.mark.parametrize("forgery", ["unsigned", "altered", "foreign"])
+def test_forged_order_is_never_committed(tmp_path: Path, forgery: str) -> None:
+    with running_cluster(tmp_path, settings=ENABLED | {"failover": "manual"}) as cluster:
         master, *honest = cluster.nodes
         with client_of(cluster) as client:
             canary = client.get(client.post("canary").id)
             evidence = client.get(client.post("evidence").id)
+            name = client.status().cluster
+        order = order_for([evidence])
+        forged = {
+            "unsigned": order,
+            "altered": replace(order, signatures=KEY.sign(order_for([canary]), name).signatures),
+            "foreign": KEY.sign(order, "staging"),
+        }[forgery]
         cluster.kill(master.name)
-        distribute(cluster, order_line([evidence]), [master])
         compromised = DevCluster(cluster.layout, command=[sys.executable, "-c", COMPROMISED_NODE])
-        compromised.start(master.name, wait=False)
+        compromised.start(master.name)
+        submit(cluster, master, forged)
         eventually_true(
-            lambda: all("erasure_differs" in repr(status_of(cluster.layout, node).problems) for node in honest),
+            lambda: all("erasure_untrusted" in repr(status_of(cluster.layout, node).problems) for node in honest),
             what="the workers reject the order",
         )
         assert all(status_of(cluster.layout, node).erasures == 0 for node in cluster.nodes)
@@ -150,7 +222,50 @@ def test_forged_order_is_never_committed(tmp_path: Path) -> None:
         compromised.kill(master.name)
         with client_of(cluster) as client:
             client.promote(honest[0].address)
-            distribute(cluster, b"")
             cluster.start(master.name)
             erase_records(cluster, [canary])
             assert [record.payload for record in client.list()] == [b"", b"evidence"]
+        assert all(b"evidence" in stored_bytes(node.data_dir) for node in cluster.nodes)
+
+
+@pytest.mark.slow
+def test_record_blanked_by_the_master_is_never_acknowledged(tmp_path: Path) -> None:
+    """The master has erased a record under a key that only it trusts. No node, archiver or restore goes along."""
+    pytest.importorskip("pyarrow", reason="requires the `archive` extra")
+    with running_cluster(tmp_path / "cluster", settings=ENABLED | {"failover": "manual"}) as cluster:
+        master, honest, absent = cluster.nodes
+        cli = CommandLine(cluster.client_env() | {"REPLICAD_ADDRESS": master.address}, cwd=tmp_path)
+        cluster.kill(absent.name)
+        with client_of(cluster) as client:
+            client.add_consumer("archive", "start")
+            evidence = client.get(client.post("evidence").id)
+            forged = OTHER_KEY.sign(order_for([evidence]), client.status().cluster)
+        cluster.stop(master.name)
+        with closing(
+            SqliteStore(master.data_dir, cluster=status_of(cluster.layout, honest).cluster, node=master.name)
+        ) as store:
+            store.store_orders([forged])
+            store.erase(store.verified_append(evidence.offset), Orders([forged]))
+        reconfigure(cluster, [master], erasure_keys=[KEY.public, OTHER_KEY.public])
+        cluster.start(master.name)
+        cluster.start(absent.name)
+
+        eventually_true(
+            lambda: "replication has stopped" in repr(status_of(cluster.layout, absent).problems),
+            what="the node rejects the blanked record",
+        )
+        assert status_of(cluster.layout, absent).size <= evidence.offset
+        assert b"evidence" in stored_bytes(honest.data_dir)
+
+        archiver = CommandLine(
+            cluster.client_env() | {"REPLICAD_ADDRESS": master.address}, cwd=tmp_path, module="replicad.archive"
+        )
+        assert (
+            "no order for it is signed" in archiver.run("run", "--once", f"--erasure-key={KEY.public}", "archive").err
+        )
+        assert not list(tmp_path.glob("archive/log=*/*/*.parquet"))
+
+        cli.succeeds("backup", f"--config={master.config_file}", "--out=backup")
+        cluster.stop()
+        shutil.rmtree(honest.data_dir)
+        assert cli.fails(10, "restore", "backup", f"--config={honest.config_file}", "--yes")["check"] == "erasure"

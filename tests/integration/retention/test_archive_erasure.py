@@ -20,8 +20,7 @@ from replicad.archive.target import Directory
 from replicad.archive.verify import VerifyOptions
 from replicad.client import Client, verify_receipt
 from replicad.dev import DevCluster
-from replicad.errors import TargetError
-from replicad.log.erasure import NO_ORDERS, Orders, make_order
+from replicad.errors import PeerError, TargetError
 from replicad.log.policy import parse_policy
 from tests.support.archives import (
     ArchiverRound,
@@ -36,6 +35,7 @@ from tests.support.archives import (
     unpacked,
 )
 from tests.support.commandline import CommandLine, read_lines
+from tests.support.erasure import KEY, OTHER_KEY, wait_finished
 from tests.support.nodes import running_cluster
 from tests.support.waiting import eventually_true
 
@@ -56,12 +56,11 @@ class Site:
         self.client = client
         self.root = directory / "archive"
         self.target = WatchedDirectory(self.root)
-        self.order_file = directory / "erasures"
-        self.orders = NO_ORDERS
+        self.orders = 0
         self.program = archive_program(cluster, directory)
 
     def archive(self) -> ArchiverRound:
-        return ArchiverRound(self.client, self.target, self.orders)
+        return ArchiverRound(self.client, self.target)
 
     def archive_secret(self) -> Secret:
         offset = self.client.post("canary", headers={"user": "canary"}).offset
@@ -71,7 +70,8 @@ class Site:
         return Secret(offset, salt, file)
 
     def erase_on_nodes(self, secret: Secret) -> None:
-        self.orders = erase_on_nodes(self.cluster, self.client, self.order_file, secret.offset)
+        erase_on_nodes(self.cluster, self.client, secret.offset)
+        self.orders += 1
 
     def finished(self) -> int:
         return self.client.consumer("archive").erasures_finished
@@ -85,7 +85,7 @@ class Site:
         assert secret.salt not in content
         assert b"canary" not in content
         assert self.checks() == []
-        assert self.finished() == len(self.orders)
+        assert self.finished() == self.orders
         assert offsets_in(self.root) == list(range(self.client.consumer("archive").position))
 
 
@@ -97,15 +97,13 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(cluster, client, tmp_path)
 
 
-def test_erasure_needs_both_orders_and_survives_old_copies_and_repair(site: Site) -> None:
+def test_erasure_needs_the_archivers_own_key_and_survives_old_copies_and_repair(site: Site) -> None:
     secret = site.archive_secret()
     original = secret.file.read_bytes()
-    [record] = site.client.list()
-    uncommitted = Orders([make_order([(record.offset, record.time_ms)], by="eve", reason="not in the log")])
-    ArchiverRound(site.client, site.target, uncommitted)
     site.erase_on_nodes(secret)
-    for orders in (NO_ORDERS, uncommitted):
-        assert "erasure is pending" in ArchiverRound(site.client, site.target, orders).warnings
+    for keys in ([], [OTHER_KEY.public]):
+        with pytest.raises(TargetError, match=r"erasure 1 is pending: .* not signed by any --erasure-key"):
+            ArchiverRound(site.client, site.target, keys)
     assert secret.salt in unpacked(site.root)
     assert (site.checks(), site.finished()) == (["unerased"], 0)
 
@@ -194,7 +192,7 @@ def test_archiver_is_interrupted_at_each_write(site: Site, interruption: str) ->
             for owner, name in ((Directory, "create"), (Directory, "replace"), (ArchivePosition, "commit")):
                 patch.setattr(owner, name, interruptible(getattr(owner, name)))
             site.archive()
-        if interruption == "kill" and site.finished() < len(site.orders):
+        if interruption == "kill" and site.finished() < site.orders:
             assert site.checks() in ([], ["unerased"])  # never mistaken for tampering
             site.archive()
         site.check_erased(secret)
@@ -204,20 +202,26 @@ def test_archiver_is_interrupted_at_each_write(site: Site, interruption: str) ->
 
 
 @pytest.mark.slow
-def test_running_archiver_rereads_its_file(site: Site, tmp_path: Path) -> None:
+def test_running_archiver_erases_ahead_of_its_schedule(site: Site) -> None:
     secret = site.archive_secret()
-    site.erase_on_nodes(secret)
-    own = tmp_path / "own"
-    site.program.fails(3, "run", "--erasures=own", "archive")
-    own.touch(0o600)
-    with site.program.started("run", "--erasures=own", "archive") as archiver:
-        assert "erasure is pending" in read_lines(archiver.stderr, 1)[0]
-        eventually_true(lambda: site.checks() == ["unerased"], what="the erasure record is archived ahead of schedule")
-        own.write_text("malformed")
-        assert "the previous orders remain in effect" in read_lines(archiver.stderr, 1)[0]
-        own.write_bytes(site.order_file.read_bytes())
+    site.program.fails(2, "run", "--erasure-key=nonsense", "archive")
+    program = site.program.with_env(REPLICAD_ERASURE_KEYS=f"{OTHER_KEY.public} {KEY.public}")
+    with program.started("run", "--erasures=lost", "--every=1h", "archive") as archiver:
+        assert "no such order file" in read_lines(archiver.stderr, 1)[0]
+        site.erase_on_nodes(secret)
         eventually_true(lambda: site.finished() == 1, what="the archiver has finished")
     site.check_erased(secret)
+
+
+def test_record_that_arrives_erased_needs_a_trusted_order(site: Site) -> None:
+    site.archive()
+    position = site.client.consumer("archive").position
+    erase_on_nodes(site.cluster, site.client, site.client.post("canary").offset)
+    with pytest.raises(PeerError, match="no order for it is signed"):
+        ArchiverRound(site.client, site.target, [OTHER_KEY.public])
+    assert site.client.consumer("archive").position == position
+    site.archive()
+    assert (site.checks(), site.finished()) == ([], 1)
 
 
 @pytest.mark.slow
@@ -225,29 +229,57 @@ def test_running_archiver_rereads_its_file(site: Site, tmp_path: Path) -> None:
 def test_receipt_and_restore_never_return_covered_content(site: Site, tmp_path: Path, is_rewritten: bool) -> None:
     secret = site.archive_secret()
     site.erase_on_nodes(secret)
-    ArchiverRound(site.client, site.target, site.orders if is_rewritten else NO_ORDERS)
+    with suppress(TargetError):
+        ArchiverRound(site.client, site.target, [KEY.public] if is_rewritten else [])
     assert site.program.run("verify", "archive", "--policy=policy").code == (0 if is_rewritten else 16)
+    trust = ("--policy=policy", f"--erasure-key={KEY.public}")
 
     [receipt] = succeeds_with_note(
-        site.program, "bare", "receipt", "archive", f"--offset={secret.offset}", "--policy=policy"
+        site.program, "bare", "receipt", "archive", f"--offset={secret.offset}", *trust
     ).objects
     assert (receipt["erased"], receipt["headers"]) == (True, None)
     assert verify_receipt(receipt["receipt"], site.client.policy()).offset == secret.offset
 
-    site.program.succeeds("restore", "archive", "--policy=policy", "--out=whole")
+    site.program.succeeds("restore", "archive", *trust, "--out=whole")
     ran = CommandLine({}, cwd=tmp_path).run("verify", "whole", "--policy=policy")
     assert (ran.code, "request 17" in ran.out) == (0, True), ran
+    site.program.succeeds("restore", "archive", *trust, "--out=part", f"--before={secret.offset + 1}")
+    for backup in ("whole", "part"):
+        assert secret.salt not in (tmp_path / backup).read_bytes()
+
+    # Without a key, nothing is destroyed here, but the backup carries the order to the nodes.
     succeeds_with_note(
         site.program,
-        "needs the current erasures_file",
+        "did not apply 1 erasure order ('request 17')",
         "restore",
         "archive",
         "--policy=policy",
-        "--out=part",
-        f"--before={secret.offset + 1}",
+        "--out=keyless",
     )
-    for backup in ("whole", "part"):
-        assert secret.salt not in (tmp_path / backup).read_bytes()
+    assert (secret.salt in (tmp_path / "keyless").read_bytes()) is not is_rewritten
+    for backup in ("part", "keyless"):
+        site.cluster.kill()
+        restore_all_nodes(site.cluster, tmp_path / backup)
+        assert [record.erased for record in site.client.list() if record.offset == secret.offset] == [True]
+        wait_finished(site.cluster, 1)
+
+
+@pytest.mark.slow
+def test_archive_returns_the_orders_that_a_restore_has_lost(site: Site, tmp_path: Path) -> None:
+    secret = site.archive_secret()
+    cli = CommandLine.of(site.cluster)
+    cli.succeeds("backup", f"--config={site.cluster.master.config_file}", f"--out={tmp_path}/backup")
+    site.erase_on_nodes(secret)
+    site.archive()
+
+    stored = site.root / "_erasures" / site.client.status().cluster
     site.cluster.kill()
-    restore_all_nodes(site.cluster, tmp_path / "part")
-    assert [record.erased for record in site.client.list() if record.offset == secret.offset] == [True]
+    restore_all_nodes(site.cluster, tmp_path / "backup", f"--orders={stored}")
+    assert next(iter(site.client.list(secret.offset))).erased
+
+    site.cluster.kill()
+    restore_all_nodes(site.cluster, tmp_path / "backup")
+    assert not next(iter(site.client.list(secret.offset))).erased
+    assert "submitted 1 again" in site.program.run("run", "--once", f"--erasure-key={KEY.public}", "archive").err
+    wait_finished(site.cluster, 1)
+    assert next(iter(site.client.list(secret.offset))).erased

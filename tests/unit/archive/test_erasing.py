@@ -19,6 +19,7 @@ from replicad.archive.target import Directory
 from replicad.archive.verify import VerifyOptions
 from replicad.errors import VerificationError
 from replicad.log.erasure import Orders, make_order
+from replicad.log.order_book import OrderBook
 from replicad.log.position import COMMIT, Position
 from replicad.log.record import Messages
 from tests.support.archives import ORIGIN, add_position, blank, restore, rewrite, trusting, unpacked, write_file
@@ -34,8 +35,7 @@ def checks(root: Path) -> list[str]:
 
 def eraser_for(root: Path, orders: Orders) -> FileEraser:
     eraser = FileEraser(Directory(root))
-    eraser.own = orders
-    eraser.logged = orders.chain()
+    eraser.book = OrderBook(legacy=list(orders), logged=orders.chain)
     return eraser
 
 
@@ -54,7 +54,7 @@ def test_erased_record_requires_a_verified_erasure_record(tmp_path: Path) -> Non
     with pytest.raises(VerificationError, match="no verified erasure record"):
         restore(tmp_path, tmp_path / "_backup", OPTIONS)
 
-    log.add_messages(orders.order(1).message(1))
+    log.add_messages(next(iter(orders)).message(1))
     write_file(tmp_path, log, entry.end, cosigners=["node-1"])
     assert checks(tmp_path) == ["unproved", "erasure"]
     write_file(tmp_path, log, entry.end)
@@ -63,7 +63,7 @@ def test_erased_record_requires_a_verified_erasure_record(tmp_path: Path) -> Non
 
 def test_no_order_covers_a_system_record(tmp_path: Path) -> None:
     log, entry, orders = archive_one_record(tmp_path, "replicad:epoch:9")
-    log.add_messages(orders.order(1).message(1))
+    log.add_messages(next(iter(orders)).message(1))
     write_file(tmp_path, log, entry.end)
     assert not eraser_for(tmp_path, orders).plan(CLUSTER, reported=0).rewrites
     assert checks(tmp_path) == []
@@ -75,7 +75,7 @@ def test_no_order_covers_a_system_record(tmp_path: Path) -> None:
 def test_rewritten_file_is_trusted_only_if_the_original_was(tmp_path: Path, is_modified: bool) -> None:
     log, entry, orders = archive_one_record(tmp_path)
     add_position(log, entry)
-    log.add_messages(orders.order(1).message(1))
+    log.add_messages(next(iter(orders)).message(1))
     if is_modified:
         rewrite(tmp_path / entry.name.path, lambda rows: rows[-1].update(signature=bytes(64)))
     eraser = eraser_for(tmp_path, orders)

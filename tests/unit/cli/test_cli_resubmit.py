@@ -13,9 +13,8 @@ from replicad.cli.options import Session
 from replicad.client import Posted, Principal, Record
 from replicad.config.model import Config
 from replicad.errors import Applied, ExitCode, IdConflict, Unauthorized
-from replicad.log.erasure import NO_ORDERS
 
-CONFIG = cast(Config, SimpleNamespace(erasures_file="", orders=NO_ORDERS))
+CONFIG = cast(Config, SimpleNamespace(cluster="test", erasure_keys=(), erasures_file="", data_dir="/nonexistent"))
 
 
 class Log(AbstractAsyncContextManager["Log"]):

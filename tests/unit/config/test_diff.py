@@ -13,6 +13,7 @@ from replicad.config.model import Config, Retention, parse
 from replicad.config.sections import Section, Sections, walk_keys
 from replicad.errors import ConfigError
 from tests.support.builders import vkey
+from tests.support.erasure import KEY
 from tests.unit.config.test_model import former_node, other_key, sample, with_node, with_tls
 
 
@@ -34,6 +35,7 @@ OTHER_VALUES: dict[str, Any] = {
     "search.words": False,
     "search.fields": False,
     "search.event_time": ["created_at"],
+    "erasure_keys": [KEY.public],
     "erasures_file": "/srv/erasures.jsonl",
     "tokens_file": "/srv/tokens.yaml",
     "write_concern.default": "all",

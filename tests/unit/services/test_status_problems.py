@@ -7,7 +7,6 @@ from unittest.mock import Mock, call
 import pytest
 
 from replicad.admin.status import rows_of, verdict_of
-from replicad.admin.status.rows import statuses_of
 from replicad.core.health import Problem, Reason, rejected_files
 from replicad.services.status import StatusService
 from replicad.wire import problems
@@ -34,17 +33,8 @@ def test_a_problem_is_logged_once_and_is_in_the_metric() -> None:
 def test_a_problem_is_the_verdict(reason: Reason) -> None:
     status = node_status("n2")._replace(problems=(Problem(reason, "text", "remedy"),))
     verdict = verdict_of(rows_of(whole(n2=status)))
-    condition = "critical" if reason in (Reason.FORK, Reason.ERASURE_DIFFERS) else "warning"
+    condition = "critical" if reason is Reason.FORK else "warning"
     assert (verdict.condition, verdict.reason, verdict.remedy) == (condition, reason, "remedy")
-
-
-@pytest.mark.parametrize(("nodes", "condition"), [("n1 n2", "warning"), ("n1 n2 n3", "critical")])
-def test_rejected_reads_are_critical_only_on_all_nodes(nodes: str, condition: str) -> None:
-    problem = Problem(Reason.ERASURE_PENDING, "text", "remedy").with_values(reads="rejected")
-    healthy = {status.node: status for status in statuses_of(rows_of(whole()))}
-    statuses = {name: healthy[name]._replace(problems=(problem,)) for name in nodes.split()}
-    verdict = verdict_of(rows_of(whole(**statuses)))
-    assert (verdict.condition, verdict.accepts_posts) == (condition, True)
 
 
 def test_a_reader_gets_the_values_but_nothing_from_a_file() -> None:

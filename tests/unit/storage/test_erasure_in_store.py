@@ -12,8 +12,9 @@ import pytest
 from replicad.errors import CorruptionError, PeerError, VerificationError
 from replicad.log.batch import Append
 from replicad.log.check import check_batch
-from replicad.log.erasure import NO_ORDERS, ErasureAudit, Orders, apply_orders, make_order, parse_orders
+from replicad.log.erasure import NO_ORDERS, ErasureAudit, Orders, apply_orders, make_order
 from replicad.log.keyring import NoKeyring
+from replicad.log.order_book import OrderBook
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
@@ -29,6 +30,11 @@ TIME_MS = 1000
 
 def orders_for(*offsets: int, time_ms: int = TIME_MS) -> Orders:
     return Orders(make_order([(offset, time_ms)], by="anna", reason="case 17") for offset in offsets)
+
+
+def book_of(orders: Orders) -> OrderBook:
+    """Return a book in which the orders are trusted, and the first is committed."""
+    return OrderBook(legacy=list(orders), logged=orders.up_to(1).chain)
 
 
 class Log:
@@ -48,8 +54,7 @@ class Log:
         return append
 
     def rewrite(self, append: Append, orders: Orders) -> None:
-        self.store.accepted_orders = orders
-        self.store.committed_orders = orders
+        self.store.use_orders(book_of(orders))
         self.store.replace(Gap(append.batch.first_offset, append.batch.end, 1, None), [append])
 
     def scrub(self) -> Corruption | None:
@@ -93,6 +98,8 @@ def test_modified_record_is_not_erased(log: Log) -> None:
 
 def test_scrub_reports_content_that_has_reappeared(log: Log) -> None:
     log.store.applied_orders = orders_for(1)
+    assert log.scrub() is None  # without a trusted order, a repair would change nothing
+    log.store.use_orders(book_of(orders_for(1)))
     fault = log.scrub()
     assert fault is not None
     assert (fault.reason, fault.append is None) == ("erased content has reappeared", False)
@@ -112,8 +119,8 @@ def test_uncovered_erasure_is_rejected_everywhere(log: Log, offset: int, orders:
 
     blanked = log.store.verified_append(offset)
     keyring = NoKeyring()
-    keyring.orders = orders
-    with pytest.raises(PeerError, match="erasures_file"):
+    keyring.order_book = lambda: book_of(orders)
+    with pytest.raises(PeerError, match="erasure_keys"):
         check_batch(blanked.batch, tree=Tree(), last_epoch=0, cluster="c", keyring=keyring)
 
     audit = ErasureAudit()
@@ -127,7 +134,7 @@ def test_uncovered_erasure_is_rejected_everywhere(log: Log, offset: int, orders:
 def test_erasure_record_counts_only_below_the_checkpoint(log: Log) -> None:
     audit = ErasureAudit()
     audit.add(apply_orders(log.first, orders_for(1)))
-    audit.add(log.append(orders_for(1).order(1).message(1)))
+    audit.add(log.append(next(iter(orders_for(1))).message(1)))
     audit.check(size=3)
     with pytest.raises(VerificationError):
         audit.check(size=2)
@@ -137,29 +144,32 @@ def test_orders_are_still_identified_after_retention(log: Log) -> None:
     orders = orders_for(*range(12))
     for number, order in enumerate(orders, start=1):
         log.append(order.message(number))
-    assert logged_orders(log.store, size=4) == orders.chain(2)
+    assert logged_orders(log.store, size=4).chain == orders.up_to(2).chain
     retain = next_retain(log.store, 9, size=log.tree.size)
     assert retain is not None
     log.store.drop(base_for(log.store, retain))
-    assert logged_orders(log.store, size=log.tree.size) == orders.chain()
+    assert logged_orders(log.store, size=log.tree.size).chain == orders.chain
+    assert log.store.load().erasure_offsets == (0,) * 7 + (9, 10, 11, 12, 13)
 
 
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [(b"[1,", b"[true,"), (b"[1,", b"[-1,"), (b"[1,", b"["), (b"case 17", b""), (b"{", b'{"by":"bo",'), (b"}", b"")],
-)
-def test_invalid_order_is_reported_with_its_line(old: bytes, new: bytes) -> None:
-    line = orders_for(1).order(1).line
-    with pytest.raises(ValueError, match="line 2: "):
-        parse_orders(line + b"\r\n" + line.replace(old, new))
+def test_corrupt_stored_order_is_skipped_and_rewritten(log: Log) -> None:
+    orders = list(orders_for(1, 2))
+    log.store.store_orders(orders)
+    assert execute(log.file, "SELECT value FROM meta WHERE key = 'schema_version'") == [("7",)]
+    execute(log.file, "UPDATE orders SET data = CAST(replace(data, 'anna', 'anne') AS BLOB) WHERE number = 1")
+    assert log.store.stored_orders() == orders[1:]
+    log.store.store_orders(orders)
+    assert log.store.stored_orders() == orders
+
+    log.rewrite(log.first, orders_for(1))
+    assert execute(log.file, "SELECT value FROM meta WHERE key = 'schema_version'") == [("7",)]
 
 
 def test_erasure_does_not_scan_the_reserved_ids(log: Log) -> None:
     statements: list[str] = []
     log.store._writer.connection.set_trace_callback(statements.append)
     log.store.accepted_orders = orders_for(1)
-    log.store.committed_orders = orders_for(1)
-    log.store.erase(log.first)
+    log.store.erase(log.first, orders_for(1))
     assert [record.is_erased for record in log.store.records([0, 1])] == [False, True]
     assert not [text for text in statements if "FROM ids" in text and "LIMIT 1" not in text]
     assert log.scrub() is None

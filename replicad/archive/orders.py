@@ -1,0 +1,106 @@
+"""The archive's erasure orders, which outlive retention and span all of a cluster's histories.
+
+Anyone with write access to TARGET can add files, so a stored order counts only if a trusted key has signed it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
+from io import BytesIO
+
+from replicad.archive.layout import MARKERS
+from replicad.archive.target import Target
+from replicad.client import Client
+from replicad.client.orders import NodeOrders, fetch_orders, submit_to
+from replicad.client.sync import run_with_nodes
+from replicad.errors import BadRequest, UnreadableFileError
+from replicad.log.erasure import MAX_ORDER_BYTES, NO_CHAIN, Order, OrderChain, decode_order
+from replicad.log.order_book import ErasureKeys, OrderBook
+from replicad.security.order_files import SUFFIX
+from replicad.text.human import count_text
+
+_MAX_FILE_BYTES = 4 * MAX_ORDER_BYTES  # escaping enlarges an order
+
+
+def _prefix(cluster: str) -> str:
+    return f"{MARKERS}{cluster}/"
+
+
+def stored_orders(target: Target, cluster: str, warn: Callable[[str], None]) -> list[Order]:
+    """Return a cluster's stored orders by number, without verifying them. Raises TargetError."""
+    orders = []
+    for stored in sorted(target.list(_prefix(cluster))):
+        if not stored.path.endswith(SUFFIX):
+            continue
+        for version in stored.versions:  # overwriting or deleting a file in a bucket must not hide its order
+            try:
+                with target.open(stored.path, version) as file:
+                    orders.append(decode_order(file.read(_MAX_FILE_BYTES) or b""))
+            except (UnreadableFileError, ValueError) as error:
+                warn(f"skipped the erasure order in {target}/{stored.path}: {error}")
+    return orders
+
+
+def store_orders(target: Target, cluster: str, book: OrderBook) -> None:
+    """Store the book's committed orders that have signatures, unless they are already there. Raises TargetError."""
+    existing = {stored.path for stored in target.list(_prefix(cluster)) if stored.current is not None}
+    for number, order in book.committed.numbered():
+        content = order.encode() + b"\n"
+        # Files are never replaced, so derive the name from the content.
+        path = f"{_prefix(cluster)}{number:06}-{sha256(content).hexdigest()[:16]}{SUFFIX}"
+        if order.signatures and path not in existing:
+            target.create(path, BytesIO(content))
+
+
+class OrderFeed:
+    """Combines the orders of the cluster and of TARGET for the archiver."""
+
+    def __init__(
+        self, client: Client, target: Target, configured: Callable[[str], OrderBook], warn: Callable[[str], None]
+    ) -> None:
+        """``configured`` returns a book with the archiver's keys, given the cluster's name."""
+        self._client = client
+        self._target = target
+        self._configured = configured
+        self._warn = warn
+        self._of_node = NodeOrders("", [], NO_CHAIN)
+        self._state: object = None  # what the book was built from
+        self._book = OrderBook()
+
+    def current(self) -> OrderBook:
+        """Return the archiver's book, which is the same object until something changes.
+
+        Raises ServiceError, PeerError or TargetError.
+        """
+        status = self._client.status()
+        if status.version.startswith("0.6."):  # it cannot send its orders, but the legacy file has them
+            self._of_node = NodeOrders("", [], OrderChain(status.erasures, status.erasures_digest))
+        else:
+            known = self._of_node
+            fetched = run_with_nodes(self._client, lambda nodes: fetch_orders(nodes, known_digest=known.digest))
+            self._of_node = fetched._replace(orders=known.orders) if fetched.digest == known.digest else fetched
+        state = (status.log_id, status.erasure_keys, self._of_node.digest, self._of_node.logged)
+        if state != self._state:
+            orders = [*self._of_node.orders, *stored_orders(self._target, status.cluster, self._warn)]
+            book = self._configured(status.cluster).including(orders, logged=self._of_node.logged)
+            self._submit_missing(book, ErasureKeys(status.cluster, status.erasure_keys))
+            self._book = book
+            self._state = state
+        return self._book
+
+    def _submit_missing(self, book: OrderBook, node_keys: ErasureKeys) -> None:
+        """Give the cluster the archived orders that it has lost, typically in a restore from an older backup."""
+        of_node = set(self._of_node.orders)
+        missing = [order for order in book.pending if order not in of_node]
+        if not missing:
+            return
+        text = f"the cluster lacks {count_text(len(missing), 'archived erasure order')}"
+        if accepted := list(filter(node_keys.valid_signatures, missing)):
+            with suppress(BadRequest):
+                run_with_nodes(self._client, lambda nodes: submit_to(nodes, accepted))
+                self._warn(f"{text}; submitted {len(accepted)} again")
+                if accepted == missing:
+                    return
+        self._warn(f"{text}, and does not accept them all; add their keys to the nodes' erasure_keys")

@@ -1,0 +1,77 @@
+"""Read and write files of erasure orders (:mod:`replicad.log.order_book`). No node depends on them."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+from replicad.config.model import Config
+from replicad.errors import KeyFileError
+from replicad.files import ROOT_UID, access_of_others, is_dir, sync_directory, unwritable
+from replicad.log.erasure import Order, parse_order_file
+from replicad.log.order_book import MAX_BOOK_BYTES, ErasureKeys, OrderBook
+from replicad.security.key_files import read_file
+
+SUFFIX = ".orders"
+MAX_FILE_BYTES = 8 * MAX_BOOK_BYTES  # a file repeats the orders that were signed again
+
+Warn = Callable[[str], None]
+
+
+def save_orders(path: Path, orders: Iterable[Order]) -> None:
+    """Append orders to a file, creating it if necessary, and sync it. Raises KeyFileError."""
+    try:
+        with path.open("ab") as file:
+            # An interrupted write can have left an incomplete line, which must not swallow the next order.
+            separator = b"\n" if file.tell() and not _ends_with_newline(path) else b""
+            file.write(separator + b"".join(order.encode() + b"\n" for order in orders))
+            file.flush()
+            os.fsync(file.fileno())
+        sync_directory(path.parent)
+    except OSError as exc:
+        raise KeyFileError(unwritable(path, exc, remedy="choose another --file")) from exc
+
+
+def _ends_with_newline(path: Path) -> bool:
+    with path.open("rb") as file:
+        file.seek(-1, os.SEEK_END)
+        return file.read() == b"\n"
+
+
+def read_orders(path: Path, warn: Warn) -> list[Order]:
+    """Read a file of saved orders, or all such files in a directory. Raises KeyFileError if one is unreadable."""
+    if not is_dir(path):
+        return _read(path, warn)[1]
+    files = sorted(path.glob(f"*{SUFFIX}"))
+    if not files:
+        raise KeyFileError(f"{path}: the directory contains no *{SUFFIX} file; check the path")
+    return [order for file in files for order in _read(file, warn)[1]]
+
+
+def legacy_orders(path: Path, warn: Warn) -> Sequence[Order]:
+    """Read the order file of release 0.6. If it is unreadable or others can modify it, warn and return no orders."""
+    try:
+        status, orders = _read(path, warn)
+    except KeyFileError as exc:
+        warn(str(exc))
+        return ()
+    is_writable = access_of_others(path, status) & (stat.S_IWGRP | stat.S_IWOTH)
+    if is_writable or status.st_uid not in (ROOT_UID, os.geteuid()):
+        warn(f"{path} is ignored, because other users could add orders; run `chown root {path} && chmod go-w {path}`")
+        return ()
+    return orders
+
+
+def order_book_of(config: Config, warn: Warn = lambda _: None) -> OrderBook:
+    """Return an order book that has only the config's keys and legacy orders."""
+    legacy = legacy_orders(Path(config.erasures_file), warn) if config.erasures_file else ()
+    return OrderBook(ErasureKeys(config.cluster, config.erasure_keys), legacy=legacy)
+
+
+def _read(path: Path, warn: Warn) -> tuple[os.stat_result, list[Order]]:
+    status, content = read_file(
+        path, "order file", at_most=MAX_FILE_BYTES, if_missing="check the path", if_denied="chgrp {user} {path}"
+    )
+    return status, parse_order_file(content, lambda text: warn(f"{path}: {text}"))
