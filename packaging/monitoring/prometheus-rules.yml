@@ -39,15 +39,6 @@ groups:
           summary: "{{ $labels.instance }} has committed records that are missing on the master of {{ $labels.job }}."
           description: Run `replicad-cli status` for instructions on choosing between the two logs. Do not delete any data directory.
 
-      - alert: ReplicadErasureDiffers
-        expr: replicad_problem{reason="erasure_differs"} == 1
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: The erasures_file on {{ $labels.instance }} does not match the erasure orders in the log.
-          description: Run `replicad-cli status`. Either the file is outdated and the node retains erased content, or an order was forged.
-
       # The "erasures" label makes each erasure a new alert. The long range bridges restarts and monitoring outages, and
       # the last line covers clusters without earlier samples.
       - alert: ReplicadRecordsErased
@@ -135,7 +126,7 @@ groups:
       - alert: ReplicadNodeProblem
         expr: |
           max_over_time(
-            replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_(differs|pending)"}[1m]
+            replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_pending"}[1m]
           ) == 1
           unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)
           unless (

@@ -122,9 +122,9 @@ tests:
       - {eval_time: 50m, expr: *fired}
       - {eval_time: 65m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadErasurePending"}', value: 1}]}
 
-  - name: a node rejects an erasure
+  - name: a node does not trust an erasure order
     interval: 1m
     input_series:
-      - {series: 'replicad_problem{job="replicad",instance="a",reason="erasure_differs"}', values: 1x10}
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="erasure_untrusted"}', values: 1x10}
     promql_expr_test:
-      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadErasureDiffers"}', value: 1}]}
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeProblem"}', value: 1}]}

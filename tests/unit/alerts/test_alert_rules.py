@@ -42,7 +42,6 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
     simulated = (
         "ReplicadTwoMasters",
         "ReplicadLogForked",
-        "ReplicadErasureDiffers",
         "ReplicadErasurePending",
         "ReplicadRecordsErased",
     )
