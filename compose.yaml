@@ -41,6 +41,8 @@ services:
     command: /usr/lib/replicad/create-cluster
     user: root
     working_dir: /admin
+    environment:
+      ERASURE: ${REPLICAD_ERASURE:-}            # set to 1 to generate an erasure key
     volumes:
       - admin:/admin
       - master-config:/nodes/master
@@ -88,7 +90,7 @@ services:
     volumes: ["gateway-config:/etc/replicad-gateway:ro"]
 
 volumes:
-  admin:                                        # CA key, ID key and token; not mounted by any node
+  admin:                                        # CA, ID and erasure keys, and token; not mounted by any node
   master-config:
   master-data:
   worker1-config:

@@ -25,9 +25,11 @@ from typing import NamedTuple
 
 from replicad.address import canonical_host, join_address, split_address
 from replicad.admin.new_cluster import (
+    ERASURE_KEY,
     Member,
     create_configs,
     create_operator_token,
+    erasure_settings,
     id_key_settings,
     issue_certificates,
     write_env,
@@ -141,7 +143,9 @@ def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, by
 # --- on the operator's machine ----------------------------------------------------------------------------------------
 
 
-def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gateway: bool) -> dict[Path, Bundle]:
+def create(
+    directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gateway: bool, erasure: bool = False
+) -> dict[Path, Bundle]:
     """Create the bundles for a new cluster and return them keyed by path.
 
     Args:
@@ -150,6 +154,7 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
         cluster: The cluster name.
         hosts: The names and IP addresses of each host. The first is used as the node's address.
         gateway: Whether each host also runs the HTTP gateway.
+        erasure: Whether to generate an erasure key in ``directory``. The bundles contain only its public key.
 
     Raises:
         OperatorError: The directory already exists, or a host is invalid.
@@ -174,8 +179,11 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
         if gateway:
             issue_certificates(draft / "pki", {f"gateway-{name}": names for name, names in nodes.items()}, kind=SERVER)
         token = create_operator_token(draft / "tokens.yaml")
+        settings = id_key_settings(draft / id_key.FILE_NAME, is_new_cluster=True)
+        if erasure:
+            settings |= erasure_settings(draft / ERASURE_KEY)
         # Generate the signing keys outside ``draft``, so that the bundles hold the only copies.
-        members = _members(nodes, key_directory=Path(temporary), id_key_file=draft / id_key.FILE_NAME)
+        members = _members(nodes, key_directory=Path(temporary), key_settings=settings)
         configs = create_configs(cluster, members)
         addresses = ",".join(member.address for member in members)
 
@@ -200,11 +208,13 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
     return bundles
 
 
-def _members(nodes: Mapping[str, Sequence[str]], *, key_directory: Path, id_key_file: Path) -> list[Member]:
-    """Generate the ID key and return the cluster members. ``nodes`` maps node names to host names."""
+def _members(
+    nodes: Mapping[str, Sequence[str]], *, key_directory: Path, key_settings: Mapping[str, object]
+) -> list[Member]:
+    """Return the cluster members. ``nodes`` maps node names to host names."""
     has_ipv6 = any(":" in host for hosts in nodes.values() for host in hosts)
     settings = host_settings(any_host="::") if has_ipv6 else host_settings()
-    settings |= id_key_settings(id_key_file, is_new_cluster=True)
+    settings |= key_settings
     return [
         Member(name, key_directory / name, join_address(hosts[0], PORT), join_address(hosts[0], MUTUAL_PORT), settings)
         for name, hosts in nodes.items()

@@ -1,6 +1,7 @@
 """Generate a new cluster's keys, certificates and configs. Used by bundles, ``replicad dev`` and compose.yaml.
 
 The generated keys include the ID key. Only gateways need this secret, so node configs contain just its fingerprint.
+Likewise, they contain only the public half of the optional erasure key.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from replicad.security.id_key import generate_id_key, load_id_key
 from replicad.security.roles import hash_of, new_token
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
+ERASURE_KEY = "erasure.key"
 RENEW_BEFORE = timedelta(days=60)
 OPERATOR = Principal("operator", frozenset({Role.READER, Role.WRITER, Role.ADMIN}))
 
@@ -76,6 +78,13 @@ def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object
     if is_new_cluster:
         return {"id_key_fingerprint": generate_id_key(key_file).fingerprint}
     return {}
+
+
+def erasure_settings(key_file: Path) -> dict[str, object]:
+    """Generate the erasure key if it is missing, and return the config settings that trust it. Raises KeyFileError."""
+    if not exists(key_file):
+        signing_key.generate("erasure", key_file)
+    return {"erasure_keys": [signing_key.load_signer(key_file, None).verifier.line]}
 
 
 def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, kind: str = pki.NODE) -> None:

@@ -35,6 +35,7 @@ Files in DIR:
   NODE.bundle  one per host; contains private keys, so delete it after use
   pki/         the CA, whose key is not in any bundle; store it securely
   id.key       the ID key shared by all gateways; store it securely
+  erasure.key  with --erasure: signs erasure orders; keep it off the nodes
   tokens.yaml  a copy of the tokens file installed on the nodes
   env          client environment, including the `operator` token
 JSON fields, one object per bundle: node, host, file.""",
@@ -50,12 +51,15 @@ Examples:
 @click.argument("hosts", nargs=-1, required=True, metavar="HOST...")
 @click.option("--cluster", required=True, metavar="NAME", help="Cluster name. Cannot be changed later.")
 @click.option("--gateway", is_flag=True, help="Also set up the HTTP gateway and web UI on each host.")
+@click.option("--erasure", is_flag=True, help="Generate a key that can erase records, and make the nodes trust it.")
 @click.option(
     "--dir", "directory", type=FilePath(directory=True), metavar="DIR", help="Directory to create.  [default: NAME]"
 )
 @output_option
 @click.pass_obj
-def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: bool, directory: Path | None) -> None:
+def create(
+    session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: bool, erasure: bool, directory: Path | None
+) -> None:
     """Create a bundle for each host and an environment file for clients.
 
     HOST is the hostname or IP address that clients and other nodes connect to. To add more names to a host's
@@ -70,7 +74,8 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
         raise click.UsageError(f"a cluster can have at most {MAX_NODES} nodes")
     directory = directory or Path(cluster)
     output = Output(session)
-    bundles = bundle.create(directory, cluster=cluster, hosts=[host.split(",") for host in hosts], gateway=gateway)
+    names = [host.split(",") for host in hosts]
+    bundles = bundle.create(directory, cluster=cluster, hosts=names, gateway=gateway, erasure=erasure)
     rows = []
     for path, host_bundle in bundles.items():
         fields = {"node": host_bundle.config.node, "host": host_bundle.host, "file": str(path)}
@@ -82,6 +87,8 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
     output.hint("the bundles contain private keys: copy them only over a secure channel and delete them after use")
     output.hint(f"store {directory}/pki securely: renewals require the CA key, which is not in any bundle")
     output.hint(f"store {directory}/id.key securely: every gateway needs it, even after a restore")
+    if erasure:
+        output.hint(f"store {directory}/erasure.key offline: with a reader token, it can erase any record")
     output.hint(f"to use the cluster: . {shlex.quote(str(directory / 'env'))}")
 
 

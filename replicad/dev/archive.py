@@ -7,12 +7,12 @@ import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from replicad.config.file import load_config
 from replicad.dev import process
 from replicad.dev.cluster import READY_TIMEOUT_S
 from replicad.dev.gateway import stop_child
-from replicad.dev.layout import ERASURES, DevNode, Layout
+from replicad.dev.layout import DevNode, Layout
 from replicad.errors import ExitCode, OperatorError
-from replicad.files import exists
 
 EVERY = "10s"
 
@@ -35,8 +35,10 @@ def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]
         str(target),
         *layout.client_options(),
     ]
-    if exists(layout.directory / ERASURES):  # absent from clusters created by release 0.5
-        command += ["--erasures", str(layout.directory / ERASURES)]
+    config = load_config(layout.nodes[0].config_file, env={})
+    command += [f"--erasure-key={key}" for key in config.erasure_keys]
+    if config.erasures_file:  # in a cluster that release 0.6 created
+        command += ["--erasures", config.erasures_file]
     starting = process.launch(archiver, command, token=layout.token, ends_with_parent=True)
     try:
         with starting.notifications:

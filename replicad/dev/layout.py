@@ -4,6 +4,7 @@ DIR/token                 token shared by nodes and clients
 DIR/env                   client environment variables; exists while the cluster is running
 DIR/pki/                  CA and node certificates, if TLS is enabled; see replicad/security/pki.py
 DIR/id.key                ID key for the HTTP gateway
+DIR/erasure.key           key for `replicad-cli erase --signing-key`
 DIR/gateway/log           HTTP gateway output
 DIR/NODE/replicad.yaml    node config, with relative paths so that DIR can be moved
 DIR/NODE/key              node signing key
@@ -23,7 +24,16 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.admin.new_cluster import LOOPBACK, Member, create_configs, id_key_settings, issue_certificates, write_env
+from replicad.admin.new_cluster import (
+    ERASURE_KEY,
+    LOOPBACK,
+    Member,
+    create_configs,
+    erasure_settings,
+    id_key_settings,
+    issue_certificates,
+    write_env,
+)
 from replicad.config.file import load_config
 from replicad.errors import OperatorError
 from replicad.files import exists, has_dev_cluster, replace_atomically
@@ -33,7 +43,6 @@ from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
 PKI = "pki"
-ERASURES = "erasures.jsonl"
 FIRST_NODE = "node-1"
 TEST_PORTS = range(10_000, 32_768)  # net.ipv4.ip_local_port_range starts at 32768
 TOKEN_BYTES = 24
@@ -149,7 +158,7 @@ def create(
         settings: Additional config keys for every node.
         mark: Run the equivalent of ``replicad-cli init``, unless a data directory already exists.
         with_id_key: Create the gateway's ID key, unless a data directory already exists.
-        with_erasures: Configure one erasures file for all nodes.
+        with_erasures: Create an erasure key that all nodes trust.
 
     Raises:
         OSError: The directory is not writable.
@@ -166,8 +175,7 @@ def create(
     is_new = not any(exists(directory / name / "data") for name in names)
     id_settings = id_key_settings(directory / id_key.FILE_NAME, is_new_cluster=is_new) if with_id_key else {}
     if with_erasures:
-        (directory / ERASURES).touch(0o600)
-        settings = {"erasures_file": f"../{ERASURES}", **(settings or {})}
+        settings = {**erasure_settings(directory / ERASURE_KEY), **(settings or {})}
     members = []
     for index, name in enumerate(names):
         address = f"127.0.0.1:{ports[index]}"

@@ -233,6 +233,15 @@ def test_an_existing_cluster_gets_an_id_key_only_on_request(cluster: Cluster) ->
     assert json.loads(cluster.sh(SEND_EVENT))["id"] != id_without_key
 
 
+def test_erasure_can_be_enabled_later(cluster: Cluster) -> None:
+    assert "erasure_keys" not in cluster.sh("docker compose exec master cat /etc/replicad/replicad.yaml")
+    cluster.sh(documented("REPLICAD_ERASURE=1"))
+    client = f"{GATEWAY_IS_READY}; . replicad-client/env"
+    cluster.sh(f"{client}; replicad-cli post --write-concern all --timeout 60s mistake")
+    cluster.sh(f"{client}; replicad-cli erase mistake --reason test --signing-key erasure.key --yes")
+    assert "mistake" not in cluster.payloads()
+
+
 def test_the_cluster_runs_with_the_podman_of_debian_12(tmp_path: Path) -> None:
     with machine_with_podman(tmp_path) as machine:
         machine.sh(f"git clone --quiet {ROOT} clone")

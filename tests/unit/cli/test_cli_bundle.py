@@ -106,6 +106,23 @@ def test_a_bundle_has_only_the_keys_of_its_host_and_no_signing_key_is_left_besid
     assert entries["gateway-node-1"].kind == "server"
 
 
+def test_erasure_is_off_unless_requested_and_its_private_key_is_in_no_bundle(
+    made: Path, tmp_path: Path, run: Run
+) -> None:
+    assert not (made / "erasure.key").exists()
+    assert not bundle.parse_bundle((made / "node-1.bundle").read_bytes()).config.erasure_keys
+
+    directory = tmp_path / "erasing"
+    assert "erasure.key offline" in run("create", "--cluster", "one", "--erasure", "--dir", directory, *HOSTS)
+    key = directory / "erasure.key"
+    for number in (1, 2, 3):
+        content = (directory / f"node-{number}.bundle").read_bytes()
+        assert list(bundle.parse_bundle(content).config.erasure_keys) == [
+            signing_key.load_signer(key, None).verifier.line
+        ]
+        assert key.read_bytes().splitlines()[2] not in content
+
+
 def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path: Path, run: Run) -> None:
     create = ("create", "--cluster", "one", "--dir", tmp_path / "one", "node-1")
     said = run(*create)
