@@ -36,6 +36,12 @@
       ansible.builtin.set_fact:
         replicad_restart_needed: "{{ not replicad_upgrade_before.up_to_date }}"
 
+    - name: Check the erasure orders of release 0.6
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: old_orders_check
+      when: replicad_has_order_files or replicad_old_orders != ''
+
     - name: Check that the cluster keeps a majority during restarts
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -96,3 +102,17 @@
       ansible.builtin.debug:
         msg: "{{ replicad_status.nodes | items2dict('node', 'version') }}"
       run_once: true
+
+- name: Sign the erasure orders of release 0.6
+  hosts: "{{ ['replicad', 'replicad_archivers'] | select('in', groups) }}"
+  any_errors_fatal: true
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Sign and submit the orders, then remove the old files
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: old_orders
+      when:
+        - not ansible_check_mode and replicad_has_order_files
+        - ansible_play_hosts[0] in groups['replicad'] # the status and the submission need a node

@@ -120,8 +120,10 @@ def test_the_guides_continue_where_the_readme_ends(lab: Lab, tmp_path: Path) -> 
     follow(readme_block("replicad.cluster.tokens", page="docs/operate/access.md"))
     follow(f"AUTH_TOKEN={token} replicad-cli post anna@example.org")
 
-    follow(readme_command("replicad-cli erase anna@example.org --reason", page="docs/operate/erasure.md") + " --yes")
-    follow(readme_block("replicad.cluster.erase\n", page="docs/operate/erasure.md"))
+    inventory["replicad"]["vars"]["replicad_erasure"] = True
+    (clone / "hosts.yml").write_text(yaml.safe_dump(inventory))
+    follow(readme_command("    ansible-playbook replicad.cluster.deploy", page=COLLECTION))
+    follow('replicad-cli erase anna@example.org --reason "request 17" --signing-key fleet/erasure.key --yes')
     assert "anna@example.org" not in follow("replicad-cli list")
 
     inventory |= {group: {"hosts": {"node-1": None}} for group in ("replicad_gateways", "replicad_journals")}

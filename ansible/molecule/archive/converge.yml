@@ -1,5 +1,5 @@
 ---
-- name: Add the archivers to an existing cluster
+- name: Add the archivers to an existing cluster, and enable erasure
   hosts: replicad_master
   gather_facts: false
   tasks:

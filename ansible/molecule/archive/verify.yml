@@ -2,7 +2,7 @@
 - name: Check the archives
   ansible.builtin.import_playbook: ../shared/verify_archive.yml
 
-- name: Check the verification timer, and decommission
+- name: Check the verification timer, decommission and restore
   hosts: replicad_archivers
   gather_facts: false
   tasks:
@@ -16,6 +16,14 @@
         test "$(systemctl show --value --property ExecMainStatus replicad-archive-verify)" = 10
       changed_when: false
 
+    - name: Convert the archive as the README says, and check that the erasure order is trusted
+      ansible.builtin.shell: |
+        set -e
+        rm {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/added.parquet
+        set -a; . /etc/replicad-archive/environment; set +a
+        replicad-archive restore "$REPLICAD_ARCHIVE_TARGET" --policy /root/policy --out /root/log.backup --output json
+      changed_when: true
+
     - name: Remove the cluster
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
@@ -27,3 +35,14 @@
         ls {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/log=*/*/*.parquet
         && test ! -e /etc/replicad-archive && ! systemctl is-active replicad-archive replicad-archive-verify.timer
       changed_when: false
+
+    - name: Restore the backup from before the erasure
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: restore
+        playbook_arguments:
+          - --extra-vars=replicad_restore_confirm=replicad backup={{ lookup('fileglob', replicad_backup_dir ~ '/*.backup') }}
+        expected_texts: ["in addition to the backup's: 1"]
+
+- name: Check that the record is still erased
+  ansible.builtin.import_playbook: ../shared/verify_erased.yml

@@ -2,6 +2,9 @@
 - name: Check the running cluster
   ansible.builtin.import_playbook: ../shared/verify.yml
 
+- name: Check the erasure from the previous release
+  ansible.builtin.import_playbook: ../shared/verify_erased.yml
+
 - name: Check that a second deploy changes nothing
   hosts: replicad_master
   gather_facts: false

@@ -47,6 +47,7 @@ class ActionModule(ActionBase):
             "changed": outcome.changed,
             "new_log": outcome.new_log,
             "revoked": outcome.revoked,
+            "erasure_keys": list(outcome.erasure_keys),
             "unlisted_nodes": site.unlisted_nodes,
         }
 

@@ -1,7 +1,8 @@
 """Fingerprints of the credentials that a node accepts, and of those it has revoked.
 
-Each node keeps a history of the tokens, client certificate names and CA certificates that its cluster has used. A
-credential is revoked if it is in the history but no longer installed, which also covers revocations made by hand.
+Each node keeps a history of the tokens, client certificate names, CA certificates and erasure keys that its cluster has
+used. A credential is revoked if it is in the history but no longer installed, which also covers revocations made by
+hand.
 """
 
 from __future__ import annotations
@@ -9,7 +10,8 @@ from __future__ import annotations
 import re
 from hashlib import sha256
 
-from .host import CA, TOKENS, Host
+from .erasures import erasure_keys_in
+from .host import CA, CONFIG, TOKENS, Host
 from .shapes import Json
 
 HISTORY = "/etc/replicad/credential-history"
@@ -49,9 +51,15 @@ def bundle_fingerprint(pem: str) -> str:
     return _fingerprint("bundle", " ".join(certificates)) if certificates else ""
 
 
+def erasure_fingerprint(public_key: str) -> str:
+    """Return the fingerprint of an erasure key."""
+    return _fingerprint("erasure", public_key)
+
+
 def installed_credentials(host: Host) -> set[str]:
     """Return the fingerprints of the credentials that the node accepts."""
-    return {*principals_of(host.text(TOKENS)), *ca_fingerprints(host.text(CA))}
+    erasure_keys = map(erasure_fingerprint, erasure_keys_in(host.text(CONFIG)))
+    return {*principals_of(host.text(TOKENS)), *ca_fingerprints(host.text(CA)), *erasure_keys}
 
 
 def revoked_credentials(host: Host) -> set[str]:
@@ -59,4 +67,6 @@ def revoked_credentials(host: Host) -> set[str]:
     installed = installed_credentials(host)
     # A lost or empty file is not a revocation, and deploy must be able to repair it.
     kinds = tuple({fingerprint.split("-")[0] for fingerprint in installed})
+    if "Written by Ansible" in host.text(CONFIG):
+        kinds += ("erasure",)  # the last erasure key can be revoked too
     return {fingerprint for fingerprint in host.text(HISTORY).split() if fingerprint.startswith(kinds)} - installed

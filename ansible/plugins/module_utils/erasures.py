@@ -1,18 +1,31 @@
-"""Compare erasure order files by the same hash chain as replicad/log/erasure.py."""
+"""Public erasure keys, and the order files of release 0.6."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
 from hashlib import sha256
 
-FILE_NAME = "erasures.jsonl"
-NODE_ERASURES = f"/etc/replicad/{FILE_NAME}"
-ARCHIVER_ERASURES = f"/etc/replicad-archive/{FILE_NAME}"
+OLD_FILE = "erasures.jsonl"
+OLD_NODE_FILE = f"/etc/replicad/{OLD_FILE}"
+OLD_ARCHIVER_FILE = f"/etc/replicad-archive/{OLD_FILE}"
+PUBLIC_KEY = re.compile(r"([a-z0-9._-]+)\+[0-9a-f]{8}\+([A-Za-z0-9+/]{44})")
 
 
-def order_digests(lines: Iterable[str]) -> list[str]:
-    """Return the digest of each prefix of the orders, starting with "" for no orders."""
-    digests = [""]
-    for line in filter(None, map(str.strip, lines)):
-        digests.append(sha256((digests[-1] + line).encode()).hexdigest())
-    return digests
+def erasure_keys_in(text: str) -> list[str]:
+    """Return the erasure keys in a node's configuration or an archiver's settings. Hosts may not have a YAML parser."""
+    without_comments = re.sub(r"(?m)(^|\s)#.*", "", text)
+    setting = re.search(r"(?m)^(erasure_keys:|REPLICAD_ERASURE_KEYS=).*(\n([ -].*)?)*", without_comments)
+    return [key[0] for key in PUBLIC_KEY.finditer(setting[0])] if setting else []
+
+
+def order_lines(text: str) -> list[str]:
+    """Return the orders in a file of release 0.6."""
+    return list(filter(None, map(str.strip, text.splitlines())))
+
+
+def orders_digest(text: str) -> str:
+    """Return the digest of the orders in a file of release 0.6, as replicad/log/erasure.py does, or "" for none."""
+    digest = ""
+    for line in order_lines(text):
+        digest = sha256((digest + line).encode()).hexdigest()
+    return digest

@@ -45,7 +45,6 @@ class StatusRow(TypedDict, total=False):
     successor: str
     certificate_expires_ms: int
     erasures: int
-    erasures_digest: str
     erasures_finished: int
     progress: list[Progress]
     consumers: list[Json]
@@ -82,7 +81,8 @@ class Survey(TypedDict, total=False):
     config: str
     ca: str
     gateway_id_key: str
-    orders: list[str]
+    archiver_erasure_keys: list[str]
+    order_files: dict[str, str]
     unit: str
     has_unit: bool
     status_text: str

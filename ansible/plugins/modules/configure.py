@@ -13,8 +13,7 @@ from pathlib import Path
 
 from ..module_utils.credentials import HISTORY, installed_credentials
 from ..module_utils.data_dir import data_dir_of
-from ..module_utils.erasures import NODE_ERASURES
-from ..module_utils.host import BUNDLED_PYTHON, CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, run_module
+from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, run_module
 from ..module_utils.paths import data_dir_problem
 from ..module_utils.reload import reload as reload_node
 from ..module_utils.shapes import Json
@@ -34,10 +33,6 @@ options:
     type: list
     elements: str
     default: []
-  orders:
-    description: The lines of /etc/replicad/erasures.jsonl. The configuration is updated to refer to that file.
-    type: list
-    elements: str
   config: {description: The contents of /etc/replicad.yaml., type: str}
   reload: {description: Whether to reload the node if it is running. It is never restarted., type: bool, default: false}
 author: replicad maintainers
@@ -55,7 +50,6 @@ OPTIONS = {
     "ca": {"type": "str"},
     "tokens": {"type": "str", "no_log": True},  # Ansible writes the other options to the host's journal
     "revoked": {"type": "list", "elements": "str", "default": []},
-    "orders": {"type": "list", "elements": "str", "no_log": True},
     "config": {"type": "str"},
     "reload": {"type": "bool", "default": False},
 }
@@ -68,14 +62,6 @@ RequiresMountsFor={0}
 [Service]
 ReadWritePaths={0}
 """
-CHECK_ORDERS = """
-import sys
-from replicad.log.erasure import parse_orders
-try:
-    parse_orders(open(sys.argv[1], "rb").read())
-except ValueError as error:
-    sys.exit(error)
-"""
 
 
 def configure(
@@ -86,7 +72,6 @@ def configure(
     config: str | None,
     reload: bool,
     revoked: Iterable[str] = (),
-    orders: list[str] | None = None,
 ) -> Json:
     if not (host.has_node or host.check_mode):
         raise ModuleError("replicad is not installed on this host; run replicad.cluster.deploy")
@@ -103,12 +88,6 @@ def configure(
     if tokens is not None:
         files.write(TOKENS, tokens, group="replicad", mode=0o640, check=("replicad-cli", "tokens", "list", "--file"))
     _extend_history(host)
-    if orders is not None:
-        text = "".join(f"{line}\n" for line in orders)
-        files.write(NODE_ERASURES, text, group="replicad", mode=0o640, check=(BUNDLED_PYTHON, "-I", "-c", CHECK_ORDERS))
-        config = config or host.text(CONFIG)
-        if not re.search("(?m)^erasures_file:", config):
-            config = f"{config.rstrip()}\nerasures_file: {NODE_ERASURES}\n"
     if config is not None:  # last, because the check reads the other files
         files.write(CONFIG, config, check=("replicad", "--check-config", "--config"))
     applied = False

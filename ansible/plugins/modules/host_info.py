@@ -8,7 +8,7 @@ import shutil
 
 from ..module_utils import credentials
 from ..module_utils.data_dir import data_dir_of, log_id_of
-from ..module_utils.erasures import ARCHIVER_ERASURES, NODE_ERASURES, order_digests
+from ..module_utils.erasures import OLD_ARCHIVER_FILE, OLD_NODE_FILE, erasure_keys_in, orders_digest
 from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.paths import data_dir_problem, directory_problem
@@ -40,7 +40,8 @@ has_pip_archiver: {description: Whether the archiver's virtual environment from 
 config: {description: The contents of the node's configuration file; empty if it is missing., type: str}
 ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
 gateway_id_key: {description: The fingerprint of the gateway's ID key; empty if there is no key., type: str}
-orders: {description: The digests of the node's and the archiver's erasure orders., type: list}
+archiver_erasure_keys: {description: The erasure keys that the archiver trusts., type: list}
+order_files: {description: "The digest of each erasure order file from release 0.6, by path.", type: dict}
 unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
@@ -48,7 +49,7 @@ has_firewall: {description: Whether replicad-firewall.service is installed., typ
 has_log: {description: Whether the data directory contains a log., type: bool}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
 principals: {description: "The name of each installed token, by fingerprint.", type: dict}
-revoked: {description: The fingerprints of revoked tokens and CAs., type: list}
+revoked: {description: "The fingerprints of revoked tokens, CAs and erasure keys.", type: list}
 clients: {description: "Credential fingerprints for the gateway, archiver and journal uploader.", type: dict}
 client_addresses: {description: The node addresses that the gateway and the archiver use., type: dict}
 data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
@@ -56,6 +57,7 @@ archive_dir_problem: {description: Why the archiver cannot use O(archive_dir); r
 free: {description: The percentage of free space on the data disk; returned only if O(data_dir) exists., type: int}
 """
 OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
+ARCHIVER_SETTINGS = "/etc/replicad-archive/environment"
 NO_UNIT = {"ActiveState": "inactive", "LoadState": "not-found", "StatusText": ""}
 
 
@@ -65,6 +67,7 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
     architecture = host.run("dpkg", "--print-architecture").stdout.strip()
     directory = host.path(data_dir)
     configured_dir = host.path(data_dir_of(host.text(CONFIG)) or data_dir)
+    order_files = [name for name in (OLD_NODE_FILE, OLD_ARCHIVER_FILE) if host.path(name).exists()]
     info: Survey = {
         "versions": {name: version for name, (status, version) in packages.items() if status == "installed"},
         "unpacked": [name for name, (status, _) in packages.items() if status != "config-files"],
@@ -75,7 +78,8 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "config": host.text(CONFIG),
         "ca": host.text(CA),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
-        "orders": [order_digests(host.text(name).splitlines())[-1] for name in (NODE_ERASURES, ARCHIVER_ERASURES)],
+        "archiver_erasure_keys": erasure_keys_in(host.text(ARCHIVER_SETTINGS)),
+        "order_files": {name: orders_digest(host.text(name)) for name in order_files},
         "unit": unit["ActiveState"],
         "has_unit": unit["LoadState"] == "loaded",
         "status_text": unit["StatusText"],
@@ -111,7 +115,7 @@ def _clients(host: Host) -> dict[str, str]:
 
 
 def _client_addresses(host: Host) -> dict[str, list[str]]:
-    files = {"gateways": "/etc/default/replicad-gateway", "archivers": "/etc/replicad-archive/environment"}
+    files = {"gateways": "/etc/default/replicad-gateway", "archivers": ARCHIVER_SETTINGS}
     addresses = {}
     for group, file in files.items():
         if match := re.search(r"Written by Ansible.*\nREPLICAD_ADDRESS=(.+)", host.text(file)):

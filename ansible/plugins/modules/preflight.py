@@ -20,6 +20,7 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 new_log: {description: Whether this run may start a new log., type: bool}
+erasure_keys: {description: The public erasure keys for the nodes and archivers., type: list}
 unlisted_nodes: {description: The cluster's nodes that are missing from the inventory., type: list}
 revoked: {description: Fingerprints of the credentials that the cluster no longer uses after this run., type: list}
 """

@@ -57,7 +57,9 @@ def write_cluster(fleet_dir: str | Path, record: Json, *, check_mode: bool = Fal
     changed = record != fleet_cluster(fleet_dir)
     if changed and not check_mode:
         heading = "# Identifies the cluster that this directory belongs to. Written by the playbooks. Not secret.\n"
-        _write(Path(fleet_dir) / CLUSTER_FILE, heading + yaml.safe_dump(record, sort_keys=False), 0o644, replace=True)
+        write_file(
+            Path(fleet_dir) / CLUSTER_FILE, heading + yaml.safe_dump(record, sort_keys=False), 0o644, replace=True
+        )
     return changed
 
 
@@ -117,7 +119,7 @@ def record_event(
         return check_mode and event == "sources"  # in check mode, the key was never recorded
     if (record := EVENTS[event](known, value)) != known and not check_mode:
         heading = f"# Public keys and addresses of {name} for all nodes' configurations. Not secret.\n"
-        _write(_node_file(fleet_dir, name), heading + yaml.safe_dump(record, sort_keys=False), 0o644, replace=True)
+        write_file(_node_file(fleet_dir, name), heading + yaml.safe_dump(record, sort_keys=False), 0o644, replace=True)
     return record != known
 
 
@@ -125,7 +127,7 @@ def create_token(path: Path, *, prefix: str = "rpcd_", check_mode: bool = False)
     """Generate a token file if it does not exist, and return whether it was missing."""
     if (is_missing := not Path(path).exists()) and not check_mode:
         token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
-        return _write(Path(path), f"{prefix}{token}\n", 0o600, replace=False)
+        return write_file(Path(path), f"{prefix}{token}\n", 0o600, replace=False)
     return is_missing
 
 
@@ -133,14 +135,14 @@ def create_id_key(path: Path, *, check_mode: bool = False) -> bool:
     """Generate an ID key file if it does not exist, and return whether it was missing."""
     if Path(path).exists():
         return False
-    return check_mode or _write(Path(path), f"{secrets.token_hex(32)}\n", 0o600, replace=False)
+    return check_mode or write_file(Path(path), f"{secrets.token_hex(32)}\n", 0o600, replace=False)
 
 
 def _node_file(fleet_dir: str | Path, name: str) -> Path:
     return Path(fleet_dir) / "nodes" / f"{name}.yml"
 
 
-def _write(path: Path, text: str, mode: int, *, replace: bool) -> bool:
+def write_file(path: Path, text: str, mode: int, *, replace: bool) -> bool:
     """Write a file atomically. Without ``replace``, return False if another process created the file first."""
     path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.parent.mkdir(mode=0o700, exist_ok=True)

@@ -16,24 +16,25 @@ the log, so a missing log must not delay a revocation.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from ..filter.checks import listed
 from ..filter.journals import journal_name
-from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
+from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
-from . import fleet
+from . import erasure_key, fleet
 from . import site_checks as rules
 from .site import Site, is_generated
 
 Rule = Callable[[Site], Iterable[str]]
 
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens)
-_FLEET = (rules.stale_ca, rules.stale_signing_keys, rules.stale_orders)
+_FLEET = (rules.stale_ca, rules.stale_signing_keys)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _VARIABLES = (rules.renamed_nodes, rules.unusable_directories)
-_NODES = (*_CLIENTS, *_VARIABLES, rules.changed_id_key, rules.removed_nodes, rules.old_releases)
+_KEYS = (rules.changed_id_key, rules.changed_erasure_keys)
+_NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.old_releases)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 
 
@@ -46,20 +47,25 @@ class Policy:
     generates: tuple[
         str, ...
     ] = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
+    enables_erasure: bool = False
     updates_fleet: bool = True
 
 
 POLICIES = {
-    "deploy": Policy((*_ROLLING, rules.changed_nodes), generates=("operator", "archiver", "id_key")),
+    "deploy": Policy(
+        (*_ROLLING, rules.changed_nodes),
+        warns=(rules.unsigned_orders,),
+        generates=("operator", "archiver", "id_key"),
+        enables_erasure=True,
+    ),
     "restore": Policy((*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver")),
-    "upgrade": Policy(_ROLLING),
+    "upgrade": Policy(_ROLLING, enables_erasure=True),
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
-    "add_worker": Policy((*_NODES, rules.wrong_log)),
+    "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,)),
     "remove_worker": Policy((*_NODES, rules.wrong_log)),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
-    "erase": Policy((*_NODES, rules.unreachable_nodes, rules.wrong_log, rules.incomplete_erasure)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
     "decommission": Policy(
@@ -85,6 +91,7 @@ class Outcome:
     revoked: list[str]
     changed: bool = False
     new_log: bool = False
+    erasure_keys: Sequence[str] = ()
 
 
 def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome:
@@ -97,9 +104,6 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         ValueError: The playbook must not run. The message lists the reasons, and no file has been changed.
     """
     policy = POLICIES[playbook]
-    # Only the erase playbook asks the nodes whether the removed orders are already committed.
-    if site.settings.cancel_erasures and playbook != "erase" and rules.stale_orders in policy.rejects:
-        raise ValueError("replicad_cancel_erasures applies only to replicad.cluster.erase. Unset it for this playbook")
     generated = _generated_principals(site, policy)
     # For the wrong cluster or a wrong variable, the other rules would only suggest harmful remedies.
     problems = (
@@ -122,16 +126,22 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
 
     inherited = _inherited_secrets(site)
     changed = _generate_secrets(site, policy, generated, check_mode=check_mode)
+    erasure_keys = site.record.get("erasure_keys", [])
+    if rules.changed_erasure_keys in policy.rejects:
+        erasure_keys = site.wanted_erasure_keys
+    if policy.enables_erasure and _needs_first_erasure_key(site):
+        erasure_keys = [] if check_mode else [_first_erasure_key(site)]
+        changed = True
     log_id = _log_id(site, may_change=site.settings.new_log and rules.wrong_log in policy.rejects)
     if site.members:
-        changed |= _record(site, policy, log_id, inherited, check_mode=check_mode)
+        changed |= _record(site, policy, log_id, inherited, erasure_keys, check_mode=check_mode)
 
     wanted = site.wanted_principals()
     removed = {name for key, name in site.installed_principals.items() if key not in wanted}
     if removed and policy.generates:
         warnings.append(f"Tokens revoked by this run: {listed(removed)}")
     warnings += rules.unencrypted_secrets(site)
-    return Outcome(warnings, _revoked(site, policy), changed, new_log=not log_id)
+    return Outcome(warnings, _revoked(site, policy), changed, new_log=not log_id, erasure_keys=tuple(erasure_keys))
 
 
 def _revoked(site: Site, policy: Policy) -> list[str]:
@@ -167,6 +177,26 @@ def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check
     return changed
 
 
+def _needs_first_erasure_key(site: Site) -> bool:
+    """Return whether to generate an erasure key. A missing file is no reason, because the key may be kept elsewhere."""
+    return site.settings.erasure and not (site.wanted_erasure_keys or site.settings.revoked_erasure_keys)
+
+
+def _first_erasure_key(site: Site) -> str:
+    """Generate the erasure key unless its file exists, and return the public key. Raises ValueError."""
+    path = site.directory / erasure_key.KEY_FILE
+    if (site.directory / erasure_key.ORDERS_FILE).exists() and not path.exists():
+        raise ValueError(
+            f"{site.directory} contains signed erasure orders, but not their key. Restore {path.name}, or list the"
+            " public key in replicad_erasure_keys"
+        )
+    erasure_key.generate(path)
+    key = site.text(path).partition("\n")[0]
+    if not erasure_key.is_public_key(key) or erasure_fingerprint(key) in site.revoked:
+        raise ValueError(f"{path} is not an erasure key, or has been revoked. Move it away to generate a new one")
+    return key
+
+
 def _log_id(site: Site, *, may_change: bool) -> str:
     """Return the log ID to record. An empty one permits a new log."""
     expected = rules.expected_log(site)
@@ -187,7 +217,9 @@ def _inherited_secrets(site: Site) -> set[str]:
     return tokens | {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
 
 
-def _record(site: Site, policy: Policy, log_id: str, inherited: set[str], *, check_mode: bool) -> bool:
+def _record(
+    site: Site, policy: Policy, log_id: str, inherited: set[str], erasure_keys: list[str], *, check_mode: bool
+) -> bool:
     """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
     fingerprints = site.known_secrets() | inherited
     recovered = rules.newer_node_records(site) if site.settings.new_fleet else {}
@@ -202,11 +234,8 @@ def _record(site: Site, policy: Policy, log_id: str, inherited: set[str], *, che
         "fingerprints": sorted(fingerprints - {""}),
         "revoked": [key for key in _revoked(site, policy) if key.startswith("token-")],
     }
-    # This digest outlives the nodes, so that a restore notices a lost order file.
-    installs_orders = set(_NODES) <= set(policy.rejects)
-    orders = site.order_digests[-1] if installs_orders else site.record.get("orders")
-    if orders:
-        record["orders"] = orders
+    if erasure_keys:
+        record["erasure_keys"] = erasure_keys
     changed = fleet.write_cluster(site.directory, record, check_mode=check_mode)
     for name, node_record in recovered.items():
         changed |= fleet.record_event(site.directory, name, "recovered", node_record, check_mode=check_mode)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from ..filter.journals import journal_name, journal_token_file
 from ..filter.nodes import inventory_nodes, parse_config
-from ..module_utils import erasures
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, principal_fingerprint
+from ..module_utils.erasures import erasure_keys_in
 from ..module_utils.shapes import Groups, HostVars, Json, Survey
 from . import fleet
 
@@ -26,11 +26,13 @@ class Settings:
     pki_ca_certificate: str = ""
     tokens: list[Json] = field(default_factory=list)
     former_nodes: list[Json] = field(default_factory=list)
+    erasure: bool = False
+    erasure_keys: list[str] = field(default_factory=list)
+    revoked_erasure_keys: list[str] = field(default_factory=list)
     new_fleet: bool = False
     new_hosts: bool = False
     new_log: bool = False
     new_id_key: bool = False
-    cancel_erasures: bool = False
     roll_anyway: bool = False
     reinstate: list[str] = field(default_factory=list)
 
@@ -168,9 +170,17 @@ class Site:
         return self.text(provided) if provided.is_file() else self.fleet_ca
 
     @cached_property
-    def order_digests(self) -> list[str]:
-        """The digests of all prefixes of the fleet directory's erasure orders."""
-        return erasures.order_digests(self.text(self.directory / erasures.FILE_NAME).splitlines())
+    def installed_erasure_keys(self) -> set[str]:
+        """The erasure keys that any node or archiver trusts."""
+        keys = {key for survey in self.configured.values() for key in erasure_keys_in(survey["config"])}
+        archivers = [self.reached[host] for host in self.group("archivers") if host in self.reached]
+        return keys.union(*(survey["archiver_erasure_keys"] for survey in archivers))
+
+    @property
+    def wanted_erasure_keys(self) -> list[str]:
+        """The erasure keys that a deployment would install. Old orders need their keys, so a recorded key stays."""
+        keys = {*self.record.get("erasure_keys", []), *map(str, self.settings.erasure_keys)}
+        return sorted(keys - set(map(str, self.settings.revoked_erasure_keys)))
 
     def known_secrets(self) -> set[str]:
         """Return the fingerprints of the generated tokens and CA bundles that the fleet directory has ever held."""

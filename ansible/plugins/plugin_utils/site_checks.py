@@ -7,13 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
-from ..module_utils import erasures
-from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
+from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
 from ..module_utils.host import OLDEST_RELEASE, is_supported
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
-from . import fleet
+from . import erasure_key, fleet
 from .site import Site, is_generated
 
 GUIDE = "docs/operate/fleet.md"
@@ -163,31 +162,41 @@ def stale_signing_keys(site: Site) -> Iterator[str]:
         yield _stale(site, f"the current state of the signing keys of {listed(names)}")
 
 
-def stale_orders(site: Site) -> Iterator[str]:
-    """Dropping an erasure order would make erased records look tampered with, or let a restore bring them back."""
-    digests = {digest for survey in site.reached.values() for digest in survey["orders"]}
-    digests.add(site.record.get("orders", ""))
-    if digests - set(site.order_digests) and not site.settings.cancel_erasures:
+def changed_erasure_keys(site: Site) -> Iterator[str]:
+    """An erasure key is dropped or reinstated only on request.
+
+    Keys are never recovered from the hosts, because a compromised host could then add its own.
+    """
+    for name in ("erasure_keys", "revoked_erasure_keys"):
+        for number, key in enumerate(getattr(site.settings, name), start=1):
+            if not erasure_key.is_public_key(key):  # not quoted, because it may be a private key
+                yield (
+                    f"Entry {number} of replicad_{name} is not a public key. Copy the line that"
+                    " `replicad-cli keys show FILE` prints"
+                )
+                return
+    wanted = site.wanted_erasure_keys
+    if dropped := site.installed_erasure_keys - {*wanted, *site.settings.revoked_erasure_keys}:
         yield (
-            f"{site.directory / erasures.FILE_NAME} is out of date: an erasure order is missing or was changed. Get the"
-            f" current file with git pull, or from {erasures.NODE_ERASURES} on a node. To cancel an order that is not"
-            " committed yet, run replicad.cluster.erase with -e replicad_cancel_erasures=true"
+            f"The cluster trusts the erasure key {listed(dropped)}, which is in neither the inventory nor"
+            f" {site.directory}. Get the current copies, for example with git pull. If there are none, add the key to"
+            " replicad_erasure_keys if you know that it is yours, or else to replicad_revoked_erasure_keys"
         )
+    for key in wanted:
+        if erasure_fingerprint(key) in site.revoked and key not in site.settings.reinstate:
+            yield (
+                f"This run would reinstate the revoked erasure key {key}. Update the inventory and {site.directory}, or"
+                f" add the key to replicad_revoked_erasure_keys. To trust it again, add -e replicad_reinstate={key}"
+            )
 
 
-def incomplete_erasure(site: Site) -> Iterator[str]:
-    """An order that reaches only some nodes stays pending, and makes them reject reads after a restart."""
-    path = site.directory / erasures.FILE_NAME
-    if not path.exists():
-        yield f"There are no erasure orders. Create one with `replicad-cli erase --file {path}`"
-    hosts = [*(host for host, node in site.nodes.items() if node["stage"] != "left"), *site.group("archivers")]
-    missing = {host for host in hosts if host not in site.reached or host not in site.in_run}
-    missing.update(site.unlisted_nodes)
-    if missing and not site.settings.cancel_erasures:
-        yield f"An erasure needs all nodes and archivers, but this run cannot reach {listed(missing)}"
-    for host in site.group("archivers"):
-        if host in site.reached and "replicad-archive" not in site.reached[host]["versions"]:
-            yield f"{host} has no archiver. Run replicad.cluster.deploy first"
+def unsigned_orders(site: Site) -> Iterator[str]:
+    """New nodes and archivers do not get the order file of release 0.6, and cannot verify its orders."""
+    if hosts := [host for host, survey in site.configured.items() if any(survey["order_files"].values())]:
+        yield (
+            f"The erasure orders from release 0.6 on {listed(hosts)} are not signed yet, so a new node or archiver"
+            " cannot copy the log. Run replicad.cluster.upgrade to sign them"
+        )
 
 
 def changed_id_key(site: Site) -> Iterator[str]:
@@ -352,7 +361,7 @@ def unusable_directories(site: Site) -> Iterator[str]:
 
 def unencrypted_secrets(site: Site) -> Iterator[str]:
     """New secrets are written in plain text, which a team that commits encrypted ones may not expect."""
-    keys = [site.directory / name for name in ("ca.key", "ca-next.key", "id.key")]
+    keys = [site.directory / name for name in ("ca.key", "ca-next.key", "id.key", erasure_key.KEY_FILE)]
     secrets = [path for path in (*keys, *site.token_files.values()) if path.exists()]
     plain = [str(path) for path in secrets if not fleet.is_encrypted(path)]
     if 0 < len(plain) < len(secrets):

@@ -6,6 +6,7 @@ import os
 import secrets
 import shutil
 import sqlite3
+from collections.abc import Sequence
 from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
@@ -16,8 +17,7 @@ import yaml
 
 from replicad.config.principals import Principal
 from replicad.config.role import Role
-from replicad.log.erasure import make_order, parse_orders
-from replicad.security import tokens_file
+from replicad.security import signing_key, tokens_file
 from replicad.security.id_key import load_id_key
 from replicad.storage.bootstrap import mark_new_cluster
 from tests.support.programs import ROOT
@@ -99,7 +99,7 @@ class Cluster:
         fleet.update_cluster(self.fleet)
         self.configure(ca=pem(names))
 
-    def install_config(self) -> None:
+    def install_config(self, erasure_keys: Sequence[str] = ()) -> None:
         config = {
             "cluster": "c",
             "data_dir": "/srv/log",
@@ -108,8 +108,14 @@ class Cluster:
             "id_key_fingerprint": load_id_key(self.fleet / "id.key").fingerprint,
         }
         for name in self.hosts.keys() - self.down:
-            text = yaml.safe_dump(config | {"node": name})
+            text = "# Written by Ansible.\n" + yaml.safe_dump(config | {"node": name})
+            text = plugin("filter.erasures").with_erasure_settings(text, erasure_keys, {})
             plugin("modules.configure").configure(self.hosts[name], ca=None, tokens=None, config=text, reload=False)
+
+    def install_erasure_keys(self, **settings: Any) -> list[str]:
+        keys = self.check("deploy", **settings).erasure_keys
+        self.install_config(keys)
+        return list(keys)
 
     def start_log(self) -> str:
         return f"{mark_new_cluster(self.hosts['n1'].path('/srv/log'), cluster='c', node='n1').log_id:016x}"
@@ -151,7 +157,6 @@ def test_every_playbook_starts_with_the_preflight_check() -> None:
 
 
 def test_healthy_cluster_passes_without_changes(cluster: Cluster) -> None:
-    (cluster.fleet / "erasures.jsonl").touch()
     for playbook in preflight.POLICIES:
         assert cluster.check(playbook) == preflight.Outcome(warnings=[], revoked=[])
 
@@ -454,24 +459,74 @@ def test_renamed_host_is_told_to_keep_its_node_name(cluster: Cluster) -> None:
     assert cluster.check("deploy").warnings == []
 
 
-def test_erasure_orders_cannot_be_dropped_by_a_stale_fleet(cluster: Cluster) -> None:
-    cluster.rejects("erase", "no erasure orders")
-    stale = cluster.copy_fleet()
-    line = make_order([(7, 1000)], by="anna", reason="case 17").line
-    file = cluster.fleet / "erasures.jsonl"
-    file.write_bytes(line + b"\n")
-    assert cluster.site().order_digests[-1] == parse_orders(line).chain().digest
-    cluster.rejects("erase", "cannot reach n2", limit=["n1"])
-    cluster.check("erase")
+def test_erasure_key_is_generated_once_on_request_and_never_needed_again(cluster: Cluster) -> None:
+    file = cluster.fleet / "erasure.key"
+    assert cluster.install_erasure_keys() == []
+    assert preflight.preflight(cluster.site(erasure=True), "deploy", check_mode=True).changed
+    assert not cluster.check("restore", erasure=True).erasure_keys
+    assert not file.exists()
 
+    keys = cluster.install_erasure_keys(erasure=True)
+    assert keys == [signing_key.load_signer(file, None).verifier.line]
     file.unlink()
-    cluster.check("tokens")  # a revocation must not be delayed, and must not forget the order
-    cluster.rejects("restore", "an erasure order is missing")
-
-    cluster.hosts["n2"].path("/etc/replicad/erasures.jsonl").write_bytes(line)
-    for playbook in NODE_PLAYBOOKS:
-        cluster.rejects(playbook, "an erasure order is missing", fleet_dir=stale)
-    file.touch()
+    cluster.check("tokens")
     for playbook in (*NODE_PLAYBOOKS, "restore"):
-        cluster.rejects(playbook, "applies only to replicad.cluster.erase", cancel_erasures=True)
-    cluster.check("erase", cancel_erasures=True)
+        for erasure in (True, False):
+            assert list(cluster.check(playbook, erasure=erasure).erasure_keys) == keys
+    assert not file.exists()
+
+
+def test_supplied_erasure_keys_accumulate_and_none_is_generated(cluster: Cluster, tmp_path: Path) -> None:
+    old, new = (signing_key.generate("erasure", tmp_path / name) for name in ("old", "new"))
+    assert cluster.install_erasure_keys(erasure=True, erasure_keys=[old]) == [old]
+    assert cluster.install_erasure_keys(erasure_keys=[new]) == sorted([old, new])
+    assert not (cluster.fleet / "erasure.key").exists()
+
+
+def test_stale_fleet_neither_drops_nor_replaces_an_erasure_key(cluster: Cluster) -> None:
+    stale = cluster.copy_fleet()
+    [key] = cluster.install_erasure_keys(erasure=True)
+    for playbook in (*NODE_PLAYBOOKS, "restore"):
+        cluster.rejects(playbook, "trusts the erasure key", fleet_dir=stale, erasure=True, new_fleet=True)
+    assert not (stale / "erasure.key").exists()
+    cluster.check("tokens", fleet_dir=stale)
+
+    # After the loss of all nodes, an archiver may be the only witness.
+    cluster.groups["replicad_archivers"] = ["n2"]
+    settings = cluster.hosts["n2"].path("/etc/replicad-archive/environment")
+    settings.parent.mkdir()
+    settings.write_text(f"REPLICAD_ERASURE_KEYS='{key}'\n")
+    for host in cluster.hosts.values():
+        host.path("/etc/replicad.yaml").unlink()
+    cluster.rejects("restore", "trusts the erasure key", fleet_dir=stale)
+    assert cluster.check("restore", fleet_dir=stale, erasure_keys=[key]).erasure_keys == (key,)
+
+
+def test_no_erasure_key_is_generated_next_to_signed_orders(cluster: Cluster) -> None:
+    (cluster.fleet / "erasure.orders").touch()
+    cluster.rejects("deploy", "not their key", erasure=True)
+
+
+def test_stale_fleet_cannot_reinstate_a_revoked_erasure_key(cluster: Cluster) -> None:
+    [key] = cluster.install_erasure_keys(erasure=True)
+    stale = cluster.copy_fleet()
+    assert cluster.install_erasure_keys(erasure=True, revoked_erasure_keys=[key]) == []
+    cluster.rejects("deploy", "has been revoked", erasure=True)
+    cluster.rejects("deploy", "reinstate the revoked erasure key", fleet_dir=stale)
+    assert cluster.install_erasure_keys(fleet_dir=stale, reinstate=[key]) == [key]
+    cluster.check("deploy", fleet_dir=stale)
+
+
+def test_invalid_erasure_key_is_not_quoted_and_does_not_delay_a_revocation(cluster: Cluster, tmp_path: Path) -> None:
+    key = signing_key.generate("erasure", tmp_path / "key")
+    for invalid in (key.replace("erasure", "other"), key[:-1], (tmp_path / "key").read_text()):
+        cluster.rejects("deploy", "^Entry 2 of replicad_erasure_keys [^+]*$", erasure_keys=[key, invalid])
+        assert not cluster.check("tokens", erasure_keys=[invalid]).erasure_keys
+
+
+def test_deploy_warns_about_unsigned_orders(cluster: Cluster) -> None:
+    file = cluster.hosts["n2"].path("/etc/replicad/erasures.jsonl")
+    file.touch()
+    assert cluster.check("deploy").warnings == []
+    file.write_text("{}\n")
+    assert "on n2 are not signed yet" in cluster.check("deploy").warnings[0]

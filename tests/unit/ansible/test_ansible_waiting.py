@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from replicad.progress import Progress, progress_text
 from tests.unit.ansible.collection import plugin
 from tests.unit.ansible.test_ansible_modules import HEALTHY, ModuleError, Played, hosts, node, row
 
@@ -42,8 +41,7 @@ class Controller:
 def controller(monkeypatch: pytest.MonkeyPatch) -> Controller:
     controller = Controller()
     waiter = partial(waiting.Waiter, clock=lambda: controller.now, sleep=controller.sleep)
-    for name in ("modules.node", "modules.wait_erased"):
-        monkeypatch.setattr(plugin(name), "Waiter", waiter)
+    monkeypatch.setattr(plugin("modules.node"), "Waiter", waiter)
     return controller
 
 
@@ -81,27 +79,6 @@ def test_restart_waits_for_a_voter_that_is_catching_up(tmp_path: Path, controlle
     controller.run(partial(node, host, "n3", state="restarted", majority="required"))
     assert host.changes == ["restart"]
     assert host.statuses == [HEALTHY]
-
-
-def test_erasure_times_out_only_after_it_stalls(tmp_path: Path, controller: Controller) -> None:
-    def erasing(done: int) -> list[Any]:
-        progress = Progress("erasure", done, 100, remaining_ms=3_900_000)._asdict()
-        return [row(1, lag=0, note="pending", erasures=1, erasures_finished=0, progress=[progress])]
-
-    archiver = {"name": "a", "released": 0, "erasures_finished": 0}
-    host = Played(tmp_path, *map(erasing, range(100)), [row(1, erasures_finished=1, consumers=[archiver])])
-    wait = partial(plugin("modules.wait_erased").wait_erased, host, addresses=["a:1"], token="t", orders=1, timeout=600)
-    controller.run(partial(wait, scope="nodes"))
-    assert controller.lines[0] == "n1 (pending; 1 of 100 records, about 1h 5m left)"
-    with pytest.raises(ModuleError, match="not finished on: the archive of consumer a"):
-        controller.run(partial(wait, scope="all"))
-
-
-def test_archiver_status_line_is_understood() -> None:
-    pending = plugin("modules.wait_erased").pending_on_archiver
-    assert pending(progress_text(Progress("erasing", 1200, 2000, "files")), 2).counters == {"erasing": 1200}
-    assert pending("position 9, lag 0, erasures finished: 1", 2).counters == {}
-    assert pending("position 9, lag 0, erasures finished: 2", 2) is None
 
 
 def test_background_command_outlives_the_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,7 @@
 ---
+all:
+  vars:
+    replicad_erasure: true
 replicad_archivers:
   hosts:
     log-1:

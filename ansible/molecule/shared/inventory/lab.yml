@@ -14,6 +14,7 @@ all:
     ansible_ssh_private_key_file: "{{ lab_dir }}/id"
     replicad_fleet_dir: "{{ lab_dir }}/fleet"
     replicad_deb_dir: "{{ lab_project }}/build/deb"
+    lab_token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}"
     # The source tree of the previous release, from upgrade/create.yml.
     lab_previous: "{{ lab_dir }}/previous"
     # Inventory sources that take their groups from the scenario's fleets/<fleet>.yml.

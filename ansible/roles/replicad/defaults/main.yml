@@ -40,6 +40,11 @@ replicad_tls_renew_days: 30
 # Clients.
 replicad_tokens: []
 
+# Erasure.
+replicad_erasure: false
+replicad_erasure_keys: []
+replicad_revoked_erasure_keys: []
+
 # Daemon configuration.
 replicad_data_dir: /var/lib/replicad
 replicad_write_concern: {}
@@ -73,7 +78,6 @@ replicad_any_system: false
 replicad_new_fleet: false
 replicad_new_hosts: false
 replicad_new_id_key: false
-replicad_cancel_erasures: false
 replicad_new_log: false
 replicad_reinstate: []
 

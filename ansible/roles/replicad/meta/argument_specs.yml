@@ -255,6 +255,24 @@ argument_specs:
         elements: str
         choices: [master, nodes, keys, tokens, logins, reads]
         default: []
+      replicad_erasure:
+        description: >-
+          Whether to enable erasure by generating erasure.key in the fleet directory, unless the cluster already has an
+          erasure key. Setting it back to false does not remove any key.
+        type: bool
+        default: false
+      replicad_erasure_keys:
+        description: >-
+          Public keys that may sign erasure orders, in addition to the generated one. Listing a key enables erasure. The
+          fleet directory records each key, which stays trusted until it is revoked.
+        type: list
+        elements: str
+        default: []
+      replicad_revoked_erasure_keys:
+        description: Public erasure keys that must no longer be trusted. First sign their orders again with another key.
+        type: list
+        elements: str
+        default: []
       replicad_metrics_listen_address:
         description: >-
           Address on which the node serves /metrics and the health probes, or empty to disable them. On a non-loopback
@@ -297,7 +315,7 @@ argument_specs:
         type: int
         default: 120
       replicad_sync_timeout:
-        description: Seconds that a worker's catch-up or an erasure may go without progress. The total time is unlimited.
+        description: Seconds that a worker's catch-up may go without progress. The total time is unlimited.
         type: int
         default: 600
       replicad_downgrade:
@@ -308,10 +326,6 @@ argument_specs:
         default: false
       replicad_roll_anyway:
         description: Whether to restart a node even if the cluster loses its majority. Posts are then blocked until it is back.
-        type: bool
-        default: false
-      replicad_cancel_erasures:
-        description: Allows the erase playbook to remove erasure orders that are not committed yet. Pass it with -e for one run.
         type: bool
         default: false
       replicad_new_id_key:
@@ -341,7 +355,9 @@ argument_specs:
         type: bool
         default: false
       replicad_reinstate:
-        description: Principals whose revoked tokens may become valid again. Use the name ca.crt for a removed CA.
+        description: >-
+          Principals whose revoked tokens may become valid again. Use the name ca.crt for a removed CA, and the public
+          key for an erasure key.
         type: list
         elements: str
         default: []

@@ -14,8 +14,9 @@
     ca: "{{ replicad_ca if replicad_key is defined else omit }}"
     tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_key is defined else omit }}"
     revoked: "{{ replicad_preflight.revoked }}"
-    orders: "{{ replicad_orders if replicad_orders_file is exists else omit }}"
-    config: "{{ lookup('ansible.builtin.template', 'replicad.yaml.j2') }}"
+    config: >-
+      {{ lookup('ansible.builtin.template', 'replicad.yaml.j2')
+         | replicad.cluster.with_erasure_settings(replicad_preflight.erasure_keys, replicad_host.order_files) }}
     reload: "{{ replicad_reloads | default(false) }}"
 
 - name: Set up or remove the firewall

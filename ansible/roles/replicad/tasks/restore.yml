@@ -54,6 +54,13 @@
       loop_control:
         loop_var: replicad_kind
 
+    - name: Copy the saved erasure orders
+      ansible.builtin.copy:
+        src: "{{ replicad_orders_file }}"
+        dest: "{{ replicad_restore_temp_dir.path }}/erasure.orders"
+        mode: "0600"
+      when: replicad_orders_file is exists
+
     # The restored log is moved into place atomically. This marker lets a rerun recognize which backup it came from.
     - name: Record which backup is being restored
       ansible.builtin.copy:
@@ -69,11 +76,29 @@
           {{ ['restore', '--yes', '--log-id', replicad_restore_log_id, replicad_directory ~ '/backup']
              + (['--checkpoint', replicad_directory ~ '/checkpoint', '--policy', replicad_directory ~ '/policy']
                 if replicad_restore_evidence else [])
+             + (['--orders', replicad_directory ~ '/erasure.orders'] if replicad_orders_file is exists else [])
              + (['--unproved'] if replicad_restore_unproved | bool else []) }}
         background: true
       vars:
         replicad_directory: "{{ replicad_restore_temp_dir.path }}"
       register: replicad_restore_result
+
+    - name: Report the erasure orders
+      ansible.builtin.debug:
+        msg: |
+          {% if replicad_orders_file is not exists %}
+          There are no saved erasure orders in {{ replicad_orders_file }}, so any erasure after the backup is undone.
+          {% else %}
+          Erasure orders applied in addition to the backup's: {{ replicad_restore_result.objects[0].newer_orders }}.
+          {% endif %}
+          {% if replicad_restore_result.objects[0].skipped_orders | default(0) %}
+          WARNING: orders skipped as invalid or untrusted: {{ replicad_restore_result.objects[0].skipped_orders }}.
+          Their records are readable. For the reasons, run: replicad-cli erase --orders {{ replicad_orders_file }}
+          {% endif %}
+          {% if replicad_old_orders_file is exists %}
+          WARNING: the unsigned orders from release 0.6 were not applied. To sign and apply them, run:
+          replicad-cli erase --orders {{ replicad_old_orders_file }} --signing-key KEY --file {{ replicad_orders_file }}
+          {% endif %}
   always:
     - name: Remove the copy of the backup
       ansible.builtin.file:

@@ -73,9 +73,21 @@ replicad_archiver_token: "rpcd_{{ lookup('ansible.builtin.file', replicad_archiv
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
 replicad_id_key: "{{ lookup('ansible.builtin.file', replicad_id_key_file) | trim if replicad_id_key_file is exists else '' }}"
 
-# The erasure orders, one per line.
-replicad_orders_file: "{{ replicad_fleet_dir }}/erasures.jsonl"
-replicad_orders: "{{ query('ansible.builtin.file', replicad_orders_file)[0].splitlines() }}"
+# The copies that `replicad-cli erase` saves.
+replicad_orders_file: "{{ replicad_fleet_dir }}/erasure.orders"
+
+# Used by upgrade.yml: the unsigned orders of release 0.6, and the hosts' copies.
+replicad_old_orders_file: "{{ replicad_fleet_dir }}/erasures.jsonl"
+replicad_old_orders: "{{ lookup('ansible.builtin.file', replicad_old_orders_file) if replicad_old_orders_file is exists else '' }}"
+replicad_order_hosts: "{{ groups['replicad'] | union(groups['replicad_archivers'] | default([])) }}"
+replicad_order_files: >-
+  {{ dict(replicad_order_hosts | zip(
+       replicad_order_hosts | map('extract', hostvars) | map(attribute='replicad_host.order_files', default={}))) }}
+replicad_has_order_files: "{{ replicad_order_files.values() | select | list != [] }}"
+replicad_is_upgraded: >-
+  {{ replicad_order_hosts | difference(ansible_play_hosts) == [] and replicad_status.nodes != []
+     and replicad_status.nodes | rejectattr('reachable') == []
+     and replicad_status.nodes | selectattr('version', 'version', '0.7', '<') == [] }}
 
 replicad_config:
   cluster: "{{ replicad_cluster }}"

@@ -20,15 +20,6 @@
     dest: "{{ replicad_archive_dir }}/"
     mode: "0644"
 
-- name: Copy the erasure orders
-  ansible.builtin.copy:
-    src: "{{ replicad_orders_file }}"
-    dest: "{{ replicad_archive_dir }}/"
-    owner: root
-    group: replicad-archive
-    mode: "0640"
-  when: replicad_orders_file is exists
-
 - name: Write the settings
   ansible.builtin.template:
     src: environment.j2

@@ -1,0 +1,39 @@
+"""The erasure key on the controller, in the format of replicad/security/signing_key.py.
+
+The playbooks do not require replicad on the controller, so this uses only the cryptography package, as Ansible does.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from hashlib import sha256
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+
+from ..module_utils.erasures import PUBLIC_KEY
+from . import fleet
+
+KEY_FILE = "erasure.key"
+ORDERS_FILE = "erasure.orders"
+_ED25519 = b"\x01"
+
+
+def _public_line(name: str, typed_key: bytes) -> str:
+    key_id = sha256(name.encode() + b"\n" + typed_key).hexdigest()[:8]
+    return f"{name}+{key_id}+{b64encode(typed_key).decode()}"
+
+
+def is_public_key(line: object) -> bool:
+    """Return whether this is a public key whose ID matches its name and data."""
+    match = PUBLIC_KEY.fullmatch(str(line))
+    return match is not None and _public_line(match[1], b64decode(match[2])) == line
+
+
+def generate(path: Path) -> None:
+    """Generate a key file, unless it exists. Its first line is the public key."""
+    private = Ed25519PrivateKey.generate()
+    line = _public_line("erasure", _ED25519 + private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw))
+    pem = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+    fleet.write_file(path, f"{line}\n{pem}", 0o600, replace=False)
