@@ -96,8 +96,12 @@ failover: automatic
 # Create it with: replicad-cli tokens create NAME --role ROLE --file FILE
 #tokens_file: /etc/replicad/tokens.yaml
 
-# File containing the erasure orders written by `replicad-cli erase`. It must be the same on all nodes, and is reread on
-# reload. Without it, no record can be erased. Default: none.
+# The public keys that may sign erasure orders, as printed by `replicad-cli keys generate-erasure`. Must be the same on
+# all nodes. Keep retired keys in the list. If it is empty, no record can be erased. Default: [].
+#erasure_keys: []
+
+# Deprecated: the order file of release 0.6. Remove this setting once you have signed its orders with
+# `replicad-cli erase --orders`. Default: none.
 #erasures_file: /etc/replicad/erasures.jsonl
 
 # The fingerprint of the gateways' ID key, as printed by `replicad-cli keys generate-id`. Must be the same on all nodes.

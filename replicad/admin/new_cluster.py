@@ -18,6 +18,7 @@ import yaml
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.files import exists, replace_atomically
+from replicad.log.order_book import KEY_NAME
 from replicad.security import pki, signing_key, tokens_file
 from replicad.security.id_key import generate_id_key, load_id_key
 from replicad.security.roles import hash_of, new_token
@@ -83,8 +84,8 @@ def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object
 def erasure_settings(key_file: Path) -> dict[str, object]:
     """Generate the erasure key if it is missing, and return the config settings that trust it. Raises KeyFileError."""
     if not exists(key_file):
-        signing_key.generate("erasure", key_file)
-    return {"erasure_keys": [signing_key.load_signer(key_file, None).verifier.line]}
+        signing_key.generate(KEY_NAME, key_file)
+    return {"erasure_keys": [signing_key.load_erasure_signer(key_file).verifier.line]}
 
 
 def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, kind: str = pki.NODE) -> None:

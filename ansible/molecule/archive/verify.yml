@@ -36,13 +36,20 @@
         && test ! -e /etc/replicad-archive && ! systemctl is-active replicad-archive replicad-archive-verify.timer
       changed_when: false
 
+    - name: Append an invalid order, which must not stop the restore
+      ansible.builtin.lineinfile:
+        path: "{{ replicad_fleet_dir }}/erasure.orders"
+        line: interrupted
+      delegate_to: localhost
+      run_once: true
+
     - name: Restore the backup from before the erasure
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: restore
         playbook_arguments:
           - --extra-vars=replicad_restore_confirm=replicad backup={{ lookup('fileglob', replicad_backup_dir ~ '/*.backup') }}
-        expected_texts: ["in addition to the backup's: 1"]
+        expected_texts: ["in addition to the backup's: 1", line 2 is not a valid erasure order]
 
 - name: Check that the record is still erased
   ansible.builtin.import_playbook: ../shared/verify_erased.yml

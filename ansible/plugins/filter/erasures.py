@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Container, Mapping
 
-from ..module_utils.erasures import OLD_NODE_FILE, order_lines, orders_digest
+from ..module_utils.erasures import OLD_NODE_FILE, order_digests, order_lines
 from ..module_utils.host import version_numbers
 from ..module_utils.shapes import StatusRow
 
@@ -33,7 +33,7 @@ def old_order_obstacles(rows: list[StatusRow], orders: str, order_files: Mapping
         f"{path} on {host} differs from erasures.jsonl in the fleet directory"
         for host, files in order_files.items()
         for path, digest in files.items()
-        if digest != orders_digest(orders)
+        if digest != order_digests(orders)[-1]
     ]
     for row in rows:
         if not row["reachable"]:

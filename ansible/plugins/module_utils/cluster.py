@@ -61,7 +61,7 @@ class Cluster:
         success_codes: Container[int] = (0,),
         background: bool = False,
     ) -> Json:
-        """Run replicad-cli and return its exit code ``rc``, JSON ``objects`` and ``error``. Raises ModuleError."""
+        """Run replicad-cli and return ``rc``, JSON ``objects``, ``error`` and ``notes``. Raises ModuleError."""
         variables = {"AUTH_TOKEN": self._token, "REPLICAD_ADDRESS": ",".join(addresses or self._addresses)}
         variables["REPLICAD_CA"] = self._ca if variables["REPLICAD_ADDRESS"] else ""
         env = {name: value for name, value in variables.items() if value}  # an empty value would count as a token
@@ -71,7 +71,8 @@ class Cluster:
         else:
             done = self._host.run(*argv, env=env)
         error = [{}, *_objects(done.stderr)][-1]
-        result = {"rc": done.returncode, "objects": _objects(done.stdout), "error": error}
+        notes = [line["note"] for line in _objects(done.stderr) if "note" in line]
+        result = {"rc": done.returncode, "objects": _objects(done.stdout), "error": error, "notes": notes}
         if done.returncode not in success_codes:
             reason = error.get("message") or done.stderr.strip()[-_ERROR_CHARS:] or f"exit code {done.returncode}"
             text = "; ".join(filter(None, (reason, error.get("remedy"))))

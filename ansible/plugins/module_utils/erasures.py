@@ -8,7 +8,7 @@ from hashlib import sha256
 OLD_FILE = "erasures.jsonl"
 OLD_NODE_FILE = f"/etc/replicad/{OLD_FILE}"
 OLD_ARCHIVER_FILE = f"/etc/replicad-archive/{OLD_FILE}"
-PUBLIC_KEY = re.compile(r"([a-z0-9._-]+)\+[0-9a-f]{8}\+([A-Za-z0-9+/]{44})")
+PUBLIC_KEY = re.compile(r"erasure\+[0-9a-f]{8}\+([A-Za-z0-9+/]{44})")
 
 
 def erasure_keys_in(text: str) -> list[str]:
@@ -19,13 +19,13 @@ def erasure_keys_in(text: str) -> list[str]:
 
 
 def order_lines(text: str) -> list[str]:
-    """Return the orders in a file of release 0.6."""
+    """Return the lines of an order file."""
     return list(filter(None, map(str.strip, text.splitlines())))
 
 
-def orders_digest(text: str) -> str:
-    """Return the digest of the orders in a file of release 0.6, as replicad/log/erasure.py does, or "" for none."""
-    digest = ""
+def order_digests(text: str) -> list[str]:
+    """Return the digest of each prefix of these orders as in replicad/log/erasure.py, starting with "" for none."""
+    digests = [""]
     for line in order_lines(text):
-        digest = sha256((digest + line).encode()).hexdigest()
-    return digest
+        digests.append(sha256((digests[-1] + line).encode()).hexdigest())
+    return digests

@@ -53,6 +53,7 @@ RETURN = r"""
 rc: {description: Exit code., type: int}
 objects: {description: The JSON objects that the command printed., type: list}
 error: {description: "The error object with code, name, message and remedy; empty on success.", type: dict}
+notes: {description: The notes and warnings that the command printed., type: list}
 """
 OPTIONS = {
     "arguments": {"type": "list", "elements": "str", "required": True},

@@ -171,7 +171,7 @@ def changed_erasure_keys(site: Site) -> Iterator[str]:
         for number, key in enumerate(getattr(site.settings, name), start=1):
             if not erasure_key.is_public_key(key):  # not quoted, because it may be a private key
                 yield (
-                    f"Entry {number} of replicad_{name} is not a public key. Copy the line that"
+                    f"Entry {number} of replicad_{name} is not a public erasure key. Copy the line that"
                     " `replicad-cli keys show FILE` prints"
                 )
                 return

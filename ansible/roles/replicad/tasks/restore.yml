@@ -83,7 +83,7 @@
         replicad_directory: "{{ replicad_restore_temp_dir.path }}"
       register: replicad_restore_result
 
-    - name: Report the erasure orders
+    - name: Report the erasure orders, including any that were skipped
       ansible.builtin.debug:
         msg: |
           {% if replicad_orders_file is not exists %}
@@ -91,10 +91,9 @@
           {% else %}
           Erasure orders applied in addition to the backup's: {{ replicad_restore_result.objects[0].newer_orders }}.
           {% endif %}
-          {% if replicad_restore_result.objects[0].skipped_orders | default(0) %}
-          WARNING: orders skipped as invalid or untrusted: {{ replicad_restore_result.objects[0].skipped_orders }}.
-          Their records are readable. For the reasons, run: replicad-cli erase --orders {{ replicad_orders_file }}
-          {% endif %}
+          {% for note in replicad_restore_result.notes %}
+          WARNING: {{ note }}
+          {% endfor %}
           {% if replicad_old_orders_file is exists %}
           WARNING: the unsigned orders from release 0.6 were not applied. To sign and apply them, run:
           replicad-cli erase --orders {{ replicad_old_orders_file }} --signing-key KEY --file {{ replicad_orders_file }}
