@@ -1,12 +1,17 @@
 """Tests for `replicad dev` with the real daemon: readiness, and data persistence across every kind of shutdown."""
 
 import socket
+import subprocess
 from pathlib import Path
 
 from replicad.dev import DevCluster, create
+from replicad.dev.archive import running_archiver
 from replicad.dev.gateway import running_gateway
+from replicad.dev.process import node_command, node_env
+from tests.support.archives import client_of, unpacked
 from tests.support.ports import free_ports
 from tests.support.shared_clusters import statuses
+from tests.support.waiting import eventually_true
 
 
 def test_dev_is_usable_when_ready_and_each_restart_keeps_the_log_in_a_higher_epoch(tmp_path: Path) -> None:
@@ -39,3 +44,25 @@ def test_the_gateway_takes_another_port_if_its_own_is_in_use_and_says_so(tmp_pat
         made, port = create(tmp_path, ports=free_ports(1)), other.getsockname()[1]
         with running_gateway(made, say=said.append, port=port, ends_with_parent=False) as url:
             assert said[-1] == f"port {port} is in use, so the HTTP gateway will use port {url.rpartition(':')[2]}"
+
+
+def test_the_erasure_key_is_trusted_by_the_nodes_and_the_archiver(tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    with DevCluster(create(tmp_path, ports=free_ports(1), with_erasures=True)) as cluster:
+        cluster.start()
+        with client_of(cluster) as client:
+            client.post("card 4111000011110000")
+        erase = ["erase", "4111000011110000", "--reason", "demo", "--signing-key", str(tmp_path / "erasure.key")]
+        with running_archiver(cluster.layout, archive, say=print):
+            command = [*node_command("replicad.cli"), *erase, "--yes", *cluster.layout.client_options()]
+            subprocess.run(command, env=node_env(token=cluster.layout.token), check=True)
+            eventually_true(lambda: statuses(cluster)[0].consumers[0].erasures_finished, what="the archive is erased")
+    assert b"4111000011110000" not in unpacked(archive)
+
+
+def test_a_directory_from_release_0_6_still_starts(tmp_path: Path) -> None:
+    (tmp_path / "erasures.jsonl").touch(0o600)
+    with DevCluster(create(tmp_path, ports=free_ports(1), settings={"erasures_file": "../erasures.jsonl"})) as cluster:
+        cluster.start()
+        with running_archiver(cluster.layout, tmp_path / "archive", say=print):
+            assert not statuses(cluster)[0].problems
