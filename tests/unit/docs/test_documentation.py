@@ -59,7 +59,8 @@ def test_the_log_events_to_act_on_exist() -> None:
 def commands(page: Path) -> Iterator[list[str]]:
     """The arguments of each call of replicad-cli in the page's blocks of shell commands."""
     for block in re.findall(r"^ *```sh\n(.*?)^ *```", page.read_text(), re.DOTALL | re.MULTILINE):
-        words = shlex.shlex(block.replace("\\\n", " ").replace("\n", "\n; "), posix=True, punctuation_chars=True)
+        script = re.sub(r"<\(ansible-vault .*?\)", "FILE", block)
+        words = shlex.shlex(script.replace("\\\n", " ").replace("\n", "\n; "), posix=True, punctuation_chars=True)
         words.wordchars += "+:,@$"
         call: list[str] | None = None
         for word in [*words, ";"]:
