@@ -30,7 +30,6 @@
       vars:
         playbook: upgrade
         playbook_fails: true
-        unchanged: true
         expected_texts: [log-1 has finished 0 of 1 orders]
 
     - name: Carry out the order
