@@ -56,7 +56,8 @@ class CommandLine:
     def with_env(self, **env: str) -> CommandLine:
         """Return a copy with these environment variables overridden. An empty value unsets a variable."""
         merged = {**self.env, **env}
-        return CommandLine({name: value for name, value in merged.items() if value}, cwd=self.cwd)
+        env = {name: value for name, value in merged.items() if value}
+        return CommandLine(env, cwd=self.cwd, module=self._program[-1])
 
     def run(self, *arguments: str, stdin: bytes | None = None) -> CommandResult:
         """Run a command to completion."""
