@@ -73,9 +73,9 @@ JSON output: the records as in `list`, then a summary with records,
   read_records (matching but not selected), caveats, complete (false if
   matches may remain), orders (their numbers), pending_nodes,
   pending_archives and copies.
-Exit code 0: the order is committed, and all nodes that respond have finished;
-  7: they have not finished within --wait, and it is safe to run the command
-  again; 3: a node does not trust the key, and nothing was erased.""",
+Exit code 0: all nodes that respond have finished; 7: they have not finished
+  within --wait, and it is safe to run the command again; 3: a node does not
+  trust the key, and nothing was erased.""",
         """\
 Examples:
   # Erase all records that contain an address

@@ -132,6 +132,11 @@ class OrderBook:
         """Return whether an order is trusted, either by its own signatures or by ones that this book has for it."""
         return order in self.trusted or bool(self.keys.valid_signatures(order))
 
+    @property
+    def is_worth_storing(self) -> bool:
+        """Whether any order has a signature. The log has the others, and storing them would prevent a downgrade."""
+        return any(order.signatures for order in self.orders)
+
     @cached_property
     def encoded(self) -> Sequence[bytes]:
         """The encoding of each of :attr:`orders`."""

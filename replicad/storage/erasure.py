@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import takewhile
+from operator import eq
 from typing import NamedTuple
 
 from replicad.errors import CorruptionError, OffsetExpired
@@ -59,13 +61,11 @@ def load_orders(store: ErasableStore, configured: OrderBook, *, commit_size: int
     store.use_orders(OrderBook(configured.keys, orders, legacy=configured.legacy, logged=logged.chain))
 
 
-def save_orders(store: ErasableStore, book: OrderBook) -> None:
-    """Store a book, and then use it. Raises StorageError.
-
-    Unsigned orders alone are not stored, so that a downgrade to release 0.6 remains possible. The log has them too.
-    """
-    if any(order.signatures for order in book.orders):
-        store.store_orders(book.orders)
+def save_orders(store: ErasableStore, book: OrderBook, *, saved: Sequence[bytes] = ()) -> None:
+    """Store a book, and then use it. ``saved`` are the encoded orders on disk, if known. Raises StorageError."""
+    if book.is_worth_storing:
+        unchanged = len(list(takewhile(bool, map(eq, saved, book.encoded))))
+        store.store_orders(book.orders, unchanged=unchanged)
     store.use_orders(book)
 
 

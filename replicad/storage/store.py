@@ -364,8 +364,11 @@ class ErasableStore(RepairableStore, Protocol):
     def stored_orders(self) -> list[Order]:
         """Return the orders on disk, skipping corrupt ones."""
 
-    def store_orders(self, orders: Sequence[Order]) -> None:
-        """Replace the orders on disk, unless ``orders`` is empty. Afterward, release 0.6 rejects the log."""
+    def store_orders(self, orders: Sequence[Order], *, unchanged: int = 0) -> None:
+        """Replace the orders on disk, unless ``orders`` is empty. Afterward, release 0.6 rejects the log.
+
+        The first ``unchanged`` orders are already stored. Skipping them keeps a large book from delaying appends.
+        """
 
     def use_orders(self, book: OrderBook) -> None:
         """Treat erased records that the book does not know as corrupt, and erase its records in :meth:`replace`."""

@@ -54,6 +54,8 @@ class OrderKeeper:
         self._changed = changed
         self._updating = asyncio.Lock()
         self._config: Config | None = None  # the config that the book's keys come from
+        # The orders on disk. At startup, they may lack ones that the book has taken from the log.
+        self._saved: Sequence[bytes] | None = None
         self._searched_size = 0  # the commit size up to which the book has the log's orders
         self._peer_digests: dict[str, str] = {}  # the peers' books as of the last merge
         self.logged = store.order_book.committed.chain
@@ -92,10 +94,13 @@ class OrderKeeper:
         async with self._updating:
             former = self._store.order_book
             book = await asyncio.to_thread(change, former)
-            if book.digest == former.digest:
-                self._store.use_orders(book)
-            else:
-                await self._node.runtime.disk.repaired(partial(save_orders, self._store, book))
+            is_same = await asyncio.to_thread(lambda: book.digest == former.digest)
+            if is_same:
+                self._store.use_orders(book)  # a change of keys must not depend on the disk
+            if not is_same or self._saved is None:
+                await self._node.runtime.disk.repaired(partial(save_orders, self._store, book, saved=self._saved or ()))
+                self._saved = book.encoded if book.is_worth_storing else ()
+            if not is_same:
                 self._changed()
 
     # --- this node's config and log -----------------------------------------------------------------------------------

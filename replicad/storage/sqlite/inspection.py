@@ -79,6 +79,7 @@ class Inspection:
     def __init__(self, connection: sqlite3.Connection, meta: dict[str, str]) -> None:
         self._connection = connection
         self._meta_keys = set(meta)
+        self._version = int(meta["schema_version"])
         self.node = meta.get("node", "")
         self.note = meta.get(schema.CHECKPOINT_KEY)  # a backup's embedded checkpoint, if any
         # Set by start(). If it fails, the report uses these defaults.
@@ -100,6 +101,9 @@ class Inspection:
     def start(self) -> None:
         """Check the schema and load the state and log base."""
         schema.check_schema(self._connection)
+        has_orders = self._connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'orders'").fetchone()
+        if bool(has_orders) != (self._version == schema.ORDERS_SCHEMA_VERSION):
+            raise InvalidLogError(None, f"the tables do not match schema version {self._version}")
         if self._meta_keys - {schema.CHECKPOINT_KEY} != schema.META_KEYS:
             raise InvalidLogError(
                 None, f"table `meta` contains the keys {sorted(self._meta_keys)}, expected {sorted(schema.META_KEYS)}"

@@ -32,7 +32,7 @@ class OfflineLog:
         """Replace the stored erasure orders."""
         if orders or stored_orders(self._connection):
             self._connection.execute("BEGIN")
-            write_orders(self._connection, [order.encode() for order in orders])
+            write_orders(self._connection, orders)
             self._connection.execute("COMMIT")
 
     def assign_to(self, node: str) -> None:

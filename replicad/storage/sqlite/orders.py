@@ -33,12 +33,13 @@ def stored_orders(connection: sqlite3.Connection) -> list[Order]:
     return orders
 
 
-def write_orders(connection: sqlite3.Connection, encoded: Sequence[bytes]) -> None:
-    """Replace the stored orders, writing only the rows that change. The connection must be in a transaction."""
+def write_orders(connection: sqlite3.Connection, orders: Sequence[Order], *, unchanged: int = 0) -> None:
+    """Replace the stored orders after the first ``unchanged``. The connection must be in a transaction."""
     schema.raise_version(connection, schema.ORDERS_SCHEMA_VERSION)
     connection.execute(schema.ORDERS_TABLE.replace("TABLE", "TABLE IF NOT EXISTS"))
     upsert = (
         "INSERT INTO orders VALUES (?, ?) ON CONFLICT DO UPDATE SET data = excluded.data WHERE data != excluded.data"
     )
-    connection.executemany(upsert, enumerate(map(_row_of, encoded), start=1))
-    connection.execute("DELETE FROM orders WHERE number > ?", (len(encoded),))
+    rows = (_row_of(order.encode()) for order in orders[unchanged:])
+    connection.executemany(upsert, enumerate(rows, start=unchanged + 1))
+    connection.execute("DELETE FROM orders WHERE number > ?", (len(orders),))

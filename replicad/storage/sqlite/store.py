@@ -546,10 +546,10 @@ class SqliteStore(LogReader):
             )
         self._replace(gap, appends, checks_reserved=True)
 
-    def store_orders(self, orders: Sequence[Order]) -> None:
+    def store_orders(self, orders: Sequence[Order], *, unchanged: int = 0) -> None:
         if orders:
             with self._writer.transaction("store the erasure orders") as connection:
-                write_orders(connection, [order.encode() for order in orders])
+                write_orders(connection, orders, unchanged=unchanged)
             self._writer.checkpoint_if_due()
 
     def use_orders(self, book: OrderBook) -> None:

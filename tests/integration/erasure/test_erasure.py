@@ -30,7 +30,7 @@ from tests.support.erasure import (
 )
 from tests.support.nodes import PATIENT, TOKEN, edit_config, events, running_cluster, verify_node
 from tests.support.snapshots import roll_back, take_snapshots
-from tests.support.stored_blocks import edit_record, stored_bytes
+from tests.support.stored_blocks import edit_record, execute, stored_bytes
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 ENABLED = PATIENT | {"erasure_keys": [KEY.public]}
@@ -226,7 +226,6 @@ def test_order_for_another_cluster_is_rejected_or_matches_nothing(
     assert all(is_on_disk(node, canary) for node in shared.nodes)
 
 
-@pytest.mark.slow
 def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: CommandLine) -> None:
     erased = post_canary(shared)
     erase_records(shared, [erased.record])
@@ -376,6 +375,18 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
             assert client.count(text="new").total == 30
         assert "lost in a restore" in cli.run("erase", "lost", "--dry-run").err
         assert_erased(cluster, canary)
+
+
+def test_order_that_is_missing_from_the_store_is_saved_again(shared: DevCluster) -> None:
+    """Otherwise, it would be lost once retention deletes its erasure record."""
+    erase_records(shared, [post_canary(shared).record])
+    node = shared.nodes[1]
+    shared.stop(node.name)
+    query = "SELECT data FROM orders ORDER BY number"
+    stored = execute(node.data_dir / "log.db", query)
+    execute(node.data_dir / "log.db", "UPDATE orders SET data = X'00' WHERE number = 1")
+    shared.start(node.name)
+    eventually_true(lambda: execute(node.data_dir / "log.db", query) == stored, what="the row is rewritten")
 
 
 @pytest.mark.slow

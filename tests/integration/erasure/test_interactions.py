@@ -160,7 +160,6 @@ def test_cluster_of_the_previous_release_upgrades_and_recovers_without_its_order
             wait_finished(cluster, 1)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
 def test_orders_outlive_their_erasure_records(tmp_path: Path) -> None:
     settings = ENABLED | {"failover": "manual", "retention": {"keep": "1d"}}
@@ -228,7 +227,6 @@ def test_forged_order_is_never_committed(tmp_path: Path, forgery: str) -> None:
         assert all(b"evidence" in stored_bytes(node.data_dir) for node in cluster.nodes)
 
 
-@pytest.mark.slow
 def test_record_blanked_by_the_master_is_never_acknowledged(tmp_path: Path) -> None:
     """The master has erased a record under a key that only it trusts. No node, archiver or restore goes along."""
     pytest.importorskip("pyarrow", reason="requires the `archive` extra")

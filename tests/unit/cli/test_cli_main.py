@@ -289,7 +289,7 @@ def test_completion_knows_commands_options_and_values() -> None:
     assert completed("replicad-cli list --le") == ["--level"]
     assert completed("replicad-cli list --level ") == ["committed", "local", "linearizable"]
     assert completed("replicad-cli post -w m") == ["majority"]
-    assert completed("replicad-cli keys g") == ["generate", "generate-fernet", "generate-id"]
+    assert completed("replicad-cli keys g") == ["generate", "generate-erasure", "generate-fernet", "generate-id"]
 
 
 def test_an_unknown_command_names_the_right_one(capsys: pytest.CaptureFixture[str]) -> None:

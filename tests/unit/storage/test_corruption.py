@@ -176,7 +176,7 @@ def log_batches(data_dir: Path) -> list[Batch]:
         return store.read(0, max_bytes=EVERYTHING)
 
 
-@pytest.mark.parametrize("version", ["1", "2", "3", "7"])
+@pytest.mark.parametrize("version", ["1", "2", "3", "8"])
 def test_another_schema_version_is_rejected_with_the_remedy(data_dir: Path, version: str) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)

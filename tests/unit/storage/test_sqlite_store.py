@@ -153,7 +153,7 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
     connection.close()
 
 
-@pytest.mark.parametrize("version", ["3", "7", "0", "x"])
+@pytest.mark.parametrize("version", ["3", "8", "0", "x"])
 def test_schema_of_another_version_is_rejected_naming_both(data_dir: Path, version: str) -> None:
     open_store(data_dir).close()
     change(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)

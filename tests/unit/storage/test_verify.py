@@ -438,8 +438,8 @@ def test_another_schema_version_is_rejected_and_an_altered_schema_fails(director
     fault = verify(directory).fault
     assert fault is not None
     assert "TABLE times" in fault.reason
-    change(directory, "UPDATE meta SET value = '7' WHERE key = 'schema_version'")
-    with pytest.raises(DataDirectoryError, match="schema version 7"):
+    change(directory, "UPDATE meta SET value = '8' WHERE key = 'schema_version'")
+    with pytest.raises(DataDirectoryError, match="schema version 8"):
         verify(directory)
 
 
