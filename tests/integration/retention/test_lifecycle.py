@@ -7,12 +7,12 @@ import sys
 
 import pytest
 
-from tests.integration.retention.lifecycle.bugs import ERASURE_BUGS
+from tests.integration.retention.lifecycle.bugs import BUGS
 from tests.support.programs import ROOT
 
 pytest.importorskip("duckdb", reason="only in the environment for development")
 
-pytestmark = pytest.mark.timeout(1800)  # a test runs up to 40 seeds, which take about 30 s each on a busy machine
+pytestmark = pytest.mark.timeout(1800)  # a test runs up to 20 seeds, which take about 30 s each on a busy machine
 
 
 def lives(*options: str) -> str:
@@ -34,14 +34,6 @@ def test_the_rules_hold_in_many_lives(first: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rule", "ABCDE")
-def test_a_planted_bug_is_caught(rule: str) -> None:
-    # With seed 0, bug A first loses one of replicad's own records, which rule B reports.
-    assert f"rule {rule}: " in lives(f"--bug={rule}", "--seed=1", "--seeds=40")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", ERASURE_BUGS)
-def test_a_planted_erasure_bug_is_caught(name: str) -> None:
-    bug = ERASURE_BUGS[name]
-    assert f"rule {bug.rule}: " in lives(f"--bug={name}", f"--steps={bug.steps}", "--seed=1", "--seeds=5")
+@pytest.mark.parametrize("name", BUGS)
+def test_a_planted_bug_is_caught(name: str) -> None:
+    assert f"rule {BUGS[name].rule}: " in lives(f"--bug={name}", "--seed=1", "--seeds=10")

@@ -2,81 +2,141 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, NamedTuple
 
-from replicad.errors import ExitCode
-from replicad.log.erasure import NO_ORDERS, Orders, is_erasable
+from replicad.errors import BadRequest, ExitCode
+from replicad.log.erasure import NO_ORDERS, ErasureAudit, Order, Orders, is_erasable
+from replicad.log.order_book import OrderBook
+from replicad.services.erasure.orders import OrderKeeper
+from replicad.services.reading.reader import LogReader
 from replicad.services.retention.expiry import Consent
 
-#: For each rule, the attributes to patch and their replacements.
-BUGS: dict[str, dict[str, Any]] = {
-    # Retention uses the archiver's position instead of its deletion approval.
-    "A": {"replicad.services.retention.expiry._allowed_by": lambda state, *_: Consent(state.position)},
-    # Verification accepts genuine rows even if they are duplicated or in the wrong directory.
-    "B": {
-        "replicad.archive.verify._unproved": lambda *_: [],
-        "replicad.archive.verify._repeated_records": lambda _: [],
-    },
-    # Early deletion is never detected.
-    "C": {"replicad.admin.observations.MARGIN_S": 10**9},
-    # A key rotation is reported as a rewritten log.
-    "D": {"replicad.errors.OutdatedPolicyError.exit_code": ExitCode.VERIFY_FAILED},
-    # A restore works only with the config that was in use when the records were written.
-    "E": {
-        "replicad.archive.keys.BatchKeys.verify_or_re_sign": lambda keys, batch, **_: keys._configured.check(batch, b"")
-    },
-}
 
-
-class ErasureBug(NamedTuple):
-    """A bug that disables one safeguard of erasure, and the steps after which it violates ``rule``."""
+class Bug(NamedTuple):
+    """A bug that disables one safeguard, and the steps after which it usually violates ``rule``."""
 
     rule: str
     steps: str
-    attribute: str  # relative to the replicad package
-    replacement: Any
+    patches: dict[str, Any]  # attributes, relative to the replicad package, and their replacements
+
+
+_encode = Order.encode
+_use_config = OrderKeeper._use_config
+_readable_size = LogReader.readable_size
+
+
+def _nothing(*_: object, **__: object) -> None:
+    pass
+
+
+async def _nothing_async(*_: object) -> None:
+    pass
 
 
 def _covers_any_time(orders: Orders, record_id: str, *, offset: int, time_ms: int) -> bool:
     return is_erasable(record_id) and offset in orders.offsets_in(range(offset, offset + 1))
 
 
-ERASURE_BUGS = {
-    "blind_auditor": ErasureBug("F", "erase", "cli.checkpoint._check_erasures", lambda *_, **__: None),
-    "reused_offsets": ErasureBug(
-        "F",
-        "back_up post post post erase erase erase restore_from_backup post post post rotate_key",
-        "log.erasure.Orders.covers",
-        _covers_any_time,
+async def _ignores_removed_keys(keeper: OrderKeeper) -> None:
+    if len(keeper._node.config.erasure_keys) >= len(keeper._store.order_book.keys._by_id):
+        await _use_config(keeper)
+    keeper._config = keeper._node.config
+
+
+async def _rejects_reads_while_pending(reader: LogReader, *arguments: Any) -> int:
+    if reader._runtime.store.order_book.pending:  # type: ignore[attr-defined]
+        raise BadRequest("an erasure is pending")
+    return await _readable_size(reader, *arguments)
+
+
+_ERASED = "post post post erase finish_erasures"
+_EXPIRED = "time_passes time_passes time_passes"
+
+BUGS = {
+    "retention_ignores_approval": Bug(
+        "A",
+        f"post archive destroy_file {_EXPIRED}",
+        {"services.retention.expiry._allowed_by": lambda state, *_: Consent(state.position)},
     ),
-    "store_keeps_content": ErasureBug("G", "erase", "services.erasure.eraser.first_unerased", lambda *_: None),
-    "reads_after_restore": ErasureBug(
-        "G", "post back_up erase restore_from_backup", "services.erasure.eraser.Eraser.blocks_reads", False
+    "verify_accepts_copies": Bug(
+        "B",
+        "post archive add_file",
+        {"archive.verify._unproved": lambda *_: [], "archive.verify._repeated_records": lambda _: []},
     ),
-    "status_ignores_archive": ErasureBug(
-        "G", "post archive erase", "admin.status.retention.archive_erasure_pending", lambda *_: None
-    ),
-    "verify_accepts_old_file": ErasureBug(
-        "G", "post archive erase archive put_back_old_file", "archive.reading.ArchiveReader.remnants", lambda *_: []
-    ),
-    "verify_accepts_blanking": ErasureBug("B", "post archive blank_record", "archive.verify._blanked", lambda _: []),
-    "archiver_accepts_blanking": ErasureBug(
+    "verify_accepts_blanking": Bug("B", "post archive blank_record", {"archive.verify._blanked": lambda _: []}),
+    "archiver_accepts_blanking": Bug(
         "B",
         "post archive blank_record archive",
-        "archive.inventory.Inventory._erased_without_order",
-        lambda *_, **__: None,
+        {"archive.inventory.Inventory._erased_records": lambda *_, **__: ErasureAudit()},
     ),
-    "rewrite_not_recorded": ErasureBug(
+    "rewrite_not_recorded": Bug(
         "B",
-        "post archive time_passes time_passes time_passes post archive erase erase erase archive",
-        "archive.manifest.Rewrite.encode",
-        lambda _: "",
+        f"post archive {_EXPIRED} archive erase conclude",
+        {"archive.manifest.Rewrite.encode": lambda _: ""},
     ),
-    "receipt_ignores_orders": ErasureBug(
+    "early_deletion_unnoticed": Bug("C", "post archive time_passes drop_early", {"admin.observations.MARGIN_S": 10**9}),
+    "rotation_reported_as_rewrite": Bug(
+        "D", "rotate_key rotate_key rotate_key", {"errors.OutdatedPolicyError.exit_code": ExitCode.VERIFY_FAILED}
+    ),
+    "restore_needs_old_config": Bug(
+        "E",
+        "post archive rotate_key restore_from_archive",
+        {"archive.keys.BatchKeys.verify_or_re_sign": lambda keys, batch, **_: keys._configured.check(batch, b"")},
+    ),
+    "blind_auditor": Bug("F", "erase finish_erasures", {"cli.checkpoint._check_erasures": _nothing}),
+    "reused_offsets": Bug(
+        "F",
+        "back_up post post erase erase restore_from_backup post post submit_again finish_erasures",
+        {"log.erasure.Orders.covers": _covers_any_time},
+    ),
+    "any_key_trusted": Bug(
+        "F", "steal_erasure_key", {"log.order_book.ErasureKeys.valid_signatures": lambda _, order: order.signatures}
+    ),
+    "book_keeps_removed_key": Bug(
+        "F",
+        "steal_erasure_key finish_erasures",
+        {"services.erasure.orders.OrderKeeper._use_config": _ignores_removed_keys},
+    ),
+    "store_keeps_content": Bug("G", _ERASED, {"services.erasure.eraser.find_unerased": lambda *_: iter(())}),
+    "wal_keeps_content": Bug("G", _ERASED, {"storage.sqlite.store.SqliteStore.empty_wal": lambda _: True}),
+    "index_keeps_terms": Bug(
+        "G", f"post post {_ERASED}", {"services.search.index.SearchIndex._is_current": lambda *_: True}
+    ),
+    "finishes_before_index": Bug(
         "G",
-        "post archive erase_on_nodes erase_on_nodes archive restore_from_archive",
-        "archive.reading.ArchiveReader.orders",
-        lambda *_: NO_ORDERS,
+        "post post post post erase erase erase erase",
+        {"services.search.service.SearchService.has_deleted": lambda *_: True},
+    ),
+    "restore_keeps_content": Bug("G", "restore_from_backup", {"storage.restore._erase": _nothing}),
+    "status_ignores_archive": Bug(
+        "G", "post archive erase finish_erasures", {"admin.status.retention.archive_erasure_pending": _nothing}
+    ),
+    "archiver_finishes_without_key": Bug(
+        "G", "post archive erase finish_erasures archiver_lacks_key", {"archive.erasing.Orders": lambda _: NO_ORDERS}
+    ),
+    "verify_accepts_old_file": Bug(
+        "G", "post archive erase conclude put_back_old_file", {"archive.reading.ArchiveReader.remnants": lambda *_: []}
+    ),
+    "receipt_ignores_orders": Bug(
+        "G",
+        "post archive erase finish_erasures archiver_lacks_key drill",
+        {"archive.reading.ArchiveReader.order_book": lambda *_: OrderBook()},
+    ),
+    "reads_wait_for_erasure": Bug(
+        "H", "erase erase erase", {"services.reading.reader.LogReader.readable_size": _rejects_reads_while_pending}
+    ),
+    "links_ignored": Bug(
+        "I",
+        "long_outage rotate_key finish_erasures",
+        {"log.erasure.Order.encode": lambda order: _encode(replace(order, previous=""))},
+    ),
+    "peers_not_polled": Bug(
+        "I", "erase erase erase finish_erasures", {"services.erasure.orders.OrderKeeper._poll": _nothing_async}
+    ),
+    "archiver_does_not_resubmit": Bug(
+        "I",
+        "post back_up erase conclude restore_from_backup conclude",
+        {"archive.orders.OrderFeed._submit_missing": _nothing},
     ),
 }
-BUGS |= {name: {f"replicad.{bug.attribute}": bug.replacement} for name, bug in ERASURE_BUGS.items()}

@@ -10,9 +10,17 @@ C. The auditor's check fails after every rewrite, restore and early deletion.
 D. The auditor's check never reports a routine operation as a rewrite.
 E. An unmodified archive and the policies are sufficient to restore the log and to issue a receipt for any archived
    record.
-F. Every erasure alarms the auditor. A record that was blanked without an order counts as lost under rules A and B.
-G. Nodes never return erased content, even right after a restore. SQL does not return it while ``status`` and ``verify``
-   pass, nor does ``receipt`` once the erasure record is archived.
+F. Every erasure alarms the auditor, and no record is erased without an order that the operator has signed. In the
+   archive, such a record counts as lost under rules A and B.
+G. Once a node's status reports an order as finished, the record's canary is absent from that node's query results, data
+   files and index. The same holds for the current archive files, unless someone has modified them and ``verify`` fails.
+   ``restore --orders`` erases the content before the node starts, and ``receipt`` omits it once the order is archived.
+H. Erasure never blocks a post or a read.
+I. An order that survives on a node, in the archive or in ``restore --orders`` is committed exactly once per history,
+   and then finishes.
+
+The nodes work on orders only when a step gives them a turn (nodes.py), so an order can stay at any stage for several
+steps. At most one node at a time is down or lacks an erasure key.
 """
 
 from __future__ import annotations
@@ -20,11 +28,10 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -37,112 +44,66 @@ import pytest
 from replicad.admin.status import retention
 from replicad.archive.layout import directory_of
 from replicad.archive.target import Directory
-from replicad.client import Checkpoint, Client, NewMessage, ServiceError, VerificationError, verify_receipt
-from replicad.errors import ExitCode
+from replicad.client import Checkpoint, NewMessage, ServiceError, VerificationError, verify_receipt
+from replicad.dev import DevNode
+from replicad.dev.layout import CLUSTER
+from replicad.errors import BadRequest, ExitCode
+from replicad.log.order_book import ErasureKeys
 from replicad.security import signing_key
-from tests.integration.retention.lifecycle.nodes import Cluster, Machine, archive, cli
+from replicad.security.order_files import read_orders
+from tests.integration.retention.lifecycle.auditor import HOUR_S, Auditor
+from tests.integration.retention.lifecycle.erasures import Erasures, check_files
+from tests.integration.retention.lifecycle.model import Erasure, History, Violation, canary, require
+from tests.integration.retention.lifecycle.nodes import INDEX, Cluster, Machine, archive, cli, copy_data
 from tests.support.archives import blank, copy_to_origin, rewrite
 from tests.support.commandline import CommandResult
+from tests.support.erasure import KEY, ErasureKey
 from tests.support.results import all_posted
 
-HOUR_S = 3600
 MADE_UP = "replicad/dev/7fffffffffffffff-ffffffffffffffff"
 STEPS = {  # step names and their relative weights
-    "post": 4,
-    "archive": 6,
-    "two_archivers": 2,
-    "killed_archiver": 2,
-    "time_passes": 7,
-    "move_consumer": 2,
+    "post": 2,
+    "archive": 5,
+    "two_archivers": 1,
+    "killed_archiver": 1.5,
+    "time_passes": 5,
+    "move_consumer": 1,
     "give_up": 0.2,
-    "destroy_file": 2,
-    "add_file": 0.7,
-    "rotate_key": 0.6,
-    "change_voters": 0.5,
-    "back_up": 1,
-    "drill": 0.6,
-    "restore_from_archive": 0.8,
-    "restore_from_backup": 0.6,
-    "drop_early": 0.7,
-    "erase": 2.5,
-    "erase_on_nodes": 0.7,
-    "put_back_old_file": 1,
-    "blank_record": 0.7,
+    "destroy_file": 1.5,
+    "add_file": 0.5,
+    "rotate_key": 0.5,
+    "change_voters": 0.4,
+    "back_up": 1.5,
+    "drill": 0.5,
+    "restore_from_archive": 1.2,
+    "restore_from_backup": 1.2,
+    "drop_early": 0.6,
+    "erase": 1.5,
+    "finish_erasures": 3,
+    "submit_again": 1,
+    "put_back_old_file": 0.8,
+    "blank_record": 0.6,
+    "kill_node": 1.5,
+    "fail_over": 1.5,
+    "stop_node": 1,
+    "long_outage": 1,
+    "wipe_node": 1.2,
+    "roll_back_node": 1.2,
+    "rotate_erasure_key": 0.7,
+    "steal_erasure_key": 0.8,
+    "node_lacks_key": 0.8,
+    "archiver_lacks_key": 0.7,
 }
-
-
-class Violation(Exception):
-    """A rule was violated. The message starts with the rule's letter."""
 
 
 class Killed(BaseException):
     """Aborts an archiver, bypassing its error handling."""
 
 
-def require(condition: object, rule: str, text: object) -> None:
-    if not condition:
-        raise Violation(f"{rule}: {text}")
-
-
-@dataclass
-class History:
-    """The expected state of one history of the log."""
-
-    directory: str
-    records: list[tuple[int, str]]  # offset and ID of each acknowledged record; the payload equals the ID
-    policies: list[Path] = field(default_factory=list)
-    checkpoints: list[Checkpoint] = field(default_factory=list)
-    archived_size: int = 0  # log size and timestamp as of the last record archived to this history's directory
-    archived_us: int = 0
-
-
 class Backup(NamedTuple):
     file: Path
     history: History
     size: int
-
-
-class Auditor:
-    """Runs ``replicad-cli checkpoint`` as an auditor would, and compares the result with the expected one."""
-
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._runs = list[tuple[float, int]]()  # time and log size of each run
-        self._accepted_erasures = 0
-
-    def begin(self, policy: Path) -> None:
-        shutil.rmtree(self._directory, ignore_errors=True)
-        self._directory.mkdir()
-        shutil.copy(policy, self._directory / "policy")
-        self._runs = []
-
-    def check(self, policy: Path, *, begin: int, erasures: int, is_rewritten: bool) -> None:
-        is_early = any(size < begin and time.time() - seen_s < 23 * HOUR_S for seen_s, size in self._runs)
-        ran = self._run()
-        if is_rewritten or is_early:
-            require(ran.code == ExitCode.VERIFY_FAILED, "C", f"no alarm: {ran}")
-            self.begin(policy)
-            ran = self._run()
-        elif ran.code == ExitCode.POLICY_OUTDATED:
-            shutil.copy(policy, self._directory / "policy")
-            ran = self._run()
-        if erasures > self._accepted_erasures:
-            require(ran.code == ExitCode.ERASED, "F", f"no alarm: {ran}")
-            self._accepted_erasures = erasures
-            ran = self._run()
-        require(ran.code == 0, "D", f"false alarm: {ran}")
-        self._runs.append((time.time(), ran.objects[0]["size"]))
-
-    def _run(self) -> CommandResult:
-        return cli(
-            "checkpoint",
-            "--policy",
-            self._directory / "policy",
-            "--state",
-            self._directory / "state",
-            "--keep=1d",
-            f"--erased={self._accepted_erasures}",
-        )
 
 
 class Life:
@@ -153,10 +114,12 @@ class Life:
     def __init__(self, machine: Machine, directory: Path, seed: int) -> None:
         self.rng = Random(seed)
         self.steps = list[str]()
+        self.interleavings = Counter[tuple[str, str]]()  # by event and by the stage of the order that it met
         self._machine = machine
         self._directory = directory
         self._root = directory / "archive"
-        self._cluster = Cluster(machine, directory / "cluster")
+        self._cluster = Cluster(machine, directory / "cluster", [KEY.public])
+        self._erasures = Erasures(self._cluster, directory, self.rng)
         self._auditor = Auditor(directory / "auditor")
         self._histories: dict[str, History] = {}
         self._backups = list[Backup]()
@@ -165,23 +128,22 @@ class Life:
         self._is_rewritten = False
         self._largest_size = 0
         self._names = 0
-        self._verified: object = None  # state of the archive files at the last verification
-        self._archived = set[str]()  # IDs found in those files
+        self._inputs: dict[str, object] = {}  # see _has_changed
+        self._archived = set[str]()  # IDs found in the archive files
         self._stamps: dict[str, tuple[int, int]] = {}  # offset and time of every record in any history, by ID
-        self._erased = list[str]()  # the ID that each order covers
         self._old_files = list[tuple[Path, bytes]]()  # copies taken before an erasure
-        self._archiver_orders = directory / "archiver-orders"
-        self._archiver_orders.touch(0o600)
+        self._non_voter: DevNode | None = None
+        self._was_key_stolen = False
 
     def run(self, steps: list[str]) -> None:
         """Run the steps, checking the rules after each one. Raises Violation."""
         self._cluster.start()
         try:
-            self._cluster.run_erasure()
-            self._begin_history([])
+            self._cluster.wait_in_sync()
+            self._begin_history([], [])
             self._auditor.begin(self._history.policies[-1])
-            self._check()
             self._cluster.client.add_consumer("archive", "start")
+            self._check()
             for step in steps:
                 self.steps.append(step)
                 getattr(self, step)()
@@ -193,29 +155,33 @@ class Life:
 
     def post(self) -> None:
         ids = [self._new_name("event") for _ in range(self.rng.randint(1, 4))]
-        posts = all_posted(
-            self._cluster.client.post_many([NewMessage(each, each) for each in ids], write_concern="all")
-        )
+        messages = [NewMessage(canary(record_id), record_id) for record_id in ids]
+        try:
+            posts = all_posted(self._cluster.client.post_many(messages, write_concern=self._write_concern()))
+        except (ServiceError, AssertionError) as error:
+            raise Violation(f"H: a post has failed: {error}") from error
         self._history.records += [(posted.offset, posted.id) for posted in posts]
         for record in self._cluster.client.list(posts[0].offset, level="linearizable"):
             self._stamps[record.id] = (record.offset, record.time_ms)
         self._history.checkpoints.append(self._cluster.client.checkpoint())
 
     def archive(self) -> None:
-        command = ("run", "--once", "--erasures", self._archiver_orders, self._root)
+        command = ("run", "--once", *self._key_options(), self._root)
         ran = archive(*command)
         if remedy := re.search(r"replicad-cli (consumers reset archive --to \w+)", ran.err):
             cli(*remedy[1].split())
             ran = archive(*command)
-        if self._is_touched and (blanked := re.search(r"(/\S+\.parquet): [^;]*; supply the order", ran.err)):
+        if self._is_touched and (blanked := re.search(r"(/\S+\.parquet): [^;]*; supply the key", ran.err)):
             Path(blanked[1]).unlink(missing_ok=True)  # as the error advises
             self.archive()
             return
         # A corrupt file that the log cannot replace may contain the content, so it leaves the order pending.
         is_pending = self._is_touched and ran.code and re.search(r"erasure \d+ is pending", ran.err.splitlines()[-1])
         require(ran.code == 0 or is_pending, "A", f"the archiver has failed: {ran}")
-        if ran.code == 0 and self._archiver_orders.read_bytes() == self._cluster.order_file.read_bytes():
-            require(not self._status_warns(), "G", "the archiver has not finished its erasures")
+        if ran.code == 0:
+            require(not self._status_warns(), "I", "the archiver has not finished its erasures")
+            for record_id in self._archived_orders():  # it submits those that the master lacks
+                self._history.holders.setdefault(record_id, set()).add(self._cluster.master.name)
         self._note_archived()
         if len(self._histories) == 1 and not self._excused:
             self._is_touched = False  # the archiver was able to repair everything
@@ -230,6 +196,7 @@ class Life:
             raise Killed
 
         self.post()
+        self._start_erasure("killed archiver")
         with self._interrupted_by(kill), suppress(Killed):
             self.archive()
         self._note_archived()
@@ -238,7 +205,7 @@ class Life:
         self._machine.passed_s += 14 * HOUR_S
 
     def rotate_key(self) -> None:
-        index = self.rng.randrange(2)
+        index = self.rng.randrange(3)
         node = self._cluster.nodes[index]
 
         def replace_key(entries: list[dict[str, Any]]) -> None:
@@ -253,36 +220,195 @@ class Life:
         self._save_policy()
 
     def change_voters(self) -> None:
+        """Turn a worker into a non-voter, or back."""
+        cluster = self._cluster
+        node = self._non_voter or next(node for node in cluster.nodes[1:] if node != cluster.master)
+        self._non_voter = None if self._non_voter else node
         with self._stopped():
-            self._cluster.edit_nodes(lambda entries: entries[1].update(voter=not entries[1].get("voter", True)))
+            cluster.edit_nodes(lambda entries: entries[cluster.nodes.index(node)].update(voter=not self._non_voter))
         self._save_policy()
 
     def back_up(self) -> None:
         file = self._directory / self._new_name("backup")
-        ran = cli("backup", "--config", self._cluster.nodes[0].config_file, "--out", file)
+        ran = cli("backup", "--config", self._cluster.master.config_file, "--out", file)
         assert ran.code == 0, ran
         self._backups.append(Backup(file, self._history, ran.objects[0]["size"]))
 
-    def erase(self) -> None:
-        self.erase_on_nodes()
-        shutil.copy(self._cluster.order_file, self._archiver_orders)
+    # --- erasure ------------------------------------------------------------------------------------------------------
 
-    def erase_on_nodes(self) -> None:
-        """Erase any record, even an expired or abandoned one, without giving the order to the archiver."""
-        if len(self._stamps) == len(self._erased):
-            self.post()
-        record_id = self.rng.choice([record_id for record_id in self._stamps if record_id not in self._erased])
+    def erase(self) -> None:
+        """Order the erasure of any record, even an expired or abandoned one, and let the nodes do part of the work."""
+        record_id = self._unordered_record()
         for file in self._files():
             if any(row["id"] == record_id for row in _rows_of(file)):
                 self._old_files.append((file, file.read_bytes()))
-        offset, time_ms = self._stamps[record_id]
-        records = self._directory / "records.csv"
-        records.write_text(f"{offset},{time_ms}\n")
-        ran = cli("erase", "--records", records, "--reason=request", "--yes", "--file", self._cluster.order_file)
-        assert ran.code == 0, ran
-        self._erased.append(record_id)
-        self._cluster.reload()
-        self._cluster.run_erasure()
+        self._cluster.turn(self._cluster.running, [INDEX])
+        self._erasures.order(self._history, record_id, self._stamps[record_id])
+        self._erasures.advance(self._history)
+
+    def finish_erasures(self) -> None:
+        self._erasures.finish(self._history)
+
+    def conclude(self) -> None:
+        """Finish all erasures everywhere, so that rules G and I apply to every order."""
+        self.repair_node()
+        self.finish_erasures()
+        self.archive()
+        if self._erasures.stage(self._history):  # the archiver has submitted orders that a restore had lost
+            self.finish_erasures()
+            self.archive()
+
+    def submit_again(self) -> None:
+        if self._cluster.stalled:
+            self.repair_node()
+        self._erasures.submit_saved(self._history, signs=False)
+        self._erasures.advance(self._history)
+
+    def rotate_erasure_key(self) -> None:
+        self._start_erasure("key rotation")
+        self._add_erasure_key(self._cluster.nodes)
+
+    def steal_erasure_key(self) -> None:
+        """Sign the orders again and remove the old keys, just after a thief has submitted an order."""
+        self._start_erasure("key theft")
+        stolen = self._erasures.keys[-1]
+        self._add_erasure_key(self._cluster.nodes)
+        self._erasures.submit_saved(self._history, signs=True)
+        record_id = self._unordered_record()
+        forge = partial(self._erasures.submit, self._cluster.master, stolen, record_id, self._stamps[record_id])
+        forge()
+        del self._erasures.keys[:-1]
+        for node in self._cluster.nodes:
+            self._cluster.set_erasure_keys(node, self._erasures.public_keys)
+        with suppress(BadRequest):
+            forge()
+            raise Violation("F: a node accepts an order with a removed key")
+        self._was_key_stolen = True
+
+    def node_lacks_key(self) -> None:
+        """Add a key while a node is down, use it, and start the node with its old config."""
+        node = self._take_down()
+        self._add_erasure_key(self._cluster.running)
+        self.erase()
+        self._count("node lacks the key")
+        self._cluster.stalled = node
+        self._bring_back(node)
+
+    def archiver_lacks_key(self) -> None:
+        self._start_erasure("archiver lacks the key")
+        archive("run", "--once", self._root)
+        self._note_archived()
+
+    def _add_erasure_key(self, nodes: Sequence[DevNode]) -> None:
+        self._erasures.keys.append(ErasureKey(self._new_name("key")))
+        for node in nodes:
+            self._cluster.set_erasure_keys(node, self._erasures.public_keys)
+        self._cluster.stalled = None
+
+    def _unordered_record(self) -> str:
+        if len(self._stamps) == len(self._erasures.ordered):
+            self.post()
+        return self.rng.choice([record_id for record_id in self._stamps if record_id not in self._erasures.ordered])
+
+    def _start_erasure(self, event: str) -> None:
+        """Ensure that ``event``, which is about to happen, usually meets an unfinished order."""
+        if not self._erasures.stage(self._history) or self.rng.random() < 0.3:
+            self.erase()
+        self._count(event)
+
+    def _count(self, event: str) -> None:
+        self.interleavings[event, self._erasures.stage(self._history) or "finished"] += 1
+
+    # --- node failures ------------------------------------------------------------------------------------------------
+
+    def kill_node(self) -> None:
+        self.repair_node()
+        self._start_erasure("kill")
+        node = self.rng.choice(self._cluster.nodes)
+        self._cluster.kill(node, after_s=self.rng.uniform(0, 0.02))
+        self._bring_back(node)
+
+    def fail_over(self) -> None:
+        self._take_down("failover", of_master=True)
+
+    def stop_node(self) -> None:
+        """Take a node down until a later step needs it."""
+        self._take_down("stopped node")
+
+    def long_outage(self) -> None:
+        """Keep a node down until retention has deleted an erasure record that it never received."""
+        node = self._take_down()
+        self.erase()
+        self.finish_erasures()
+        self.post()
+        self._machine.passed_s += 2 * HOUR_S
+        self._check()
+        self._machine.passed_s += 26 * HOUR_S
+        self._cluster.run_retention()
+        self.archive()
+        self._check()
+        if self._cluster.client.status().begin > self._history.erasures[-1].offset:
+            self._count("outage past the erasure record's expiry")
+        self._bring_back(node)
+
+    def wipe_node(self) -> None:
+        node = self._take_down("new node")
+        shutil.rmtree(node.data_dir)
+        self._lose_orders(node)
+        self._bring_back(node)
+
+    def roll_back_node(self) -> None:
+        """Return a node to a snapshot from before an order."""
+        self.post()
+        node = self._take_down()
+        copy_data(node, "data", "snapshot")
+        self._bring_back(node)
+        self.erase()
+        if self.rng.random() < 0.5:
+            self.finish_erasures()
+        self._count("snapshot rollback")
+        self._cluster.kill(node, after_s=0)
+        copy_data(node, "snapshot", "data")
+        self._lose_orders(node)
+        self._bring_back(node)
+
+    def repair_node(self) -> None:
+        """Start the node that is down, or add the key that a node lacks."""
+        cluster = self._cluster
+        if cluster.stalled:
+            cluster.set_erasure_keys(cluster.stalled, self._erasures.public_keys)
+            cluster.stalled = None
+            cluster.wait_in_sync()
+        for node in set(cluster.nodes) - set(cluster.running):
+            self._bring_back(node)
+
+    def _take_down(self, event: str = "", *, of_master: bool = False) -> DevNode:
+        """Kill a node. If it was the master, promote another one."""
+        cluster = self._cluster
+        self.repair_node()
+        if self._non_voter:
+            self.change_voters()
+        if event:
+            self._start_erasure(event)
+        node = cluster.master if of_master else self.rng.choice(cluster.nodes)
+        cluster.kill(node, after_s=self.rng.uniform(0, 0.02))
+        if node == cluster.master:
+            successor = self.rng.choice(cluster.running)
+            ran = cli("promote", successor.name, "--address", successor.address)
+            assert ran.code == 0, ran
+        cluster.wait_in_sync()
+        self.post()
+        return node
+
+    def _bring_back(self, node: DevNode) -> None:
+        self._cluster.start(node)
+        self._erasures.check_node(self._history, node)
+        self._cluster.wait_in_sync()
+        self.post()
+
+    def _lose_orders(self, node: DevNode) -> None:
+        for holders in self._history.holders.values():
+            holders.discard(node.name)
 
     # --- mistakes and attacks -----------------------------------------------------------------------------------------
 
@@ -322,7 +448,7 @@ class Life:
             self._excused.add("rotten")
 
     def blank_record(self) -> None:
-        rows = [(file, row) for file in self._files() for row in _rows_of(file) if row["text"] == row["id"]]
+        rows = [(file, row) for file in self._files() for row in _rows_of(file) if row["text"] == canary(row["id"])]
         if rows:
             file, row = self.rng.choice(rows)
             self._excuse(file)
@@ -354,25 +480,37 @@ class Life:
 
     def drill(self) -> None:
         """Rehearse a restore on a second cluster whose archiver writes to the same TARGET."""
+        self.repair_node()
         production = self._history
+        master = self._cluster.master
         backup = self._backups[-1] if self._backups and self.rng.random() < 0.5 else self._backup_from_archive()
         if backup:
-            self._restore(backup)
+            self._restore(backup, "drill")
             self.post()
             self.archive()
             with self._stopped():
                 self._cluster.copy_data("former", "data")
+                self._cluster.master = master
             self._history = production
 
     def restore_from_archive(self) -> None:
+        if not self._policy_options():
+            self.post()
+            self.archive()
+        self.erase()
+        if self.rng.random() < 0.5:
+            self.archive()
         if backup := self._backup_from_archive():
-            self._restore(backup)
+            self._restore(backup, "restore from the archive")
             self._is_rewritten = True
 
     def restore_from_backup(self) -> None:
-        if self._backups:
-            self._restore(self.rng.choice(self._backups))
-            self._is_rewritten = True
+        if not self._backups:
+            self.post()
+            self.back_up()
+        self.erase()
+        self._restore(self.rng.choice(self._backups), "restore from a backup")
+        self._is_rewritten = True
 
     def drop_early(self) -> None:
         """Force early deletion by advancing all node clocks. Real time catches up after the next auditor run."""
@@ -386,6 +524,7 @@ class Life:
         with self._stopped():
             self._cluster.copy_data("data", "former")
         self._cluster.client.post("evidence")
+        self._inputs.clear()
         self._check()
         with self._stopped():
             self._cluster.copy_data("former", "data")
@@ -396,44 +535,35 @@ class Life:
 
     def _check(self) -> None:
         client = self._cluster.client
-        self._cluster.run_retention()
+        now = self._machine.passed_s, self._machine.nodes_ahead_s
+        if self._has_changed("retention", now, client.consumer("archive").version):
+            self._cluster.run_retention()
         files = [(file, file.stat().st_ctime_ns) for file in self._files()]
-        state = files, self._is_touched, len(self._erased), self._status_warns()
-        if state != self._verified:
+        is_archive_changed = self._has_changed("archive", files, self._is_touched, self._finished_in_archive())
+        if is_archive_changed:
             rows = [row for file in self._files() for row in _rows_of(file)]
-            self._archived = {row["id"] for row in rows if row["text"] or row["id"] in self._erased}
-        if self._erased:
-            self._check_nodes()
-        kept = {record.id for record in client.list(level="linearizable", include_system=True)}
+            self._archived = {row["id"] for row in rows if row["text"] or row["id"] in self._erasures.ordered}
+        kept = self._erasures.note_committed(self._history)
+        statuses = [self._erasures.check_node(self._history, node) for node in self._cluster.running]
         lost = {each for _, each in self._history.records} - kept - self._archived - self._excused
         require(not lost, "A", f"lost: {sorted(lost)}")
-        if state != self._verified:
-            self._verified = state
+        if is_archive_changed:
             self._check_archive()
 
-        begin = max(client.status(node.address).begin for node in self._cluster.nodes)
-        self._auditor.check(
-            self._history.policies[-1], begin=begin, erasures=len(self._erased), is_rewritten=self._is_rewritten
-        )
+        policy = self._history.policies[-1]
+        begin = max(status.begin for status in statuses)
+        erasures = max(status.erasures for status in statuses)  # by rule I, this catches up with the log
+        if self._has_changed("auditor", now, policy, begin, erasures, self._cluster.master) or self._is_rewritten:
+            self._auditor.check(policy, begin=begin, erasures=erasures, is_rewritten=self._is_rewritten)
         self._is_rewritten = False
         self._machine.passed_s += self._machine.nodes_ahead_s
         self._machine.nodes_ahead_s = 0
 
-    def _check_nodes(self) -> None:
-        for node in self._cluster.nodes:
-            with Client(node.address) as client:
-                for record in client.list():
-                    if record.id in self._erased:
-                        require(not record.payload, "G", f"{node.name} returns {record.id}")
-                    else:
-                        require(record.payload, "F", f"{node.name} has erased {record.id} without an order")
-
-    def _check_restarted_node(self) -> None:
-        """Check that a node does not return erased content before it has reapplied the orders."""
-        if self._erased:
-            with Client(self._cluster.nodes[0].address, timeout_s=0.1) as client, suppress(ServiceError):
-                record = client.get(self._erased[-1])
-                require(not (record and record.payload), "G", f"a restarted node returns {record}")
+    def _has_changed(self, work: str, *inputs: object) -> bool:
+        """Return whether expensive work is due, because its inputs differ from those of the previous call."""
+        previous = self._inputs.get(work)
+        self._inputs[work] = inputs
+        return inputs != previous
 
     def _check_archive(self) -> None:
         if not any(history.archived_size for history in self._histories.values()):
@@ -445,16 +575,23 @@ class Life:
             return
         query = "select log_offset, id, text from read_parquet(?) where id not like 'replicad:%'"
         result = duckdb.execute(query, [f"{self._root}/log=*/*/*.parquet"]).fetchall()
-        remaining = [text for _, _, text in result if text in self._erased]
+        ordered = self._erasures.ordered
         if ran.code:
+            remaining = [each for _, each, text in result if text and each in ordered]
             require(remaining, "B", f"a finished erasure is reported as incomplete: {ran.err}")
-        else:
-            require(not remaining or self._status_warns(), "G", f"SQL returns {remaining}")
-        rows = Counter((at, each, each if each in self._erased and not text else text) for at, each, text in result)
-        committed = {(at, each, each) for history in self._histories.values() for at, each in history.records}
+        if not (ran.code and self._is_touched):
+            self._check_archive_files(self._finished_in_archive())
+        rows = Counter((at, each, canary(each) if each in ordered and not text else text) for at, each, text in result)
+        committed = {(at, each, canary(each)) for history in self._histories.values() for at, each in history.records}
         newest, checkpoint = self._newest()
-        wanted = {(at, each, each) for at, each in newest.records if checkpoint and at < checkpoint.size}
+        wanted = {(at, each, canary(each)) for at, each in newest.records if checkpoint and at < checkpoint.size}
         require(wanted <= rows.keys() <= committed and rows.total() == len(rows), "B", f"proved: {rows}, not {wanted}")
+
+    def _check_archive_files(self, record_ids: list[str]) -> None:
+        for file in self._files() if record_ids else ():
+            content = file.read_bytes() + repr(pq.ParquetFile(file).read(use_threads=False).to_pydict()).encode()
+            remaining = [record_id for record_id in record_ids if canary(record_id).encode() in content]
+            require(not remaining, "G", f"{file.relative_to(self._root)} contains {remaining}")
 
     def _newest(self) -> tuple[History, Checkpoint | None]:
         """Return the most recent history in the archive and the last of its checkpoints that the archive covers."""
@@ -463,7 +600,7 @@ class Life:
         return newest, reached[-1] if reached else None
 
     def _verify(self) -> CommandResult:
-        options = self._policy_options()
+        options = [*self._policy_options(), *self._key_options()]
         if checkpoint := self._newest()[1]:
             (self._directory / "kept").write_text(checkpoint.note)
             options.append(f"--checkpoint={self._directory / 'kept'}")
@@ -474,7 +611,7 @@ class Life:
         if not self._policy_options():
             return None
         file = self._directory / self._new_name("backup")
-        command = ("restore", self._root, "--out", file, *self._policy_options())
+        command = ("restore", self._root, "--out", file, *self._policy_options(), *self._key_options())
         ran = archive(*command)
         if is_chosen := ran.code == ExitCode.USAGE:
             ran = archive(
@@ -490,18 +627,19 @@ class Life:
         archived = {(at, each) for at, each in self._history.records if each in self._archived and at >= made["begin"]}
         require(is_chosen or archived <= set(restored), "B", f"restore leaves out {archived - set(restored)}")
         if restored and not self._is_touched:
-            self._check_receipt(*self.rng.choice(restored))
+            ordered = [(at, each) for at, each in restored if each in self._erasures.ordered]
+            self._check_receipt(*self.rng.choice(ordered if ordered and self.rng.random() < 0.5 else restored))
         return Backup(file, history, made["size"])
 
     def _check_receipt(self, offset: int, record_id: str) -> None:
-        ran = archive("receipt", self._root, record_id, *self._policy_options())
+        ran = archive("receipt", self._root, record_id, *self._policy_options(), *self._key_options())
         require(ran.code == 0, "E", f"no receipt: {ran.err}")
         is_bare = ran.objects[0]["erased"]
-        if record_id not in self._erased:
+        if record_id not in self._erasures.ordered:
             require(not is_bare, "F", f"the receipt of {record_id} is bare")
-        elif f"replicad:erasure:{self._erased.index(record_id) + 1}" in self._archived:
+        elif record_id in self._archived_orders():
             require(is_bare, "G", f"the receipt of {record_id} contains its salt")
-        payload = None if is_bare else record_id
+        payload = None if is_bare else canary(record_id)
         offsets = set()
         for policy in self._directory.glob("policy-*"):
             with suppress(VerificationError):
@@ -526,8 +664,29 @@ class Life:
         """Return whether ``status`` shows that the archive may contain erased content."""
         client = self._cluster.client
         consumers = tuple(client.list_consumers())  # the copy in the status is refreshed only once per second
-        master = client.status(self._cluster.nodes[0].address)._replace(consumers=consumers)
+        master = client.status()._replace(consumers=consumers)
         return bool(retention.archive_erasure_pending(master, []) or retention.retention_waits(master, []))
+
+    def _finished_in_archive(self) -> list[str]:
+        """Return the IDs of the records that, according to ``status``, have been erased from the archive."""
+        if not self._history.erasures:
+            return []
+        client = self._cluster.client
+        count = client.consumer("archive").erasures_finished if self._status_warns() else client.status().erasures
+        return self._history.erased_by(count)
+
+    def _archived_orders(self) -> set[str]:
+        """Return the IDs of the records for which the archive has a trusted order."""
+        orders = [order for file in self._root.glob("_erasures/*/*.orders") for order in read_orders(file, print)]
+        return {
+            order.reason for order in filter(ErasureKeys(CLUSTER, self._erasures.public_keys).valid_signatures, orders)
+        }
+
+    def _write_concern(self) -> int:
+        return sum(node != self._non_voter for node in self._cluster.healthy)
+
+    def _key_options(self) -> list[str]:
+        return [f"--erasure-key={key}" for key in self._erasures.public_keys]
 
     def _files(self) -> list[Path]:
         files = [file for directory in self._histories for file in self._root.glob(f"{directory}/*/0*.parquet")]
@@ -544,8 +703,8 @@ class Life:
                 history.archived_size = max(history.archived_size, row["log_offset"] + 1)
                 history.archived_us = max(history.archived_us, row["time"])
 
-    def _begin_history(self, records: list[tuple[int, str]]) -> None:
-        self._history = History(directory_of(self._cluster.client.checkpoint().origin), records)
+    def _begin_history(self, records: list[tuple[int, str]], erasures: list[Erasure]) -> None:
+        self._history = History(directory_of(self._cluster.client.checkpoint().origin), records, erasures)
         self._histories[self._history.directory] = self._history
         self._save_policy()
 
@@ -554,25 +713,39 @@ class Life:
         file.write_text(self._cluster.client.policy())
         self._history.policies.append(file)
 
-    def _restore(self, backup: Backup) -> None:
+    def _restore(self, backup: Backup, event: str) -> None:
         log_id = f"{self.rng.getrandbits(62) + 1:016x}"
+        # After a theft, the backup's own orders may lack a trusted signature.
+        has_orders = self._was_key_stolen or self.rng.random() < 0.5
+        options = ["--yes", "--log-id", log_id, *(["--orders", self._erasures.file] if has_orders else [])]
+        self._count(f"{event} {'with' if has_orders else 'without'} orders")
+        records = [(at, each) for at, each in backup.history.records if at < backup.size]
+        erasures = [erasure for erasure in backup.history.erasures if erasure.offset < backup.size]
         with self._stopped():
             self._cluster.copy_data("data", "former")
             for node in self._cluster.nodes:
                 shutil.rmtree(node.data_dir)
-                command = ("restore", backup.file, "--config", node.config_file, "--yes", "--log-id", log_id)
-                codes = (cli(*command, "--policy", policy).code for policy in reversed(backup.history.policies))
-                require(0 in codes, "E", f"no policy restores {backup.file.name}")
-        self._begin_history([(at, each) for at, each in backup.history.records if at < backup.size])
+                command = ("restore", backup.file, "--config", node.config_file, *options)
+                for policy in reversed(backup.history.policies):
+                    ran = cli(*command, "--policy", policy)
+                    if ran.code == 0:
+                        break
+                require(ran.code == 0, "E", f"no policy restores {backup.file.name}: {ran.err}")
+                if has_orders:
+                    check_files(node, self._erasures.ordered)
+            self._cluster.master = self._cluster.nodes[0]
+        self._begin_history(records, erasures)
+        for record_id in self._erasures.ordered if has_orders else ():
+            self._history.holders[record_id] = {node.name for node in self._cluster.nodes}
 
     @contextmanager
     def _stopped(self) -> Iterator[None]:
+        self.repair_node()
         self._largest_size = max(self._largest_size, self._cluster.client.status().size) + 1
         self._cluster.stop()
         yield
         self._cluster.start()
-        self._check_restarted_node()
-        self._cluster.run_erasure()
+        self._cluster.wait_in_sync()
 
     @contextmanager
     def _interrupted_by(self, action: Callable[[], None]) -> Iterator[None]:
