@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from replicad.errors import BadRequest, ExitCode
 from replicad.log.erasure import NO_ORDERS, ErasureAudit, Order, Orders, is_erasable
-from replicad.log.order_book import OrderBook
+from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.services.erasure.orders import OrderKeeper
 from replicad.services.reading.reader import LogReader
 from replicad.services.retention.expiry import Consent
@@ -22,7 +22,6 @@ class Bug(NamedTuple):
 
 
 _encode = Order.encode
-_use_config = OrderKeeper._use_config
 _readable_size = LogReader.readable_size
 
 
@@ -38,10 +37,8 @@ def _covers_any_time(orders: Orders, record_id: str, *, offset: int, time_ms: in
     return is_erasable(record_id) and offset in orders.offsets_in(range(offset, offset + 1))
 
 
-async def _ignores_removed_keys(keeper: OrderKeeper) -> None:
-    if len(keeper._node.config.erasure_keys) >= len(keeper._store.order_book.keys._by_id):
-        await _use_config(keeper)
-    keeper._config = keeper._node.config
+async def _own_keys(keeper: OrderKeeper, _: str) -> ErasureKeys:
+    return keeper._store.order_book.keys
 
 
 async def _rejects_reads_while_pending(reader: LogReader, *arguments: Any) -> int:
@@ -93,11 +90,6 @@ BUGS = {
     "any_key_trusted": Bug(
         "F", "steal_erasure_key", {"log.order_book.ErasureKeys.valid_signatures": lambda _, order: order.signatures}
     ),
-    "book_keeps_removed_key": Bug(
-        "F",
-        "steal_erasure_key finish_erasures",
-        {"services.erasure.orders.OrderKeeper._use_config": _ignores_removed_keys},
-    ),
     "store_keeps_content": Bug("G", _ERASED, {"services.erasure.eraser.find_unerased": lambda *_: iter(())}),
     "wal_keeps_content": Bug("G", _ERASED, {"storage.sqlite.store.SqliteStore.empty_wal": lambda _: True}),
     "index_keeps_terms": Bug(
@@ -105,7 +97,7 @@ BUGS = {
     ),
     "finishes_before_index": Bug(
         "G",
-        "post post post post erase erase erase erase",
+        f"post post {_ERASED}",
         {"services.search.service.SearchService.has_deleted": lambda *_: True},
     ),
     "restore_keeps_content": Bug("G", "restore_from_backup", {"storage.restore._erase": _nothing}),
@@ -126,9 +118,12 @@ BUGS = {
     "reads_wait_for_erasure": Bug(
         "H", "erase erase erase", {"services.reading.reader.LogReader.readable_size": _rejects_reads_while_pending}
     ),
+    "master_ignores_missing_key": Bug(
+        "H", "reload_late reload_late", {"services.erasure.orders.OrderKeeper._keys_of": _own_keys}
+    ),
     "links_ignored": Bug(
         "I",
-        "long_outage rotate_key finish_erasures",
+        "erase long_outage rotate_key finish_erasures",
         {"log.erasure.Order.encode": lambda order: _encode(replace(order, previous=""))},
     ),
     "peers_not_polled": Bug(

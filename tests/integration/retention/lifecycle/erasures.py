@@ -93,7 +93,9 @@ class Erasures:
         for _ in range(MAX_ROUNDS):
             for loop in ROUND:
                 cluster.turn(cluster.running, [loop])
-            self.note_committed(history)
+                if loop is APPLY:
+                    self.note_committed(history)
+                    self.check_node(history, self._rng.choice(cluster.running))
             # The master holds back new orders while a responding node lacks their key.
             missing = set() if cluster.stalled else stored - {erasure.record_id for erasure in history.erasures}
             statuses = [cluster.status(node) for node in cluster.healthy]

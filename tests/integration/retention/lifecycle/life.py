@@ -92,6 +92,7 @@ STEPS = {  # step names and their relative weights
     "rotate_erasure_key": 0.7,
     "steal_erasure_key": 0.8,
     "node_lacks_key": 0.8,
+    "reload_late": 0.6,
     "archiver_lacks_key": 0.7,
 }
 
@@ -294,6 +295,19 @@ class Life:
         self._cluster.stalled = node
         self._bring_back(node)
 
+    def reload_late(self) -> None:
+        """Use a new key before a running node has it. That node must still acknowledge posts."""
+        cluster = self._cluster
+        self.repair_node()
+        node = self.rng.choice(cluster.nodes)
+        self._add_erasure_key([other for other in cluster.nodes if other != node])
+        cluster.stalled = node
+        self.erase()
+        self._count("running node lacks the key")
+        cluster.stalled = None
+        self.post()
+        cluster.set_erasure_keys(node, self._erasures.public_keys)
+
     def archiver_lacks_key(self) -> None:
         self._start_erasure("archiver lacks the key")
         archive("run", "--once", self._root)
@@ -337,7 +351,7 @@ class Life:
 
     def long_outage(self) -> None:
         """Keep a node down until retention has deleted an erasure record that it never received."""
-        node = self._take_down()
+        node = self._take_down("stopped node")
         self.erase()
         self.finish_erasures()
         self.post()
@@ -348,7 +362,7 @@ class Life:
         self.archive()
         self._check()
         if self._cluster.client.status().begin > self._history.erasures[-1].offset:
-            self._count("outage past the erasure record's expiry")
+            self._count("return after the erasure record's expiry")
         self._bring_back(node)
 
     def wipe_node(self) -> None:

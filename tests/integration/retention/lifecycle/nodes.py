@@ -62,6 +62,7 @@ COMMIT = Loop()  # reads the erasure records and, on the master, appends new one
 APPLY = Loop()  # erases records and finishes orders
 INDEX = Loop()  # builds and deletes splits
 
+CALL_S = 30.0  # a post or read that takes longer is considered blocked
 SETTINGS = {
     "retention": {"keep": "1d", "wait_for": ["archive"]},
     "failover": "manual",
@@ -185,7 +186,7 @@ class Cluster:
     """A three-node cluster.
 
     Attributes:
-        client: Connects to the master first, as do the commands.
+        client: Connects to the master. Commands try the master first, and then the other healthy nodes.
         stalled: A running node that may be unable to replicate.
     """
 
@@ -230,7 +231,7 @@ class Cluster:
         for node in sorted(nodes or self.nodes, key=lambda node: node == self.master):
             self._machine.retainers.pop(node.name, None)
             self._runs[node] = self._machine.submit(run(node, EarlySighup()))
-            self._clients[node] = Client(node.address, timeout_s=PATIENCE_S)
+            self._clients[node] = Client(node.address, timeout_s=CALL_S)
             eventually_true(partial(has_started, node), what=f"{node.name} has started")
 
     def wait_in_sync(self) -> None:
@@ -250,8 +251,8 @@ class Cluster:
             behind = [
                 node for node in statuses if node.name not in ready or statuses[node].commit_size < status.commit_size
             ]
-            for node in behind:  # it may be waiting for an order, or for its own records to expire
-                self.turn([node], [POLL])
+            for node in behind:  # it may be waiting for an order, for a reloaded key, or for its own records to expire
+                self.turn([node], [POLL, COMMIT])
                 self._step_retention(node)
             voters = sum(node.voter for node in status.nodes)
             return not behind and self._clients[self.master].policy().count("witness ") == voters
@@ -263,7 +264,8 @@ class Cluster:
                 error.add_note(f"{status.node} is {status.state}: {status.detail} {status.problems}")
             raise
         self.client = self._clients[self.master]
-        os.environ["REPLICAD_ADDRESS"] = self.master.address
+        workers = [node for node in self.healthy if node != self.master]
+        os.environ["REPLICAD_ADDRESS"] = ",".join(node.address for node in [self.master, *workers])
 
     def stop(self) -> None:
         """Stop the workers and then the master, so that it does not switch over."""
