@@ -83,7 +83,7 @@ def write_file(
 def _erased(batch: Batch, book: OrderBook) -> Batch:
     """Apply the orders to a batch, because the node that sent it may not have done so yet.
 
-    Raises PeerError if a record arrives erased without a trusted order. Archiving it would let the nodes delete it.
+    Raises TargetError if a record arrives erased without a trusted order. Archiving it would let the nodes delete it.
     """
     is_listed = book.erasable.affecting(range(batch.first_offset, batch.end)).length > 0
     if not is_listed and ERASED_SALT not in batch.body:
@@ -93,7 +93,7 @@ def _erased(batch: Batch, book: OrderBook) -> Batch:
     for leaf in erased_leaves(records):
         if not book.trusted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
             text = f"the record at offset {leaf.offset} is erased, but no order for it is signed by an --erasure-key"
-            raise PeerError("erased", f"{text}; pass the nodes' erasure_keys, and run `replicad-cli status`")
+            raise TargetError(f"{text}; pass the nodes' erasure_keys, and run `replicad-cli status`")
     return apply_orders(Append(batch, ids, (), records), book.erasable).batch
 
 

@@ -20,7 +20,7 @@ from replicad.archive.target import Directory
 from replicad.archive.verify import VerifyOptions
 from replicad.client import Client, verify_receipt
 from replicad.dev import DevCluster
-from replicad.errors import PeerError, TargetError
+from replicad.errors import TargetError
 from replicad.log.policy import parse_policy
 from tests.support.archives import (
     ArchiverRound,
@@ -217,7 +217,7 @@ def test_record_that_arrives_erased_needs_a_trusted_order(site: Site) -> None:
     site.archive()
     position = site.client.consumer("archive").position
     erase_on_nodes(site.cluster, site.client, site.client.post("canary").offset)
-    with pytest.raises(PeerError, match="no order for it is signed"):
+    with pytest.raises(TargetError, match="no order for it is signed"):
         ArchiverRound(site.client, site.target, [OTHER_KEY.public])
     assert site.client.consumer("archive").position == position
     site.archive()
