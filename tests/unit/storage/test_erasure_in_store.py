@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,15 +15,18 @@ from replicad.log.batch import Append
 from replicad.log.check import check_batch
 from replicad.log.erasure import NO_ORDERS, ErasureAudit, Orders, apply_orders, make_order
 from replicad.log.keyring import NoKeyring
-from replicad.log.order_book import OrderBook
+from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.services.retention.expiry import base_for, next_retain
+from replicad.storage.backup import back_up
 from replicad.storage.erasure import logged_orders
+from replicad.storage.restore import restore
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Corruption, Gap
-from tests.support.erasure import blank_record
+from tests.support.erasure import KEY, OTHER_KEY, blank_record
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.stored_blocks import edit_record, execute, stored_bytes
 
 TIME_MS = 1000
@@ -129,6 +133,24 @@ def test_uncovered_erasure_is_rejected_everywhere(log: Log, offset: int, orders:
         audit.add(log.append(order.message(1)))
     with pytest.raises(VerificationError, match="tampered"):
         audit.check()
+
+
+def test_restore_accepts_an_erased_record_whose_order_was_signed_again(tmp_path: Path) -> None:
+    maker = LogMaker()
+    append = maker.append()
+    order = make_order([(0, maker.time_ms)], by="anna", reason="case 17")
+    with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)) as store:
+        store.set_promise(1, NODE)
+        store.append([apply_orders(append, Orders([order]))], commit_size=1)
+        store.store_orders([KEY.sign(order, CLUSTER)])  # as after a restore, before the order is committed
+    keyring = maker.key.keyring
+    keyring.order_book = lambda: OrderBook(ErasureKeys(CLUSTER, [KEY.public]))
+    back_up(tmp_path / "data", tmp_path / "backup", cluster=CLUSTER, keyring=keyring)
+
+    keyring.order_book = lambda: OrderBook(ErasureKeys(CLUSTER, [OTHER_KEY.public]))
+    run = partial(restore, tmp_path / "backup", tmp_path / "restored", cluster=CLUSTER, node=NODE, keyring=keyring)
+    assert "was erased" in str(run(log_id=1, leads=True, unproved=True).fault)
+    assert run(log_id=1, leads=True, unproved=True, newer_orders=[OTHER_KEY.sign(order, CLUSTER)]).ok
 
 
 def test_erasure_record_counts_only_below_the_checkpoint(log: Log) -> None:
