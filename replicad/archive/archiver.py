@@ -343,11 +343,12 @@ class _ArchiveRound:
     def _erase(self) -> list[str]:
         """Rewrite the files that contain covered content, and describe those that cannot be rewritten."""
         committed = self._eraser.book.committed
+        cluster = cluster_in(self._position.directory)
+        if self._eraser.book.orders:
+            store_orders(self._target, cluster, self._eraser.book)
         if not committed.chain.length:
             return []
-        cluster = cluster_in(self._position.directory)
         reported = self._consumer.erasures_finished
-        store_orders(self._target, cluster, self._eraser.book)
         if committed.start.length > reported:
             self._observer.warn(
                 f"erasure orders {reported + 1} to {committed.start.length} have expired, and no node has them any "

@@ -44,9 +44,13 @@ def stored_orders(target: Target, cluster: str, warn: Callable[[str], None]) -> 
 
 
 def store_orders(target: Target, cluster: str, book: OrderBook) -> None:
-    """Store the book's committed orders that have signatures, unless they are already there. Raises TargetError."""
+    """Store the book's orders that have signatures, unless they are already there. Raises TargetError.
+
+    Pending orders are included, under the numbers that they are due to get, because `restore --orders` erases records
+    before their orders are committed.
+    """
     existing = {stored.path for stored in target.list(_prefix(cluster)) if stored.current is not None}
-    for number, order in book.committed.numbered():
+    for number, order in enumerate([*book.committed, *book.pending], start=book.committed.start.length + 1):
         content = order.encode() + b"\n"
         # Files are never replaced, so derive the name from the content.
         path = f"{_prefix(cluster)}{number:06}-{sha256(content).hexdigest()[:16]}{SUFFIX}"

@@ -11,6 +11,7 @@ from typing import BinaryIO
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, Footer, day_of
 from replicad.archive.manifest import ManifestEntry
+from replicad.archive.orders import store_orders
 from replicad.archive.target import Target, find, scratch_file, sha256_of
 from replicad.client import Client, archiving
 from replicad.errors import PeerError, TargetError, UnreadableFileError, VerificationError
@@ -64,7 +65,10 @@ def write_file(
             writer.finish(Footer(name.first, last.root, edge, archiving.consistency(client, last.end)))
         _check_draft(draft, name, heads.digest())  # check before storing, because a locked file cannot be removed
         sha256 = sha256_of(draft)
-        if parquet.FileReader(draft, name).has_id_prefix(ERASURE_PREFIX):
+        reader = parquet.FileReader(draft, name)
+        if reader.footer.has_erased:  # without their orders, the erased rows would prevent a restore
+            store_orders(target, name.cluster, book)
+        if reader.has_id_prefix(ERASURE_PREFIX):
             target.create(name.marker_path, BytesIO())
         if not target.create(name.path, draft):
             return None

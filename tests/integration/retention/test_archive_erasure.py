@@ -14,13 +14,16 @@ pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
 import pyarrow.parquet as pq
 
+from replicad.archive.layout import directory_of
 from replicad.archive.position import ArchivePosition
 from replicad.archive.reading import verify
 from replicad.archive.target import Directory
 from replicad.archive.verify import VerifyOptions
+from replicad.archive.writing import write_file
 from replicad.client import Client, verify_receipt
 from replicad.dev import DevCluster
 from replicad.errors import TargetError
+from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.policy import parse_policy
 from tests.support.archives import (
     ArchiverRound,
@@ -222,6 +225,18 @@ def test_record_that_arrives_erased_needs_a_trusted_order(site: Site) -> None:
     assert site.client.consumer("archive").position == position
     site.archive()
     assert (site.checks(), site.finished()) == ([], 1)
+
+
+def test_erased_record_is_archived_with_its_pending_order(site: Site) -> None:
+    """`restore --orders` erases records before their orders are committed."""
+    offset = site.client.post("canary").offset
+    order = erase_on_nodes(site.cluster, site.client, offset)
+    status = site.client.status()
+    book = OrderBook(ErasureKeys(status.cluster, [KEY.public]), [order])
+    site.target.prepare()
+    write_file(site.client, site.target, directory_of(status.origin), range(offset + 1), book=book, progress=print)
+    policy = parse_policy(site.client.policy())
+    assert not verify(Directory(site.root), VerifyOptions([lambda _: policy], erasure_keys=[KEY.public])).problems
 
 
 @pytest.mark.slow
