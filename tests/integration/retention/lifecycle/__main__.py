@@ -30,7 +30,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.integration.retention.lifecycle", description=__doc__)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="number of seeds to run")
-    parser.add_argument("--length", type=int, default=6, help="number of random steps per seed")
+    parser.add_argument("--length", type=int, default=8, help="number of random steps per seed")
     parser.add_argument("--steps", type=str.split, help="space-separated steps to run instead of random ones")
     parser.add_argument("--bug", choices=BUGS, help="inject a bug from bugs.py, and run the steps that reveal it")
     options = parser.parse_args()

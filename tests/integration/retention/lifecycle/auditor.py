@@ -1,4 +1,4 @@
-"""Check rules C, D and F of life.py from an auditor's point of view."""
+"""Check rules C, D and F of rules.py from an auditor's point of view."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Deliberate bugs for each rule in life.py, to show that the harness detects violations."""
+"""Deliberate bugs for each rule in rules.py, to show that the harness detects violations."""
 
 from __future__ import annotations
 

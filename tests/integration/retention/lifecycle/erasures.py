@@ -1,8 +1,9 @@
-"""Order erasures, and check the nodes against rules F to I of life.py."""
+"""Order erasures, and check the nodes against rules F to I of rules.py."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from itertools import count
 from pathlib import Path
 from random import Random
 
@@ -90,7 +91,7 @@ class Erasures:
         cluster = self._cluster
         names = {node.name for node in cluster.healthy}
         stored = {record_id for record_id, holders in history.holders.items() if holders & names}
-        for _ in range(MAX_ROUNDS):
+        for rounds in count(1):
             for loop in ROUND:
                 cluster.turn(cluster.running, [loop])
                 if loop is APPLY:
@@ -101,9 +102,9 @@ class Erasures:
             statuses = [cluster.status(node) for node in cluster.healthy]
             if not missing and all(status.erasures_finished == len(history.erasures) for status in statuses):
                 return
+            problems = {status.node: [problem.text for problem in status.problems] for status in statuses}
+            require(rounds < MAX_ROUNDS, "I", f"erasures do not finish; not committed: {sorted(missing)}; {problems}")
             cluster.wait_in_sync()
-        problems = {status.node: [problem.text for problem in status.problems] for status in statuses}
-        raise Violation(f"I: erasures do not finish; not committed: {sorted(missing)}; {problems}")
 
     def stage(self, history: History) -> str:
         """Return the stage of the least advanced order, or "" if the running nodes have finished all orders."""

@@ -1,4 +1,4 @@
-"""The expected state of a log. The rules are listed in life.py."""
+"""The expected state of a log. The rules are listed in rules.py."""
 
 from __future__ import annotations
 
