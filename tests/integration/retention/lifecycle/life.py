@@ -222,12 +222,15 @@ class Life(Rules):
         self._add_erasure_key(self._cluster.nodes)
 
     def steal_erasure_key(self) -> None:
-        """Sign the orders again and remove the old keys, just after a thief has submitted an order."""
+        """Remove the old keys just after a thief has submitted an order. Sign the orders again before or after that."""
         self._start_erasure("key theft")
         stolen = self._erasures.keys[-1]
+        archived = self._archived_orders()
         self._add_erasure_key(self._cluster.nodes)
-        self._erasures.submit_saved(self._history, signs=True)
         record_id = self._unordered_record()
+        signs_first = self.rng.random() < 0.5
+        if signs_first:
+            self._erasures.submit_saved(self._history, signs=True)
         forge = partial(self._erasures.submit, self._cluster.master, stolen, record_id, self._stamps[record_id])
         forge()
         del self._erasures.keys[:-1]
@@ -236,6 +239,10 @@ class Life(Rules):
         with suppress(BadRequest):
             forge()
             raise Violation("F: a node accepts an order with a removed key")
+        if not signs_first:
+            self._erasures.submit_saved(self._history, signs=True)
+        if archived - {erasure.record_id for erasure in self._history.erasures}:
+            self.archive()  # until then, only the old signatures justify the archive's erased rows
         self._was_key_stolen = True
 
     def node_lacks_key(self) -> None:
@@ -269,7 +276,9 @@ class Life(Rules):
         self._erasures.keys.append(ErasureKey(self._new_name("key")))
         for node in nodes:
             self._cluster.set_erasure_keys(node, self._erasures.public_keys)
-        self._cluster.stalled = None
+        if self._cluster.stalled:
+            self._cluster.stalled = None
+            self._cluster.wait_in_sync()
 
     def _unordered_record(self) -> str:
         if len(self._stamps) == len(self._erasures.ordered):

@@ -251,8 +251,8 @@ class Cluster:
             behind = [
                 node for node in statuses if node.name not in ready or statuses[node].commit_size < status.commit_size
             ]
-            for node in behind:  # it may be waiting for an order, for a reloaded key, or for its own records to expire
-                self.turn([node], [POLL, COMMIT])
+            for node in behind:  # it may be waiting for an order, or for its own records to expire
+                self.turn([node], [POLL])
                 self._step_retention(node)
             voters = sum(node.voter for node in status.nodes)
             return not behind and self._clients[self.master].policy().count("witness ") == voters
@@ -307,6 +307,8 @@ class Cluster:
         if node in self._runs:
             self._machine.call_soon_threadsafe(self._machine.reloaders[node.name])
             eventually_true(lambda: set(self.status(node).erasure_keys) == set(keys), what=f"{node.name} has reloaded")
+            if node != self.master:  # which loads the keys before it commits anything
+                self.turn([node], [COMMIT])
 
     def copy_data(self, source: str, destination: str) -> None:
         for node in self.nodes:
