@@ -11,6 +11,7 @@ from typing import BinaryIO
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, Footer, day_of
 from replicad.archive.manifest import ManifestEntry
+from replicad.archive.orders import store_orders
 from replicad.archive.target import Target, find, scratch_file, sha256_of
 from replicad.client import Client, archiving
 from replicad.errors import PeerError, TargetError, UnreadableFileError, VerificationError
@@ -64,7 +65,10 @@ def write_file(
             writer.finish(Footer(name.first, last.root, edge, archiving.consistency(client, last.end)))
         _check_draft(draft, name, heads.digest())  # check before storing, because a locked file cannot be removed
         sha256 = sha256_of(draft)
-        if parquet.FileReader(draft, name).has_id_prefix(ERASURE_PREFIX):
+        reader = parquet.FileReader(draft, name)
+        if reader.footer.has_erased:  # without their orders, the erased rows would prevent a restore
+            store_orders(target, name.cluster, book)
+        if reader.has_id_prefix(ERASURE_PREFIX):
             target.create(name.marker_path, BytesIO())
         if not target.create(name.path, draft):
             return None
@@ -83,7 +87,7 @@ def write_file(
 def _erased(batch: Batch, book: OrderBook) -> Batch:
     """Apply the orders to a batch, because the node that sent it may not have done so yet.
 
-    Raises PeerError if a record arrives erased without a trusted order. Archiving it would let the nodes delete it.
+    Raises TargetError if a record arrives erased without a trusted order. Archiving it would let the nodes delete it.
     """
     is_listed = book.erasable.affecting(range(batch.first_offset, batch.end)).length > 0
     if not is_listed and ERASED_SALT not in batch.body:
@@ -93,7 +97,7 @@ def _erased(batch: Batch, book: OrderBook) -> Batch:
     for leaf in erased_leaves(records):
         if not book.trusted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
             text = f"the record at offset {leaf.offset} is erased, but no order for it is signed by an --erasure-key"
-            raise PeerError("erased", f"{text}; pass the nodes' erasure_keys, and run `replicad-cli status`")
+            raise TargetError(f"{text}; pass the nodes' erasure_keys, and run `replicad-cli status`")
     return apply_orders(Append(batch, ids, (), records), book.erasable).batch
 
 
