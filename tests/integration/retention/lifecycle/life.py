@@ -273,12 +273,11 @@ class Life(Rules):
         self._note_archived()
 
     def _add_erasure_key(self, nodes: Sequence[DevNode]) -> None:
+        if self._cluster.stalled:
+            self.repair_node()
         self._erasures.keys.append(ErasureKey(self._new_name("key")))
         for node in nodes:
             self._cluster.set_erasure_keys(node, self._erasures.public_keys)
-        if self._cluster.stalled:
-            self._cluster.stalled = None
-            self._cluster.wait_in_sync()
 
     def _unordered_record(self) -> str:
         if len(self._stamps) == len(self._erasures.ordered):
@@ -350,9 +349,14 @@ class Life(Rules):
     def repair_node(self) -> None:
         """Start the node that is down, or add the key that a node lacks."""
         cluster = self._cluster
-        if cluster.stalled:
-            cluster.set_erasure_keys(cluster.stalled, self._erasures.public_keys)
+        if stalled := cluster.stalled:
             cluster.stalled = None
+            # Retention has overtaken it. It dates records by when it saw their commit, so it may keep them for a day.
+            if cluster.status(stalled).commit_size < cluster.client.status().begin:
+                cluster.kill(stalled, after_s=0)
+                shutil.rmtree(stalled.data_dir)
+                self._lose_orders(stalled)
+            cluster.set_erasure_keys(stalled, self._erasures.public_keys)
             cluster.wait_in_sync()
         for node in set(cluster.nodes) - set(cluster.running):
             self._bring_back(node)
