@@ -319,6 +319,8 @@ class Cluster:
 
     def run_retention(self) -> None:
         """Run a full retention cycle: the nodes mark and vote, the master proposes, and the nodes delete."""
+        # Real nodes read an erasure record within a second. If none did before it expired, its link would be lost.
+        self.turn([node for node in self.running if node != self.master], [COMMIT])
         for _ in range(3):
             self.client.checkpoint(all_voters=self.healthy == list(self.nodes))  # persists the voters' commit size
             for node in sorted(self.running, key=lambda node: node == self.master):
