@@ -12,6 +12,7 @@ from typing import NamedTuple
 from replicad.errors import CorruptionError, OffsetExpired
 from replicad.log.erasure import NO_CHAIN, Order, OrderChain, Orders, erasure_record_id, order_in_record
 from replicad.log.order_book import OrderBook
+from replicad.log.record import StoredRecord
 from replicad.storage.store import ErasableStore, Readable
 
 STEP_RECORDS = 64  # records checked per read, so that other readers are not delayed
@@ -84,3 +85,26 @@ def find_unerased(store: Readable, orders: Orders, offsets: Sequence[int]) -> It
                 break
             clean += 1
         yield clean, found
+
+
+def obeyed_untrusted(store: Readable, book: OrderBook, *, size: int) -> set[Order]:
+    """Return the orders that are neither committed nor trusted, but are the only explanation for an erased record.
+
+    Either a key is missing from the config, or someone who can write to the database has planted the order. Raises
+    CorruptionError or OffsetExpired.
+    """
+
+    def is_unexplained(record: StoredRecord) -> bool:
+        if not record.is_erased:
+            return False
+        explanations = (book.committed, book.trusted)
+        return not any(
+            orders.covers(record.id, offset=record.offset, time_ms=record.time_ms) for orders in explanations
+        )
+
+    obeyed = set()
+    for order in set(book.orders) - {*book.committed, *book.trusted}:
+        retained = range(store.begin, size)
+        if any(map(is_unexplained, store.records([offset for offset in order.offsets if offset in retained]))):
+            obeyed.add(order)
+    return obeyed

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from replicad.core.health import Problem, Reason
 from replicad.core.worker import Worker
 from replicad.errors import CorruptionError, DiskFullError, ServiceError
+from replicad.log.erasure import Order
 from replicad.log.parsing import parse_request
 from replicad.node.corruption import KnownCorruption
 from replicad.process.metric import Metric, Values
@@ -17,6 +21,7 @@ from replicad.services.context import NodeContext
 from replicad.services.erasure.eraser import DerivedData, Eraser
 from replicad.services.erasure.orders import CHECK_S, OrderKeeper
 from replicad.services.service import Service, run_together
+from replicad.storage.erasure import obeyed_untrusted
 from replicad.storage.store import ErasableStore
 from replicad.text.human import count_text
 from replicad.transport.call import Call, Methods
@@ -24,6 +29,7 @@ from replicad.wire import rpcs
 from replicad.wire.v1 import log_pb2 as pb
 
 SHOWN_COPIES = 5
+RECHECK_S = 60.0  # between searches for records that only an untrusted order explains
 #: Files in the data directory that hold records outside the log. They may be evidence, so only operators delete them.
 _COPIES = ("log.db.*", "quarantine/*")
 _ADD_OR_SIGN = (
@@ -43,6 +49,7 @@ class ErasureService(Service):
         self._node = node
         self._store = store
         self._copies: list[str] = []
+        self._obeyed_untrusted: set[Order] = set()
         self._expired_orders = 0  # the number of erasure records that retention has deleted
         # If a stored order was corrupt, its erased records have been reported as corrupt too.
         self._keeper = OrderKeeper(node, store, changed=corruption.recheck)
@@ -52,7 +59,7 @@ class ErasureService(Service):
         return {rpcs.ERASE: self._erase, rpcs.ORDERS: self._orders, rpcs.PEER_ORDERS: self._orders}
 
     async def run(self) -> None:
-        await run_together(self._keeper.run(), self._apply_orders())
+        await run_together(self._keeper.run(), self._apply_orders(), self._watch_untrusted())
 
     async def _apply_orders(self) -> None:
         eraser = self._eraser
@@ -71,6 +78,20 @@ class ErasureService(Service):
                 eraser.progress = "the disk is full"
             except ServiceError:
                 pass  # the start offset moved; the next step retries
+            await asyncio.sleep(CHECK_S)
+
+    async def _watch_untrusted(self) -> None:
+        runtime = self._node.runtime
+        checked_book = None
+        checked_at = 0.0
+        while True:
+            book = self._store.order_book
+            if book is not checked_book or time.monotonic() >= checked_at + RECHECK_S:
+                with suppress(CorruptionError, ServiceError):  # the scrub reports corruption
+                    find = partial(obeyed_untrusted, self._store, book, size=runtime.log.stored_size)
+                    self._obeyed_untrusted = await runtime.disk.read(find)
+                checked_book = book
+                checked_at = time.monotonic()
             await asyncio.sleep(CHECK_S)
 
     async def _erase(self, call: Call) -> bytes:
@@ -111,12 +132,12 @@ class ErasureService(Service):
         if isinstance(machine, Worker) and machine.rejects_erasure:
             return "replication has stopped at an erasure that no key in erasure_keys has signed"
         book = self._store.order_book
+        # Other uncommitted orders, such as one that a stolen key has signed, have had no effect and never will.
+        if uncommitted := {*book.legacy, *self._obeyed_untrusted} - book.signed - set(book.committed):
+            return f"{count_text(len(uncommitted), 'erasure order')} cannot be committed without a trusted signature"
         # An order whose erasure record has expired covers only expired records, so no node needs it any longer.
         expired = book.committed.up_to(self._expired_orders)
-        unsigned = set(book.known) - book.signed - set(expired)
-        if uncommitted := unsigned - set(book.committed):
-            return f"{count_text(len(uncommitted), 'erasure order')} cannot be committed without a trusted signature"
-        if unsigned:
+        if unsigned := set(book.committed) - set(expired) - book.signed:
             orders = count_text(len(unsigned), "erasure order")
             return f"a new node cannot catch up, because no key in erasure_keys has signed {orders}"
         return ""

@@ -21,7 +21,7 @@ from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.services.retention.expiry import base_for, next_retain
 from replicad.storage.backup import back_up
-from replicad.storage.erasure import logged_orders
+from replicad.storage.erasure import logged_orders, obeyed_untrusted
 from replicad.storage.restore import restore
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Corruption, Gap
@@ -172,6 +172,18 @@ def test_orders_are_still_identified_after_retention(log: Log) -> None:
     log.store.drop(base_for(log.store, retain))
     assert logged_orders(log.store, size=log.tree.size).chain == orders.chain
     assert log.store.load().erasure_offsets == (0,) * 7 + (9, 10, 11, 12, 13)
+
+
+def test_untrusted_order_is_reported_only_if_it_explains_an_erased_record(log: Log) -> None:
+    [planted] = orders_for(1)
+    book = OrderBook(orders=[planted])
+    log.store.use_orders(book)
+    assert obeyed_untrusted(log.store, book, size=2) == set()
+    blank_record(log.file, 1)
+    assert obeyed_untrusted(log.store, book, size=2) == {planted}
+
+    genuine = make_order([(1, TIME_MS)], by="bo", reason="case 18")
+    assert obeyed_untrusted(log.store, OrderBook(orders=[planted], legacy=[genuine]), size=2) == set()
 
 
 def test_corrupt_stored_order_is_skipped_and_rewritten(log: Log) -> None:
