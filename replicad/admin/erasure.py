@@ -85,15 +85,26 @@ class Candidate:
         return None if is_payload_field and (self.obstacle or "true" in self._event.values(UNPARSED)) else False
 
     def may_match(self, leaf: Leaf) -> bool | None:
-        """Like :meth:`matches`, but also return None for words that occur inside longer ones or as UTF-16."""
+        """Like :meth:`matches`, but also return None for text inside a longer word, or in UTF-16 or Latin-1."""
         result = self.matches(leaf)
-        if result is False and isinstance(leaf, HasText) and isinstance(leaf.test, Words | MailAddress):
-            texts = self._texts
-            if b"\0" in self._event.payload.content:
-                texts = [*texts, Payload(self._event.payload.content.replace(b"\0", b""))]
-            if any(map(_substring_test(leaf.test.text).accepts, texts)):
-                return None
-        return result
+        if result is not False or not isinstance(leaf, HasText):
+            return result
+        texts = _in_other_encodings(self._event.payload.content)
+        if isinstance(leaf.test, Words | MailAddress):
+            is_near = any(map(_substring_test(leaf.test.text).accepts, [*self._texts, *texts]))
+        else:
+            is_near = any(map(leaf.test.accepts, texts))
+        return None if is_near else False
+
+
+def _in_other_encodings(content: bytes) -> list[Payload]:
+    """Return what a payload says if it is Latin-1, or UTF-16, which becomes Latin-1 without its zero bytes."""
+    narrow = content.replace(b"\0", b"")
+    try:
+        narrow.decode()
+    except UnicodeDecodeError:
+        return [Payload(narrow), Payload(narrow.decode("latin-1").encode())]
+    return [] if narrow == content else [Payload(narrow)]
 
 
 @lru_cache
@@ -229,7 +240,9 @@ class Selection:
         elif _event_key(record):
             self._note_part(record)  # another part may contain a term that excludes the event
         else:
-            self._select_if_matching(Candidate([record], self._time_fields), terms)
+            is_selected = self._select_if_matching(Candidate([record], self._time_fields), terms)
+            if not (is_selected or record.is_system) and terms.occur_in(record.id):
+                self.caveats["in_id"].add(record.offset)
 
     def _select_if_matching(self, candidate: Candidate, terms: Terms) -> bool:
         if not terms.nearly_match(candidate):

@@ -139,6 +139,7 @@ def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
         f"DATA CAN BE LOST. All voters in the config are reachable: {_names(voter.name for voter in voters)}. "
         f"They have {size} records. {unsure}Records from offset {size} onward that only lost voters acknowledged will "
         "be lost; their number is unknown. Never restart a lost voter with its old data, or the log will fork. "
+        "Erasures can be lost too, so afterward submit any saved orders with `replicad-cli erase --orders`. "
         "If a majority of the voters recorded in the log turns out to be reachable, nothing is lost."
     )
 

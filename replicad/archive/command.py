@@ -339,7 +339,8 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
         return Failure(
             f"An erasure is incomplete:\n  {lines}",
             exit_code=ExitCode.ERASED,
-            remedy="run `replicad-archive run --once --erasure-key PUBLIC_KEY TARGET`",
+            remedy="run `replicad-archive run --once TARGET` with the nodes' erasure_keys as --erasure-key; "
+            "to disregard the orders of a stolen key, pass those keys to `verify` too",
             facts=facts,
         )
     return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)

@@ -189,7 +189,7 @@ class Inventory:
             if is_forged and is_replaceable and name.directory == self._directory:
                 raise VerificationError("erasure", reason)
             # The file may have intact records that the log cannot replace, so leave it in place and block retention.
-            remedy = "supply the key, put back an intact copy, or move the file out of the archive"
+            remedy = "supply the key unless it was stolen, put back an intact copy, or move the file out of the archive"
             return Examination(FileState.UNREADABLE, reason=f"{reason}; {remedy}")
         return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
 

@@ -44,18 +44,26 @@ def stored_orders(target: Target, cluster: str, warn: Callable[[str], None]) -> 
 
 
 def store_orders(target: Target, cluster: str, book: OrderBook) -> None:
-    """Store the book's orders that have signatures, unless they are already there. Raises TargetError.
+    """Store the book's orders that have signatures, and repair their files. Raises TargetError.
 
     Pending orders are included, under the numbers that they are due to get, because `restore --orders` erases records
     before their orders are committed.
     """
-    existing = {stored.path for stored in target.list(_prefix(cluster)) if stored.current is not None}
+    existing = {stored.path: stored for stored in target.list(_prefix(cluster)) if stored.current is not None}
     for number, order in enumerate([*book.committed, *book.pending], start=book.committed.start.length + 1):
         content = order.encode() + b"\n"
-        # Files are never replaced, so derive the name from the content.
+        # A new signature gets a new file, so derive the name from the content.
         path = f"{_prefix(cluster)}{number:06}-{sha256(content).hexdigest()[:16]}{SUFFIX}"
-        if order.signatures and path not in existing:
+        if not order.signatures:
+            continue
+        if path not in existing:
             target.create(path, BytesIO(content))
+            continue
+        with suppress(UnreadableFileError):  # for example, in cold storage
+            with target.open(path) as file:
+                is_intact = file.read(_MAX_FILE_BYTES) == content
+            if not is_intact:
+                target.replace(existing[path], BytesIO(content))
 
 
 class OrderFeed:

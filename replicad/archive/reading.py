@@ -32,8 +32,13 @@ def verify(target: Target, options: VerifyOptions, progress: ReportProgress = ig
     reader = ArchiveReader(target, options, progress)
     # Also read files below ``from_offset``: queries see them, and a forged file can hold any rows under any name.
     archives = {cluster: reader.read_from(cluster, 0) for cluster in reader.clusters}
-    remnants = [remnant for cluster, archive in archives.items() for remnant in reader.remnants(cluster, archive)]
-    return check_archives(reader.listing, archives, remnants, options)
+    remnants: list[Remnant] = []
+    disowned: list[Order] = []
+    for cluster, archive in archives.items():
+        of_other_keys = reader.signed_by_other_keys(cluster, archive)
+        disowned += of_other_keys
+        remnants += reader.remnants(cluster, archive, Orders(set(archive.proofs.orders) - set(of_other_keys)))
+    return check_archives(reader.listing, archives, remnants, options)._replace(disowned=disowned)
 
 
 class ArchiveReader:
@@ -111,9 +116,15 @@ class ArchiveReader:
     def _book_of(self, cluster: str, orders: Iterable[Order]) -> OrderBook:
         return OrderBook(ErasureKeys(cluster, self.options.erasure_keys), orders, legacy=self.options.legacy_orders)
 
-    def remnants(self, cluster: str, archive: Archive) -> Iterator[Remnant]:
-        """Yield the current files, old versions and set-aside files that contain covered content."""
-        orders = archive.proofs.orders
+    def signed_by_other_keys(self, cluster: str, archive: Archive) -> list[Order]:
+        """If erasure keys were supplied, return the orders that only other keys have signed, such as a thief's."""
+        if not self.options.erasure_keys:
+            return []
+        book = self._book_of(cluster, archive.proofs.orders)
+        return [order for order in book.orders if order.signatures and order not in book.trusted]
+
+    def remnants(self, cluster: str, archive: Archive, orders: Orders) -> Iterator[Remnant]:
+        """Yield the current files, old versions and set-aside files that contain content that the orders cover."""
         listed: dict[str, list[int]] = {}  # offsets by day
         for order in orders:
             for offset, time_ms in zip(order.offsets, order.times_ms, strict=True):

@@ -105,6 +105,8 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
         yield f"not checked: the files of {', '.join(others)}"
     if options.from_offset:
         yield f"not checked: whether the archive contains all records below offset {options.from_offset}"
+    for order in report.disowned:
+        yield f"not checked: whether the order {order.reason!r} was carried out, because no --erasure-key has signed it"
     for remnant in report.remnants:
         if not remnant.is_current:
             place = f"version {remnant.version} of {remnant.path}" if remnant.version else remnant.path

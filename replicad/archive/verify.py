@@ -78,6 +78,7 @@ class ArchiveVerification(NamedTuple):
     archives: Mapping[str, Archive]  # by cluster
     problems: list[ArchiveProblem]
     remnants: Sequence[Remnant]
+    disowned: Sequence[Order] = ()  # not checked for remnants, because only other erasure keys have signed them
 
 
 def check_archives(

@@ -30,6 +30,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output, OutputClosed, confirm
 from replicad.client import AsyncClient, Record
+from replicad.client.orders import orders_of_cluster
 from replicad.client.streams import filter_of
 from replicad.errors import ExitCode, Forbidden
 from replicad.log.erasure import Order, Orders, make_order
@@ -42,10 +43,10 @@ SAVED_ORDERS = "erasure.orders"
 
 _SELECTORS = ("query", "stream", "id", "author", "headers", "text", "since", "until")
 _CAVEATS = {
-    "encrypted": "could not be searched because of encryption; pass --key-file",
+    "encrypted": "could not be searched because of encryption; pass --fernet-key-file",
     "unparsed": "could not be searched by field; search for the value as a word instead",
     "compressed": "could not be searched because of compression; select any matches with --offset",
-    "near_match": "matched only inside a longer word or as UTF-16 and will be kept; use *VALUE* or --offset to erase",
+    "near_match": "matched only inside a longer word or in another encoding, and will be kept; use --offset to erase",
     "other_time": "will not be erased on the nodes, where the time differs; check the time zone and the milliseconds",
     "in_id": "will keep the search terms in the ID or author, which cannot be erased",
     "system": "of replicad's own matched but cannot be erased",
@@ -67,8 +68,8 @@ _WHAT_REMAINS = (
     epilog=epilog(
         QUERY_HELP,
         """\
-Words also match in headers. Use --include-system to erase the read records
-  of earlier searches for the same words as well.
+Words also match in headers, and REPLICAD_STREAM is ignored. Use
+  --include-system to erase the read records of earlier searches as well.
 JSON output: the records as in `list`, then a summary with records,
   read_records (matching but not selected), caveats, complete (false if
   matches may remain), orders (their numbers), pending_nodes,
@@ -104,6 +105,11 @@ Examples:
     metavar="FILE",
     help="Submit the saved orders in this file or directory. With --signing-key, sign them first.",
 )
+@click.option(
+    "--sign-new",
+    is_flag=True,
+    help="With --orders, also sign those that are neither in the log nor validly signed. Anyone could have added them.",
+)
 @click.option("--signing-key", type=FilePath(), metavar="FILE", help="The private erasure key; can be a pipe.")
 @click.option(
     "--file",
@@ -134,6 +140,7 @@ def command(
     offsets: tuple[int, ...],
     records_file: Path | None,
     orders_file: Path | None,
+    sign_new: bool,
     signing_key: Path | None,
     file: Path | None,
     reason: str | None,
@@ -162,6 +169,8 @@ def command(
     terms = Terms(filter_of(filters, default_stream=""))  # type: ignore[arg-type]
     if orders_file and reason is not None:
         raise click.UsageError("saved orders keep their reasons; omit --reason")
+    if sign_new and not (orders_file and signing_key):
+        raise click.UsageError("--sign-new requires --orders and --signing-key")
     if not (dry_run or orders_file):
         _check_reason(reason, terms, has_key=signing_key is not None)
     signer = load_erasure_signer(signing_key) if signing_key else None
@@ -170,13 +179,20 @@ def command(
     output = Output(session)
     connect = partial(make_client, session, timeout_s=timeout_s, encryption=find_encryption(key_file))
     pairs = _pairs_in(records_file) if records_file else set()
-    saved = read_orders(orders_file, output.warn) if orders_file else []
+    invalid_lines: list[str] = []
+    saved = read_orders(orders_file, invalid_lines.append) if orders_file else []
+    for text in invalid_lines:
+        output.warn(text)
+    if session.stream and has_query:
+        output.warn(
+            f"REPLICAD_STREAM is ignored, so all streams are searched; to limit this, pass --stream {session.stream}"
+        )
 
     async def preview() -> _Plan:
         async with connect() as client:
             planner = await _Planner.start(client, output, signer)
             if orders_file:
-                return await planner.plan_saved(saved)
+                return await planner.plan_saved(saved, sign_new=sign_new, invalid_lines=len(invalid_lines))
             selection = await planner.select(filters, terms if has_query else None, offsets, pairs)
             return planner.plan_new(selection, reason, is_search=has_query)
 
@@ -191,7 +207,7 @@ def command(
         confirm(f"Permanently erase {plan.scope} in cluster {escape_text(plan.cluster)}?", "erase")
     if plan.orders and signer and file:
         save_orders(file, plan.orders)  # first, so that a restore can never lack a committed order
-        output.hint(f"saved a copy in {file}; keep that file with your backups")
+        output.hint(f"saved the order in {file}; a restore will apply it from there even if you interrupt this command")
     _report(output, plan, run(_carry_out(connect, output, plan.orders, wait_s)))
 
 
@@ -294,10 +310,27 @@ class _Planner:
             caveats=caveats,
         )
 
-    async def plan_saved(self, saved: Sequence[Order]) -> _Plan:
-        """Show saved orders, each with the number of records that it matches on the nodes."""
+    async def plan_saved(self, saved: Sequence[Order], *, sign_new: bool, invalid_lines: int) -> _Plan:
+        """Show saved orders, each with the number of records that it matches on the nodes.
+
+        Others may be able to write to the file, so an order is used only if the log or a signature vouches for it.
+        """
         first = self.nodes.first
-        orders = self._signed(list(OrderBook(ErasureKeys(first.cluster, first.erasure_keys), saved).orders))
+        keys = ErasureKeys(first.cluster, first.erasure_keys)
+        book = OrderBook(keys, saved)
+        genuine = set(book.signed)
+        if self.signer:
+            of_node = await orders_of_cluster(self.client)
+            genuine.update(OrderBook(keys, [*saved, *of_node.orders], logged=of_node.logged).committed)
+        skipped = [order for order in book.orders if order not in genuine and not sign_new]
+        if not self.signer and len(skipped) == len(book.orders):
+            check_trusted(self.nodes, skipped)  # raises, and explains why
+        for order in skipped:
+            why = "no key in erasure_keys has signed it"
+            if self.signer:
+                why += ", and the log lacks it; if it is yours, pass --sign-new"
+            self.output.warn(f"skipped the order {order.reason!r} (by {order.by}): {why}")
+        orders = self._signed([order for order in book.orders if order in genuine or sign_new])
         check_trusted(self.nodes, orders)
         matched: set[int] = set()
         for order in orders:
@@ -310,12 +343,19 @@ class _Planner:
             unerased = sum(not record.erased for record in matches)
             text = f"{order.reason} (by {order.by}): {count_text(len(order.offsets), 'record')}, "
             text += f"{len(matches)} on the nodes, {unerased} not erased yet"
+            if order not in genuine:
+                text += "; NEW, and not validly signed"
+                with suppress(OutputClosed):
+                    self.output.records([record for record in matches if not record.erased])
             fields = {"reason": order.reason, "by": order.by, "records": len(order.offsets)}
             with suppress(OutputClosed):
                 self.output.show(escape_text(text), fields | {"matches": len(matches), "unerased": unerased})
         records = len({pair for order in orders for pair in zip(order.offsets, order.times_ms, strict=True)})
         scope = f"{count_text(records, 'record')} in {count_text(len(orders), 'order')}"
-        return _Plan(first.cluster, orders, records=records, matched=len(matched), scope=scope)
+        left_out = []
+        if count := len(skipped) + invalid_lines:
+            left_out.append(f"skipped {count_text(count, 'saved order')} (see the notes)")
+        return _Plan(first.cluster, orders, records=records, matched=len(matched), scope=scope, left_out=left_out)
 
 
 async def _carry_out(

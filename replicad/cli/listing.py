@@ -148,7 +148,7 @@ def command(
         raise click.UsageError(FROM_AND_LAST_ERROR)
     if session.evidence:
         if fields or key_file:
-            raise click.UsageError("evidence contains whole records as stored; omit --fields and --key-file")
+            raise click.UsageError("evidence contains whole records as stored; omit --fields and --fernet-key-file")
         work = _export_evidence(session, read_options, timeout_s=timeout_s)
     else:
         work = _print_records(session, read_options, timeout_s=timeout_s, key_file=key_file, fields=fields, full=full)

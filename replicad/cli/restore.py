@@ -129,7 +129,10 @@ def command(
     output = Output(session)
     config = load_for_tool(config_file)
     evidence = evidence_of(config, policy_files, checkpoint_files)
-    orders = [order for file in order_files for order in read_orders(file, output.warn)]
+    invalid_lines: list[str] = []
+    orders = [order for file in order_files for order in read_orders(file, invalid_lines.append)]
+    for warning in invalid_lines:
+        output.warn(warning)
     if config.retention:
         output.note("retention is configured, so the nodes will delete any restored records that have expired")
     if not yes:
@@ -176,7 +179,10 @@ def command(
         lines.append(f"applied {count_text(len(book.pending), 'erasure order')} that the backup's log lacks")
     if not order_files and (config.erasure_keys or book.known):
         lines.append(_NO_ORDERS)
-    counts = {"newer_orders": len(book.pending), "skipped_orders": len(skipped)}
+    skipped_count = len(skipped) + len(invalid_lines)
+    if skipped_count:
+        lines.append(f"skipped {count_text(skipped_count, 'saved order')}, so erased content may have returned")
+    counts = {"newer_orders": len(book.pending), "skipped_orders": skipped_count}
     output.show_completed("\n".join(lines), _fields(report, config, log_id) | counts)
 
 

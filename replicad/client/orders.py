@@ -30,6 +30,11 @@ async def fetch_orders(nodes: Nodes, *, known_digest: str) -> NodeOrders:
     return NodeOrders(response.digest, orders_of(response), OrderChain(response.erasures, response.chain_digest))
 
 
+async def orders_of_cluster(client: AsyncClient) -> NodeOrders:
+    """Like :func:`fetch_orders`, for the node that a client is connected to."""
+    return await fetch_orders(client._nodes, known_digest="")
+
+
 async def submit_orders(client: AsyncClient, orders: Sequence[Order], *, address: str | None = None) -> list[int]:
     """Store orders on the node at ``address``, or on any node, and return their numbers there (0 while pending).
 

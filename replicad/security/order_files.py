@@ -41,13 +41,20 @@ def _ends_with_newline(path: Path) -> bool:
 
 
 def read_orders(path: Path, warn: Warn) -> list[Order]:
-    """Read a file of saved orders, or all such files in a directory. Raises KeyFileError if one is unreadable."""
-    if not is_dir(path):
-        return _read(path, warn)[1]
-    files = sorted(path.glob(f"*{SUFFIX}"))
-    if not files:
-        raise KeyFileError(f"{path}: the directory contains no *{SUFFIX} file; check the path")
-    return [order for file in files for order in _read(file, warn)[1]]
+    """Read a file of saved orders, or all such files in a directory. Invalid lines are reported to ``warn``.
+
+    Raises KeyFileError if a file is unreadable, or if there is no order at all, which indicates a wrong path.
+    """
+    warnings: list[str] = []
+    files = sorted(path.glob(f"*{SUFFIX}")) if is_dir(path) else [path]
+    orders = [order for file in files for order in _read(file, warnings.append)[1]]
+    if not orders:
+        raise KeyFileError(
+            f"{path} contains no erasure orders; specify the file that `replicad-cli erase` saved, unchanged"
+        )
+    for text in warnings:
+        warn(text)
+    return orders
 
 
 def legacy_orders(path: Path, warn: Warn) -> Sequence[Order]:

@@ -228,7 +228,8 @@ def _signed_orders(encoded: Sequence[bytes], keys: ErasureKeys) -> list[Order]:
             order = decode_order(line)
         except ValueError as exc:
             raise BadRequest(f"orders[{index}] is invalid: {exc}") from exc
-        if not keys.valid_signatures(order):
+        signatures = keys.valid_signatures(order)
+        if not signatures:
             raise BadRequest(f"orders[{index}] is not signed for this cluster by a key in erasure_keys; sign it again")
-        orders.append(order)
+        orders.append(replace(order, signatures=signatures))  # otherwise, any reader could store arbitrary text
     return orders

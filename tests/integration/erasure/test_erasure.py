@@ -226,6 +226,23 @@ def test_order_for_another_cluster_is_rejected_or_matches_nothing(
     assert all(is_on_disk(node, canary) for node in shared.nodes)
 
 
+def test_planted_order_is_neither_signed_nor_an_obstacle(shared: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
+    assert erase(cli, post_canary(shared).word).code == 0
+    evidence = post_canary(shared)
+    with (tmp_path / "erasure.orders").open("ab") as file:
+        file.write(order_for([evidence.record], reason="planted").encode() + b"\n")
+    resubmit = ("erase", "--orders=erasure.orders", "--yes")
+    for options in ([], ["--signing-key=erasure.key"]):
+        ran = cli.run(*resubmit, *options)
+        assert (ran.code, "'planted'" in ran.err) == (0, True)
+        assert ran.out.endswith("skipped 1 saved order (see the notes)\n")
+    assert all(is_on_disk(node, evidence) for node in shared.nodes)
+
+    assert evidence.word in cli.run(*resubmit, "--signing-key=erasure.key", "--sign-new").out
+    assert_erased(shared, evidence)
+    assert "contains no erasure orders" in cli.fails(3, "erase", "--orders=erasure.key", "--yes")["message"]
+
+
 def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: CommandLine) -> None:
     erased = post_canary(shared)
     erase_records(shared, [erased.record])
@@ -357,6 +374,8 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
         cluster.stop()
         shutil.rmtree(node.data_dir)
         assert cli.run("restore", "blanked.backup", *config, "--yes").code == 10
+        (tmp_path / "empty").touch()
+        assert cli.run("restore", "old.backup", *config, "--orders=empty", "--yes").code == 3
         assert "no --orders were given" in cli.succeeds("restore", "old.backup", *config, "--yes").out
         assert is_on_disk(node, canary)
 
@@ -364,7 +383,7 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
         forged = OTHER_KEY.sign(order_for(lost), status.cluster)
         (tmp_path / "saved").write_bytes(b"\n".join([b'{"order":"torn', order.encode(), forged.encode()]))
         [restored] = cli.run("restore", "old.backup", *config, "--orders=saved", "--yes", "--output=json").objects
-        assert (restored["newer_orders"], restored["skipped_orders"]) == (1, 1)
+        assert (restored["newer_orders"], restored["skipped_orders"]) == (1, 2)
         assert not is_on_disk(node, canary)  # even before the node starts
         cluster.start()
         wait_finished(cluster, 1)

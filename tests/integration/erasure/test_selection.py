@@ -66,8 +66,14 @@ def test_near_matches_are_reported(cluster: DevCluster, client: Client) -> None:
     client.post("cy@example.org".encode("utf-16"), id="near:utf-16")
     in_header = client.post("login", id="near:header", headers={"user": "cy@example.org"}).offset
     assert preview(cluster, "cy@example.org", "--stream", "near") == ([in_header], {"near_match": 2})
-    assert preview(cluster, "*cy@example.org*", "--stream", "near") == ([in_name, in_header], {})
+    assert preview(cluster, "*cy@example.org*", "--stream", "near") == ([in_name, in_header], {"near_match": 1})
     assert preview(cluster, "/^cy@example.org$/", "--stream", "near") == ([in_header], {})
+
+    client.post("Jürgen".encode("latin-1"), id="near:latin-1")
+    client.post("Jürgen".encode("utf-16-le"), id="near:wide")
+    client.post("login", id="near:of-bob4711")
+    assert preview(cluster, "Jürgen", "--stream", "near") == ([], {"near_match": 2})
+    assert preview(cluster, "bob4711", "--stream", "near") == ([], {"in_id": 1})
 
 
 def test_wrong_times_in_records_file_are_reported(cluster: DevCluster, client: Client, tmp_path: Path) -> None:

@@ -122,9 +122,23 @@ def test_erasure_needs_the_archivers_own_key_and_survives_old_copies_and_repair(
     site.archive()
     site.check_erased(secret)
 
+    [stored_order] = site.root.glob("_erasures/*/*.orders")
+    content = stored_order.read_bytes()
+    stored_order.unlink()
+    stored_order.touch()
     secret.file.unlink()
     site.archive()
     site.check_erased(secret)
+    assert stored_order.read_bytes() == content
+
+    # After a theft, the operator puts the content back and no longer trusts the key.
+    secret.file.unlink()
+    secret.file.write_bytes(original)
+    verify_archive = ("verify", "archive", "--policy=policy")
+    assert site.program.run(*verify_archive, f"--erasure-key={KEY.public}").code == 16
+    succeeds_with_note(
+        site.program, "no --erasure-key has signed", *verify_archive, f"--erasure-key={OTHER_KEY.public}"
+    )
 
 
 @pytest.mark.slow

@@ -145,7 +145,9 @@ def test_accept_data_loss_reports_the_offsets_at_risk() -> None:
         "DATA CAN BE LOST. All voters in the config are reachable: n2, n3. They have 12 records. Offsets 10 to 11 are "
         "kept, but lost voters may have had other records there. Records from offset 12 onward that only lost voters "
         "acknowledged will be lost; their number is unknown. Never restart a lost voter with its old data, or the log "
-        "will fork. If a majority of the voters recorded in the log turns out to be reachable, nothing is lost."
+        "will fork. Erasures can be lost too, so afterward submit any saved orders with "
+        "`replicad-cli erase --orders`. "
+        "If a majority of the voters recorded in the log turns out to be reachable, nothing is lost."
     )
 
 

@@ -96,7 +96,7 @@
           {% endfor %}
           {% if replicad_old_orders_file is exists %}
           WARNING: the unsigned orders from release 0.6 were not applied. To sign and apply them, run:
-          replicad-cli erase --orders {{ replicad_old_orders_file }} --signing-key KEY --file {{ replicad_orders_file }}
+          replicad-cli erase --orders {{ replicad_old_orders_file }} --signing-key KEY --sign-new --file {{ replicad_orders_file }}
           {% endif %}
   always:
     - name: Remove the copy of the backup

@@ -66,7 +66,8 @@ class Erasures:
 
     def submit_saved(self, history: History, *, signs: bool) -> None:
         if self.ordered:
-            self._erase(history, self.ordered, "--orders", self.file, *(self._signing_options() if signs else ()))
+            options = [*self._signing_options(), "--sign-new"] if signs else []  # a restore may have lost some orders
+            self._erase(history, self.ordered, "--orders", self.file, *options)
 
     def _signing_options(self) -> list[object]:
         return ["--signing-key", self.keys[-1].write(self._directory / "erasure.key")]
