@@ -158,7 +158,8 @@ class Original:
 
 def loaded(store: Store) -> object:
     state = store.load()
-    return replace(state, tree=cast(Any, state.tree.root()))
+    erasure_offsets = state.erasure_offsets or ()  # they may be reported as unknown, but must not be wrong
+    return replace(state, tree=cast(Any, state.tree.root()), erasure_offsets=erasure_offsets)
 
 
 def is_expired(store: Store, offset: int) -> bool:
@@ -305,7 +306,7 @@ def make_small(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(database, "PAGE_BYTES", 512)
     patch.setattr(database, "WAL_BYTES", 0)  # or each start would write 16 MiB
     patch.setattr("secrets.token_urlsafe", lambda _: "the same file in each run")
-    patch.setattr("replicad.node.repairer.keyring_of", lambda _: KEYRING)
+    patch.setattr("replicad.node.repairer.keyring_of", lambda *_: KEYRING)
 
 
 @pytest.fixture
