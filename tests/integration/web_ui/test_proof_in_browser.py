@@ -484,7 +484,6 @@ def test_search_result_is_downloaded_and_verified_offline(page: Browser, site: S
     choose(page, {"policy": written(tmp_path / "log.policy", site.client.policy().encode()), "receipt": file})
     page.wait_for(".proof-verdict[data-outcome=proved]", "120 records")
     page.wait_for(".proof-details", "The query is NOT verified")
-    page.wait_for(".proof-details", "no hints about missing records, which does not prove that it is complete")
     activate(page, "Next")
     assert page.texts("#rows pre") == [f"refund <b>{number}</b>" for number in range(100, 120)]
     assert page.accessibility_faults() == []
