@@ -315,7 +315,7 @@ groups:
           summary: No node in {{ $labels.job }} has been backed up in the last two days.
           description: Run `replicad-cli backup --out /var/backups` on a worker's host, and check the scheduled backup job.
 
-      # Allow a week for the scrub itself, enough to verify about 600 GB at the default rate.
+      # Allow a week for the scrub itself. At the default rate, it takes at most three days plus its CPU time.
       - alert: ReplicadScrubOverdue
         expr: |
           time() - (replicad_last_scrub_timestamp_seconds or process_start_time_seconds) - replicad_scrub_interval_seconds > 7 * 86400
@@ -326,5 +326,5 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not completed a scrub in more than a week."
           description: >-
-            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_aborted` on its host. If the log has grown, raise
-            limits.scrub_rate.
+            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_aborted` on its host. If limits.scrub_rate is set,
+            raise or remove it.

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
+from pathlib import Path
 
+from replicad.admin.evidence import config_policy
+from replicad.config.file import load_config
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
+from replicad.log.checkpoint import Consistency
 from replicad.process.logger import get_logger
 from replicad.services.repair import RepairClient
 from replicad.transport import tls
@@ -17,3 +22,18 @@ def repair_client(config: Config) -> RepairClient:
     if identity is None:
         return RepairClient(config, tls=None)
     return RepairClient(config, tls=tls.NodeTls(LiveConfig(config), identity, log=get_logger("replicad")))
+
+
+def peer_config(config_file: Path) -> Config:
+    """Load a node's config with the credentials for calling its peers, but without its signing key."""
+    return load_config(config_file, signs=False, unused=["PORT"])
+
+
+def cluster_checkpoint(config: Config, *, old_size: int = 0) -> Consistency:
+    """Fetch the latest checkpoint and verify it against the configured keys. Raises ReplicadError.
+
+    The result includes an unverified consistency proof from ``old_size``.
+    """
+    consistency = asyncio.run(repair_client(config).checkpoint(old_size))
+    config_policy(config, consistency.checkpoint).verify(consistency.checkpoint)
+    return consistency

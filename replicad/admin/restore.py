@@ -1,23 +1,28 @@
-"""Restore a node from a backup after checking that the whole cluster is stopped.
+"""Restore a node from a backup, either along with the entire stopped cluster or to join the running one.
 
 :mod:`replicad.storage.restore` verifies and copies the records.
 """
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from replicad.address import split_address
+from replicad.admin.peers import cluster_checkpoint, peer_config, repair_client
 from replicad.config.model import Config
-from replicad.errors import CommandRejected, ExitCode
+from replicad.errors import CommandRejected, ExitCode, OffsetExpired, Unavailable
+from replicad.log.checkpoint import is_of_log
 from replicad.log.erasure import Order
 from replicad.progress import ReportProgress
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import Evidence
-from replicad.storage.restore import check_source, restore
+from replicad.storage.restore import NewLog, check_source, restore
 from replicad.storage.verify import VerificationReport
 
 _CONNECT_TIMEOUT_S = 2.0  # a node that does not accept a connection within this time is considered stopped
@@ -27,10 +32,12 @@ def restore_node(
     config: Config,
     backup: Path,
     *,
-    log_id: int,
+    log_id: int | None,
     evidence: Evidence,
     newer_orders: Sequence[Order],
     unproved: bool,
+    all_signatures: bool,
+    move: bool,
     progress: ReportProgress,
     warn: Callable[[str], None],
 ) -> VerificationReport:
@@ -40,9 +47,12 @@ def restore_node(
         config: The node's config. Its data directory must be missing or empty.
         backup: A file created by ``replicad-cli backup``.
         log_id: The new log ID. It must be the same on all restored nodes, or they will not replicate from each other.
+            None joins the running cluster, which requires the evidence from :func:`plan_join`.
         evidence: The policy and checkpoints to verify the backup against.
         newer_orders: Saved erasure orders that the backup may lack.
         unproved: Whether to also restore records that are not covered by a verified checkpoint.
+        all_signatures: Whether to check every batch signature instead of a sample.
+        move: Whether to use the file itself instead of a copy.
         progress: Receives progress reports.
         warn: Receives problems that do not prevent the restore.
 
@@ -50,26 +60,73 @@ def restore_node(
         The verification report. If it contains a fault, nothing was restored.
 
     Raises:
-        CommandRejected: A node in the cluster is running.
+        CommandRejected: A new log was requested, but a node in the cluster is running.
         DataDirectoryError: The file is not a backup of this cluster, or the data directory is unusable.
         CorruptionError: The file is corrupt or incomplete.
     """
-    check_source(backup, config.cluster)
-    _require_stopped(config)
+    new_log = None
+    if log_id is not None:
+        check_source(backup, config.cluster)
+        _require_stopped(config)
+        new_log = NewLog(log_id, leads=config.role == "master")
     return restore(
         backup,
         Path(config.data_dir),
         cluster=config.cluster,
         node=config.node,
-        log_id=log_id,
-        leads=config.role == "master",
+        new_log=new_log,
         keyring=keyring_of(config),
         newer_orders=newer_orders,
         evidence=evidence,
         unproved=unproved,
+        all_signatures=all_signatures,
+        move=move,
         progress=progress,
         warn=warn,
     )
+
+
+class JoinPlan(NamedTuple):
+    """What the running cluster contributes to seeding a node."""
+
+    log_id: int
+    evidence: Evidence  # includes the proof that the cluster's log extends the backup
+    orders: list[Order]  # the other nodes' erasure orders, not verified
+
+
+def plan_join(config_file: Path, backup: Path, evidence: Evidence) -> JoinPlan:
+    """Check that the running cluster's log extends the backup, before spending hours on verifying it.
+
+    Raises:
+        CommandRejected: The cluster cannot be reached, or the backup cannot seed one of its nodes.
+        DataDirectoryError: The file is not a backup of this cluster.
+        CorruptionError: The file is corrupt or incomplete.
+    """
+    config = peer_config(config_file)
+    claims = check_source(backup, config.cluster)
+
+    def unusable(reason: str, exit_code: ExitCode) -> CommandRejected:
+        remedy = "take a new backup of a running node, or start this node with an empty data directory"
+        return CommandRejected(f"Nothing was restored: {backup} {reason}", remedy=remedy, exit_code=exit_code)
+
+    if not claims.size:
+        raise unusable("contains no records", ExitCode.CONFIG)
+    try:
+        current = cluster_checkpoint(config, old_size=claims.size)
+    except OffsetExpired as exc:
+        raise unusable(f"is too old: the cluster's log now starts at offset {exc.offset}", ExitCode.DROPPED) from exc
+    except Unavailable as exc:
+        raise CommandRejected(
+            f"Nothing was restored, because the cluster returned no checkpoint: {exc}",
+            remedy="--join needs a running majority whose configs list this node; check `replicad-cli status`",
+        ) from exc
+    if not is_of_log(current.checkpoint, claims.log_id):
+        reason = f"is a backup of log {claims.log_id:016x}, but the cluster has {current.checkpoint.origin}"
+        raise unusable(reason, ExitCode.CONFIG)
+    if not current.covers(claims.root):
+        raise unusable("contains records that the cluster's log does not have", ExitCode.VERIFY_FAILED)
+    orders = asyncio.run(repair_client(config).all_orders())
+    return JoinPlan(claims.log_id, replace(evidence, current=current), orders)
 
 
 def _require_stopped(config: Config) -> None:
@@ -86,7 +143,7 @@ def _require_stopped(config: Config) -> None:
                     f"Nothing was restored: {node_at[address]} is listening at {address}",
                     exit_code=ExitCode.CONFIG,
                     remedy="stop all nodes first; "
-                    "to replace a single node in a multi-node cluster, start it with an empty data directory instead; "
+                    "to replace a single node in a running cluster, pass --join; "
                     "to restore to a test cluster, change all addresses in `nodes`",
                 )
 

@@ -32,10 +32,11 @@ class CopyVerification(NamedTuple):
     report: VerificationReport
     missing_keys: Sequence[Missing]  # if not empty, these explain the reported fault and the copy may be intact
     signatures_checked: bool  # whether batch signatures were verified
+    all_signatures: bool  # whether all of them were, rather than a sample
 
 
 def verify_copy(
-    copy: CopyToVerify, evidence: Evidence, config: Config | None, progress: ReportProgress
+    copy: CopyToVerify, evidence: Evidence, config: Config | None, progress: ReportProgress, *, all_signatures: bool
 ) -> CopyVerification:
     """Verify every record in the copy and compare the log with the checkpoints in ``evidence``.
 
@@ -43,9 +44,15 @@ def verify_copy(
     returned report, whereas a structurally corrupt file raises CorruptionError.
     """
     report = verify_directory(
-        copy.path, cluster=copy.cluster, keyring=copy.keyring, evidence=evidence, progress=progress
+        copy.path,
+        cluster=copy.cluster,
+        keyring=copy.keyring,
+        evidence=evidence,
+        all_signatures=all_signatures,
+        progress=progress,
     )
     missing: Sequence[Missing] = ()
     if config is not None and report.fault is not None and report.fault.unknown_key:
         missing = missing_keys(config, copy.path)
-    return CopyVerification(report, missing, signatures_checked=not isinstance(copy.keyring, NoKeyring))
+    has_keys = not isinstance(copy.keyring, NoKeyring)
+    return CopyVerification(report, missing, signatures_checked=has_keys, all_signatures=has_keys and all_signatures)

@@ -64,8 +64,8 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     cluster's latest checkpoint. That checkpoint is stored in the backup and also printed; keep a copy of it elsewhere.
     If no majority is available, the command backs up the local records without a checkpoint and prints a notice.
 
-    All records are verified. The file is created with mode 0600 and appears only once it is complete. It does not
-    include quarantined records, keys or the config. To restore it, use replicad-cli restore.
+    All records are verified in the copy. The file is created with mode 0600 and appears only once it is
+    complete. It does not include quarantined records, keys or the config. To restore it, use replicad-cli restore.
 
     The backup time is recorded in the data directory and exposed in the node's metrics.
     """

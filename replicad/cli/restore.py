@@ -1,6 +1,7 @@
 """The ``replicad-cli restore`` command, a front end to :mod:`replicad.admin.restore`.
 
-A restore assigns a new log ID, so that restored nodes never replicate from a node that still holds the old log.
+Unless it joins a running cluster, a restore assigns a new log ID, so that restored nodes never replicate from a node
+that still holds the old log.
 """
 
 from __future__ import annotations
@@ -11,11 +12,12 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.restore import restore_node
+from replicad.admin.restore import plan_join, restore_node
 from replicad.cli.errors import Failure
 from replicad.cli.evidence import (
     INCONCLUSIVE,
     NEWER_CHECKPOINT,
+    all_signatures_option,
     evidence_of,
     evidence_options,
     proof_fields,
@@ -27,6 +29,7 @@ from replicad.cli.output import Output, confirm
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import CorruptionError, ExitCode
+from replicad.log.erasure import Order
 from replicad.log.policy import OUTDATED
 from replicad.node.missing_keys import missing_keys
 from replicad.security.order_files import read_orders
@@ -39,7 +42,7 @@ from replicad.text.human import count_text
 _WARNING = """\
 Restore only if all nodes have been lost. Every node must be stopped and restored from the same file.
 Records newer than the backup will be lost.
-To replace a single node in a cluster, start it with an empty data directory instead."""
+To replace a single node in a running cluster, pass --join instead."""
 _NO_ORDERS = (
     "no --orders were given, so content that was erased after the backup has returned; start the nodes and run "
     "`replicad-cli erase --orders FILE` with the saved orders"
@@ -71,14 +74,17 @@ JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
 Exit code 10: the backup is corrupt, incomplete, rewritten or unverified;
   3: the file is not a backup or belongs to another cluster, the data
   directory is in use or not empty, or a node is running; 11: disk error or
-  full disk.""",
+  full disk; 15: with --join, the cluster has deleted all of its records.""",
         """\
 Examples:
   # On the first node, while all nodes are stopped
   replicad-cli restore prod-node-2-20261125T031500Z.backup --checkpoint kept.checkpoint
 
   # On each remaining node, with the log ID printed by the first restore
-  replicad-cli restore log.backup --log-id 5f3a9c0e71d2b846 --yes""",
+  replicad-cli restore log.backup --log-id 5f3a9c0e71d2b846 --yes
+
+  # On a new or wiped node, while the others are running
+  replicad-cli restore log.backup --join""",
     ),
 )
 @click.argument("backup", metavar="FILE", type=FilePath())
@@ -86,7 +92,15 @@ Examples:
 @click.option(
     "--log-id", metavar="HEX", callback=_parse_log_id, help="The log ID printed when the first node was restored."
 )
+@click.option("--join", is_flag=True, help="Seed this node of a running cluster, so that it has less to catch up on.")
+@click.option(
+    "--move",
+    is_flag=True,
+    help="With --join, turn FILE itself into the node's log, so that no space for a copy is needed. FILE is deleted if "
+    "it fails verification.",
+)
 @evidence_options
+@all_signatures_option
 @click.option(
     "--unproved",
     is_flag=True,
@@ -111,21 +125,28 @@ def command(
     backup: Path,
     config_file: Path,
     log_id: int | None,
+    join: bool,
+    move: bool,
     policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
+    all_signatures: bool,
     unproved: bool,
     order_files: tuple[Path, ...],
     yes: bool,
 ) -> None:
-    """Restore a node's log from a backup after losing the entire cluster.
+    """Restore a node's log from a backup.
 
-    Stop all nodes and restore the same backup file on every node. On the first node, the command prints a new log ID;
-    pass this ID with --log-id on the remaining nodes. Then start all nodes. Records newer than the backup are lost, and
-    their offsets are reused.
+    After losing the entire cluster, stop all nodes and restore the same backup file on every node. On the first node,
+    the command prints a new log ID; pass this ID with --log-id on the remaining nodes. Then start all nodes. Records
+    newer than the backup are lost, and their offsets are reused.
+
+    To replace one node while the others keep running, pass --join. The cluster must prove that its log extends the
+    backup. The node then fetches the newer records when it starts, and does not vote until it has them.
 
     The backup must pass the same checks as in replicad-cli verify, and all of its records must be covered by
     checkpoints. The command never overwrites an existing log, so move any existing log to another directory first.
     """
+    _check_mode(join=join, move=move, log_id=log_id, unproved=unproved)
     output = Output(session)
     config = load_for_tool(config_file)
     evidence = evidence_of(config, policy_files, checkpoint_files)
@@ -133,23 +154,27 @@ def command(
     orders = [order for file in order_files for order in read_orders(file, invalid_lines.append)]
     for warning in invalid_lines:
         output.warn(warning)
-    if config.retention:
+    if config.retention and not join:
         output.note("retention is configured, so the nodes will delete any restored records that have expired")
-    if not yes:
+    if not (yes or join):
         confirm(f"{_WARNING}\nRestore this node of cluster {config.cluster}?", config.cluster)
-    data_dir = Path(config.data_dir)
-    is_first_node = log_id is None
+    is_first_node = log_id is None and not join
     if log_id is None:
         log_id = new_log_id()
+    peer_orders: list[Order] = []
     with closing(output.progress_line()) as progress:
         try:
+            if join:
+                log_id, evidence, peer_orders = plan_join(config_file, backup, evidence)
             report = restore_node(
                 config,
                 backup,
-                log_id=log_id,
+                log_id=None if join else log_id,
                 evidence=evidence,
-                newer_orders=orders,
+                newer_orders=[*orders, *peer_orders],
                 unproved=unproved,
+                all_signatures=all_signatures,
+                move=move,
                 progress=progress.show,
                 warn=output.warn,
             )
@@ -161,11 +186,13 @@ def command(
             ) from exc
     _require_restored(report, config, backup)
     text = (
-        f"{data_dir}: node {config.node} of cluster {report.cluster} has "
+        f"{Path(config.data_dir)}: node {config.node} of cluster {report.cluster} has "
         f"{records_text(report)}, epoch {report.last_epoch}, root {report.root.hex()}"
     )
     if is_first_node and len(config.nodes) > 1:
         text += f"; restore the other nodes with --log-id {log_id:016x}"
+    if join:
+        text += "; start the node, which will fetch the newer records"
     book = report.order_book
     skipped = {order for order in orders if order not in book.trusted}
     if skipped:
@@ -177,13 +204,21 @@ def command(
     lines = [text, proof_text(report)]
     if book.pending:
         lines.append(f"applied {count_text(len(book.pending), 'erasure order')} that the backup's log lacks")
-    if not order_files and (config.erasure_keys or book.known):
+    if not (order_files or join) and (config.erasure_keys or book.known):
         lines.append(_NO_ORDERS)
     skipped_count = len(skipped) + len(invalid_lines)
     if skipped_count:
         lines.append(f"skipped {count_text(skipped_count, 'saved order')}, so erased content may have returned")
     counts = {"newer_orders": len(book.pending), "skipped_orders": skipped_count}
     output.show_completed("\n".join(lines), _fields(report, config, log_id) | counts)
+
+
+def _check_mode(*, join: bool, move: bool, log_id: int | None, unproved: bool) -> None:
+    """Raise click.UsageError if the options mix joining a cluster with restoring all of it."""
+    if move and not join:
+        raise click.UsageError("--move requires --join, because the backup may otherwise be the only copy of the log")
+    if join and (log_id is not None or unproved):
+        raise click.UsageError("--join keeps the cluster's log ID and needs its proof; omit --log-id and --unproved")
 
 
 def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:

@@ -18,6 +18,7 @@ from replicad.cli.errors import Failure
 from replicad.cli.evidence import (
     INCONCLUSIVE,
     NEWER_CHECKPOINT,
+    all_signatures_option,
     evidence_of,
     evidence_options,
     proof_fields,
@@ -53,8 +54,8 @@ _COMPARE = "do not change the directory; run `replicad-cli verify` on other node
 JSON fields: ok (no errors found), proved (checkpoints cover all records),
   proved_size, origin, cosigners, data_dir, cluster, node, records, batches,
   epochs, last_epoch, root, commit_size, signers, signatures_checked,
-  erasures, erased_records, bad_offset (null if no record is corrupt),
-  reason.
+  all_signatures, erasures, erased_records, bad_offset (null if no record
+  is corrupt), reason.
 Exit code 10: the log is corrupt or contradicts a checkpoint, or a public key
   is missing from the config; 3: DATA_DIR is not a data directory or backup,
   belongs to another cluster, or is in use; 11: disk read error;
@@ -95,6 +96,7 @@ Examples:
 )
 @click.option("--cluster", metavar="NAME", help="Name of the cluster; required with --key.")
 @evidence_options
+@all_signatures_option
 @output_option
 @click.pass_obj
 def command(
@@ -106,12 +108,13 @@ def command(
     cluster: str | None,
     policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
+    all_signatures: bool,
 ) -> None:
     """Verify a data directory or a backup offline.
 
-    DATA_DIR is a stopped node's data directory, a copy of one, or a backup file. The command checks every record,
-    Merkle root and signature, and reports the first bad offset on failure. It needs only public keys and makes no
-    changes.
+    DATA_DIR is a stopped node's data directory, a copy of one, or a backup file. The command checks every record
+    against the signed Merkle roots, using all cores, and reports the first bad offset on failure. It needs only public
+    keys and makes no changes.
 
     These checks show that the copy is intact. Proving that it was not rewritten requires a checkpoint, such as the one
     included in a backup. Proving that no records were removed from the end requires a checkpoint that you stored
@@ -126,7 +129,7 @@ def command(
     started = time.monotonic()
     with closing(output.progress_line()) as progress:
         try:
-            result = verify_copy(copy, evidence, config, progress.show)
+            result = verify_copy(copy, evidence, config, progress.show, all_signatures=all_signatures)
         except CorruptionError as exc:
             raise Failure(
                 f"verification failed: {copy.path} is corrupt or incomplete: {exc}",
@@ -226,7 +229,8 @@ def _text(result: CopyVerification, seconds: float) -> str:
     node = f"node {escape_text(report.node)} of cluster {report.cluster}"
     if report.ok:
         signers = _signers_text(report) if result.signatures_checked else "not checked; pass --config or --key"
-        lines = [proof_text(report), f"{node}: {verified}", f"batch signatures: {signers}"]
+        sample = " (sampled)" if result.signatures_checked and not result.all_signatures else ""
+        lines = [proof_text(report), f"{node}: {verified}", f"batch signatures{sample}: {signers}"]
         return "\n".join([*lines, *map(erasure_text, report.erasures)])
     if report.fault is not None and report.fault.check:  # all records were read, but a checkpoint check failed
         headline = "intact but not verified" if report.fault.check in INCONCLUSIVE else "INVALID"
@@ -267,4 +271,5 @@ def _fields(result: CopyVerification, path: Path) -> dict[str, object]:
         "bad_offset": report.fault.offset if report.fault else None,
         "reason": report.fault.reason if report.fault else "",
         "signatures_checked": result.signatures_checked,
+        "all_signatures": result.all_signatures,
     }

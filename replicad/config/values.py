@@ -342,6 +342,8 @@ class Size(BoundedNumber):
 
     def show(self, value: Any) -> str:
         """Format the size in the largest unit that divides it evenly."""
+        if value is None:
+            return "unset"
         if not value:
             return "0"
         for unit, factor in SIZE_UNITS.items():

@@ -57,7 +57,7 @@ def check_batch(
     keyring.check(batch, signed_bytes(batch, cluster=cluster))
     records = decode_records(batch.body)
     ids = check_records(batch, records)
-    _check_erased(records, keyring)
+    check_erased(records, keyring)
     _check_erasure_records(batch, ids, records, keyring)
     if records.headers and not any(records.headers):  # the encoding must be canonical
         raise PeerError(
@@ -66,7 +66,7 @@ def check_batch(
             "empty entries",
         )
     # Only an epoch's first batch lists the voters.
-    lists = _voter_lists(batch, ids[0], records) if batch.epoch > last_epoch else None
+    lists = voter_lists(batch, ids[0], records) if batch.epoch > last_epoch else None
     after = tree.copy()
     tiles = after.append(leaf_hashes(records.leaves))
     if after.root() != batch.root:
@@ -77,7 +77,8 @@ def check_batch(
     return Append(batch, ids, tiles, records, lists), after
 
 
-def _check_erased(records: Records, keyring: Keyring) -> None:
+def check_erased(records: Records, keyring: Keyring) -> None:
+    """Check that the erased records are well formed and, if the keyring requires it, authorized. Raises PeerError."""
     try:
         leaves = list(erased_leaves(records))
     except ValueError as exc:
@@ -112,7 +113,7 @@ def _check_erasure_records(batch: Batch, ids: list[str], records: Records, keyri
             raise PeerError("erased", text)
 
 
-def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:
+def voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:
     """Parse the voter lists in an epoch's first batch. Raises PeerError."""
     if first_id != epoch_record_id(batch.epoch):
         return None

@@ -167,6 +167,11 @@ def cluster_of(origin: str) -> str:
     return match["cluster"] if match else ""
 
 
+def is_of_log(checkpoint: Checkpoint, log_id: int) -> bool:
+    """Return whether the checkpoint belongs to the log with this ID, in any of its histories."""
+    return checkpoint.origin.startswith(origin_of(cluster_of(checkpoint.origin), log_id, history=""))
+
+
 def cosigner_key(cluster: str, node_key: Verifier) -> Verifier:
     """Return a node's public key with the name and key type used for cosigning."""
     return make_verifier(f"replicad/{cluster}/{node_key.name}", node_key.public_key, COSIGNATURE)

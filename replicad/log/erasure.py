@@ -336,6 +336,14 @@ class ErasureAudit:
             if not is_erasable(leaf.id):
                 self._system_offset = leaf.offset
 
+    def extend(self, later: ErasureAudit) -> None:
+        """Add what another audit has noted about the records that follow."""
+        self.erasures += later.erasures
+        self._offsets += later._offsets
+        self._times_ms += later._times_ms
+        if later._system_offset is not None:
+            self._system_offset = later._system_offset
+
     def uncovered(self, orders: Orders) -> int | None:
         """Return the offset of an erased record that these orders do not cover, or None."""
         for offset, time_ms in zip(self._offsets, self._times_ms, strict=True):

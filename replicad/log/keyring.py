@@ -54,6 +54,7 @@ class Keyring:
         """Return a copy that accepts every erased record, for callers that check them with an ErasureAudit."""
         keyring = copy(self)
         keyring.checks_erasures = False
+        keyring.order_book = OrderBook  # unused now, and the original may not be picklable
         return keyring
 
     def check(self, batch: Batch, statement: bytes) -> None:

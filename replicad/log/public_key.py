@@ -41,6 +41,10 @@ class Verifier:
     public_key: bytes = field(repr=False)
     verify: Callable[[bytes, bytes], bool] = field(repr=False, compare=False)
 
+    def __reduce__(self) -> tuple[Callable[..., Verifier], tuple[object, ...]]:
+        kind = base64.b64decode(self.line.split("+", 2)[2])[:1]
+        return make_verifier, (self.name, self.public_key, kind)
+
 
 def make_verifier(name: str, public_key: bytes, kind: bytes = ED25519) -> Verifier:
     """Return the verifier for a raw 32-byte Ed25519 key. Raises KeyFileError if the key or the name is invalid."""

@@ -2,7 +2,7 @@
 
 Corruption can go unnoticed in records that nobody reads for years. The scrub aims to find it while other nodes still
 have an intact copy. To do so, it recomputes the Merkle tree from the records in small steps, reading at most
-``limits.scrub_rate`` bytes per second. A rate of 0 disables the scrub.
+``limits.scrub_rate`` bytes per second. A rate of 0 disables the scrub. By default, the rate grows with the log.
 
 The same background task also repairs corruption reported by readers. These repairs take place even if the scrub is
 disabled, and do not wait for a running scrub to finish.
@@ -32,11 +32,25 @@ from replicad.progress import Progress
 from replicad.storage.store import Corruption, RepairableStore, ScrubStep
 
 FIRST_DELAY_S = 60.0  # delay between startup and the first scrub
-STEP_BYTES = 64 << 10  # bytes verified per step; occupies a reader thread for a few milliseconds
+STEP_BYTES = 256 << 10  # bytes verified per step; occupies a reader thread for 10 to 20 ms
+MIN_DEFAULT_RATE = 1 << 20  # bytes per second; a few percent of one CPU core
+# By default, a scrub rests for at most this long in total. ReplicadScrubOverdue allows a week, and the remainder is for
+# the work itself, for the ID index and for downtime.
+MAX_DEFAULT_REST_S = 3 * 86400.0
 RETRY_S = 5.0  # delay before retrying a failed repair
 SCRUB_TO_REPAIR_RATIO = 9  # after failed repairs, scrub for nine times as long as they took before retrying
 POSITION_NAME = "scrub-position"
 SAVE_S = 600.0  # interval at which a running scrub saves its position
+
+
+def rest_s(read_bytes: int, *, share: float, rate: int | None) -> float:
+    """Return how long to rest after a step that has covered this share of the log's records.
+
+    ``rate`` is in bytes per second, or None for the default.
+    """
+    if rate:
+        return read_bytes / rate
+    return min(read_bytes / MIN_DEFAULT_RATE, share * MAX_DEFAULT_REST_S)
 
 
 class ScrubPosition:
@@ -118,12 +132,12 @@ class Scrubber:
             await self._sleep_until(due_at())
             await self._repair_all()
             is_due = self._corruption.scrubs_needed > 0 or loop.time() >= due_at()
-            if self._live.config.limits.scrub_rate and is_due:
+            if self._live.config.limits.scrub_rate != 0 and is_due:
                 if self._corruption.scrubs_needed:  # the corruption may lie before the saved position
                     await self._read(self._position.clear)
                 self._corruption.scrubs_needed = max(0, self._corruption.scrubs_needed - 1)
                 await self._run_and_record_corruption(self._scrub())
-                if self._live.config.limits.scrub_rate:  # otherwise the operator has paused the scrub
+                if self._live.config.limits.scrub_rate != 0:  # otherwise the operator has paused the scrub
                     await self._read(self._position.clear)
                 self.progress = None
                 idle_since = loop.time()
@@ -159,7 +173,7 @@ class Scrubber:
 
     async def _sleep_until(self, due: float) -> None:
         """Sleep until ``due``, waking early for new corruption, a config change or a repair retry."""
-        if not self._live.config.limits.scrub_rate:
+        if self._live.config.limits.scrub_rate == 0:
             wait_s = None  # the scrub is off, so it is never due
         elif self._corruption.scrubs_needed:
             wait_s = 0.0
@@ -195,6 +209,7 @@ class Scrubber:
                 await self._read(partial(self._position.save, tree.size))
                 saved_at = time.monotonic()
             step = await self._scrub_step(tree, until)
+            share = (step.tree.size - tree.size) / (until - first)
             tree = step.tree
             if (fault := step.fault) is not None:
                 if last_fault is not None and fault.offset == last_fault.offset and fault.reason == last_fault.reason:
@@ -207,7 +222,7 @@ class Scrubber:
                 last_fault = fault
                 faults += 1
                 tree = next_tree
-            if not await self._rest_after(step.bodies):
+            if not await self._rest_after(step.bodies, share=share):
                 return
         # The scrub's lookups may not have touched every bucket.
         if await self._repairer.repair_ids():
@@ -232,12 +247,12 @@ class Scrubber:
                 return self._store.tree_at(batch.first_offset)
         return None
 
-    async def _rest_after(self, read_bytes: int) -> bool:
+    async def _rest_after(self, read_bytes: int, *, share: float = 1.0) -> bool:
         """Sleep as long as the scrub rate requires. Return False if a reload has turned the scrub off."""
-        rate = self._live.config.limits.scrub_rate
-        if rate:
-            await asyncio.sleep(read_bytes / rate)
-        return bool(rate)
+        limits = self._live.config.limits
+        if limits.scrub_rate != 0:
+            await asyncio.sleep(rest_s(read_bytes, share=share, rate=limits.scrub_rate))
+        return limits.scrub_rate != 0
 
     async def _repair_if_due(self) -> None:
         """Repair newly found corruption, because a scrub may take days and readers cannot wait that long."""

@@ -20,13 +20,14 @@ from replicad.core.messages import InstallBase, Supply
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
     BadRequest,
+    OffsetExpired,
     PeerError,
     ReplicadError,
     ServiceError,
     Unavailable,
 )
 from replicad.log.batch import Batch
-from replicad.log.checkpoint import Checkpoint, parse_checkpoint
+from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.erasure import Order
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
@@ -93,7 +94,7 @@ class RepairService(Service):
         return {
             "damaged": bool(self._corruption.text),
             "last_scrub_timestamp_seconds": scrubbed_ms / 1000 if scrubbed_ms else None,
-            "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate else None,
+            "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate != 0 else None,
         }
 
     def progress(self) -> Iterator[Progress]:
@@ -197,17 +198,21 @@ class RepairClient:
         peers = [node.name for node in self._config.nodes if node.name != self._config.node]
         return [order for orders in await asyncio.gather(*map(orders_or_nothing, peers)) for order in orders]
 
-    async def checkpoint(self) -> Checkpoint:
-        """Fetch the latest checkpoint from the master, which is located by querying all voters concurrently.
+    async def checkpoint(self, old_size: int) -> Consistency:
+        """Fetch the latest checkpoint, and a consistency proof from ``old_size`` unless that is 0.
 
-        If every request fails, raise Unavailable with each voter's error.
+        The master is located by querying all voters concurrently. If every request fails, raise Unavailable with each
+        voter's error. Raises OffsetExpired if ``old_size`` is below the master's start offset.
         """
-        calls = [asyncio.create_task(self._checkpoint_of(node.name)) for node in self._config.nodes if node.voter]
+        voters = [node.name for node in self._config.nodes if node.voter]
+        calls = [asyncio.create_task(self._checkpoint_of(name, old_size)) for name in voters]
         reasons: list[str] = []
         try:
             for attempt in asyncio.as_completed(calls):
                 try:
                     return await attempt
+                except OffsetExpired:
+                    raise
                 except ReplicadError as error:
                     if str(error) not in reasons:
                         reasons.append(str(error))
@@ -217,7 +222,8 @@ class RepairClient:
             await asyncio.gather(*calls, return_exceptions=True)
         raise Unavailable("; ".join(reasons))
 
-    async def _checkpoint_of(self, name: str) -> Checkpoint:
-        request = pb.CheckpointRequest(all_voters=True).SerializeToString()
-        response = await call_node(name, rpcs.PEER_CHECKPOINT, request, config=self._config, tls=self._tls)
-        return parse_checkpoint(parse_peer(pb.CheckpointResponse, response).checkpoint)
+    async def _checkpoint_of(self, name: str, old_size: int) -> Consistency:
+        request = pb.CheckpointRequest(old_size=old_size, all_voters=True).SerializeToString()
+        data = await call_node(name, rpcs.PEER_CHECKPOINT, request, config=self._config, tls=self._tls)
+        response = parse_peer(pb.CheckpointResponse, data)
+        return Consistency(old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))

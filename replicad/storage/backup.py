@@ -1,54 +1,49 @@
 """Back up a node's log to a single file while the daemon is running.
 
-Every batch is verified as it would be during replication, so a new backup is known to be intact. If a checkpoint is
-supplied, the backup contains exactly the records that it covers. The file is created atomically.
+The rows are copied as they are (:mod:`replicad.storage.sqlite.row_copy`), and the copy is then verified, so a new
+backup is known to be intact. If a checkpoint is available, the backup contains exactly the records that it covers. The
+file is created atomically.
 
 SQLite's online backup is not suitable: it restarts whenever the daemon commits between two steps, so it never finishes
 under load. Running it in a single transaction would make the write-ahead log grow and eventually block the daemon.
-Instead, this module performs many short reads, which are consistent because the log is append-only. The one exception,
-a former master truncating uncommitted records, is detected by comparing roots at the end.
 """
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
-from replicad.errors import (
-    CorruptionError,
-    DataDirectoryError,
-    OffsetExpired,
-    PeerError,
-    Unavailable,
-    VerificationError,
-)
+from replicad.errors import CorruptionError, DataDirectoryError, OffsetExpired, Unavailable
 from replicad.files import sync_directory
 from replicad.log.base import retention_record_id
-from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
-from replicad.log.erasure import Orders
+from replicad.log.checkpoint import Checkpoint, is_of_log
+from replicad.log.erasure import Order
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
+from replicad.log.order_book import OrderBook
 from replicad.log.state import Stamps
-from replicad.log.tree import Tree
-from replicad.progress import Progress, ReportProgress, ignore_progress
-from replicad.storage.copying import STEP_BYTES, LogCopy
+from replicad.progress import ReportProgress, ignore_progress
 from replicad.storage.data_dir import open_log
 from replicad.storage.draft import check_free_space, draft_directory
-from replicad.storage.erasure import logged_orders
+from replicad.storage.erasure import erase_offline, logged_orders
 from replicad.storage.errors import translated
 from replicad.storage.sqlite import SqliteStore, database, offline
 from replicad.storage.sqlite.database import sync_closed
 from replicad.storage.sqlite.reader import LogReader
-from replicad.storage.store import batch_at
+from replicad.storage.sqlite.row_copy import RowCopy, copying_rows
+from replicad.storage.verify import verify_directory
 
 # How long to wait for the node to catch up to the checkpoint. An in-sync worker lags by less than two seconds.
 CATCH_UP_S = 5.0
 POLL_S = 0.05
+# The end of a backup is repeated with a newer checkpoint if retention or an erasure has just overtaken it.
+ATTEMPTS = 4
+RETRY_S = 0.5
 
 _COPIED_BY_HAND = "the node's log was replaced by a backup, so it cannot vote until it has caught up with a master"
 
@@ -69,14 +64,23 @@ class Backup:
     begin: int = 0  # start offset
 
 
+class _Snapshot(NamedTuple):
+    """What a finished row copy must be turned into."""
+
+    size: int  # may be less than what was copied
+    checkpoint: Checkpoint | None
+    stored_orders: list[Order]
+    order_book: OrderBook
+    is_settled: bool  # the first ``size`` records include the erasure record of every order
+
+
 def back_up(
     data_dir: Path,
     target: Path,
     *,
     cluster: str,
     keyring: Keyring,
-    checkpoint: Checkpoint | None = None,
-    read_bytes: int = STEP_BYTES,
+    get_checkpoint: Callable[[], Checkpoint | None] = lambda: None,
     progress: ReportProgress = ignore_progress,
 ) -> Backup:
     """Copy the log in ``data_dir`` to a new file, whether or not the daemon is running.
@@ -87,16 +91,16 @@ def back_up(
         data_dir: The node's data directory.
         target: The output file, which is created with mode 0600 and synced to disk.
         cluster: The expected cluster name.
-        keyring: The public keys used to verify batches.
-        checkpoint: A verified checkpoint. It is omitted if the node does not catch up to it within CATCH_UP_S.
-        read_bytes: The size of each read.
+        keyring: The public keys used to verify batches, and the erasure keys.
+        get_checkpoint: Returns the cluster's current, verified checkpoint. It is called when the copy is nearly
+            complete, and its result is omitted if the node does not catch up to it within CATCH_UP_S.
         progress: Receives progress reports.
 
     Raises:
         DataDirectoryError: The log is missing or belongs to another cluster, or ``target`` already exists or cannot
             be created.
-        CorruptionError: A batch is invalid, or the log contradicts the checkpoint or was truncated during the backup.
-        OffsetExpired: Retention or an erasure removed records during the backup.
+        CorruptionError: The log is invalid or contradicts the checkpoint.
+        OffsetExpired: Retention kept deleting records after each checkpoint.
         Unavailable: The node is still catching up after receiving a log base.
         StorageError: A disk is full or has failed.
     """
@@ -104,45 +108,101 @@ def back_up(
     check_missing(target)
     with open_log(data_dir) as reader:
         node = reader.node_name(cluster)
-        if checkpoint and not _wait_for_records(reader, checkpoint):
-            checkpoint = None
-        size = checkpoint.size if checkpoint else reader.size()
         check_free_space(path, target.parent, remedy="free some space or specify a different --out")
-        with new_backup(target, cluster=cluster, node=node, note=checkpoint.note if checkpoint else "") as store:
-            copy = LogCopy(store, cluster=cluster, keyring=keyring.accepting_erased())
-            _copy_base(reader, copy, size=size)
-            _copy_batches(reader, copy, size=size, read_bytes=read_bytes, progress=progress)
-            orders = reader.stored_orders()  # after the batches, because a node stores an order before obeying it
-            _check_erasures(reader, copy, keyring.order_book().including(orders).trusted)
-            store.store_orders(orders)
-            root = copy.tree.root()
-            # Read the state last, so that the promised epoch is at least the epoch of every copied record.
-            size_now, state = reader.size_and_state()
-            if size_now < size or reader.root_at(size) != root:
-                raise _truncation_error(size)
-            if checkpoint and checkpoint.root != root:
-                raise CorruptionError(
-                    f"the first {size} records on this node contradict the cluster's checkpoint, so they were not"
-                    " backed up; run `replicad-cli status` and back up another node"
-                )
-            # Records covered by a checkpoint are committed, even if this node has not learned that yet.
-            commit_size = size if checkpoint else min(state.commit_size, size)
-            store.set_promise(state.promised_epoch, state.promised_to, state.membership)
-            store.set_commit_size(commit_size)
-            # A node started from this file without `restore` would be missing later records, so it must not vote.
-            store.set_stamps(Stamps(rollback=_COPIED_BY_HAND), makes_partial=True)
+        with _draft_of(target, cluster=cluster, node=node) as draft:
+            file = database.database_path(draft)
+            try:
+                SqliteStore(draft, cluster=cluster, node=node).close()
+                with translated(f"copy {path} to {file}"), copying_rows(path, file) as copy:
+                    snapshot = _copy_rows(reader, copy, keyring.order_book(), get_checkpoint, progress)
+                    copy.finish(file)
+                _clean_up(draft, snapshot, cluster=cluster, node=node, progress=progress)
+                report = verify_directory(draft, cluster=cluster, keyring=keyring, progress=progress)
+                if report.fault:
+                    raise CorruptionError(report.fault.reason, offset=report.fault.offset)
+            except CorruptionError as exc:
+                raise _invalid_log_error(exc) from exc
+            checkpoint = snapshot.checkpoint
+            if checkpoint and (checkpoint.size, checkpoint.root) != (report.records, report.root):
+                raise _invalid_log_error(_contradiction(checkpoint))
+            _publish(file, target, note=checkpoint.note if checkpoint else "")
     return Backup(
         file=target,
         file_bytes=target.stat().st_size,
         cluster=cluster,
         node=node,
-        size=copy.tree.size,
-        commit_size=commit_size,
-        last_epoch=copy.last_epoch,
-        root=root,
+        size=report.records,
+        commit_size=report.commit_size,
+        last_epoch=report.last_epoch,
+        root=report.root,
         checkpoint=checkpoint,
-        begin=store.begin,
+        begin=report.begin,
     )
+
+
+def _copy_rows(
+    reader: LogReader,
+    copy: RowCopy,
+    configured: OrderBook,
+    get_checkpoint: Callable[[], Checkpoint | None],
+    progress: ReportProgress,
+) -> _Snapshot:
+    """Copy the log up to a checkpoint that is recent enough to explain the deleted and erased records."""
+
+    def attempt() -> _Snapshot:
+        copy.copy_committed(progress)
+        checkpoint = get_checkpoint()
+        if checkpoint and not _wait_for_records(reader, checkpoint):
+            checkpoint = None
+        size = copy.copy_rest()
+        if checkpoint:
+            size = checkpoint.size
+        # Read these after the rows, because a node stores its start offset and its orders before it acts on them.
+        _check_retention_record(reader, size=size)
+        stored = reader.stored_orders()
+        logged = logged_orders(reader, size=size)
+        book = configured.including([*stored, *logged.orders], logged=logged.chain)
+        is_settled = (
+            not book.pending and logged_orders(reader, size=MAX_INT64, known=logged.chain).chain == logged.chain
+        )
+        return _Snapshot(size, checkpoint, stored, book, is_settled)
+
+    for _ in range(ATTEMPTS - 1):
+        try:
+            snapshot = attempt()
+        except OffsetExpired:
+            pass
+        else:
+            # A backup that includes its erasure records is preferable, because verifying it needs no erasure keys.
+            if snapshot.is_settled or snapshot.checkpoint is None:
+                return snapshot
+        time.sleep(RETRY_S)
+    return attempt()
+
+
+def _clean_up(draft: Path, snapshot: _Snapshot, *, cluster: str, node: str, progress: ReportProgress) -> None:
+    """Remove from a row copy what lies beyond the checkpoint, has expired or must be erased."""
+    checkpoint = snapshot.checkpoint
+    if checkpoint:
+        # Records covered by a checkpoint are committed, even if this node has not learned that yet.
+        with offline.editing_copy(database.database_path(draft)) as log:
+            log.set_state(log.state()._replace(commit_size=checkpoint.size))
+    with closing(SqliteStore(draft, cluster=cluster, node=node)) as store:
+        if checkpoint and store.size() > checkpoint.size:
+            if store.root_at(checkpoint.size) != checkpoint.root:
+                raise _contradiction(checkpoint)
+            store.truncate(checkpoint.size)
+        if store.begin:
+            while store.sweep():
+                pass
+            after: str | None = ""
+            while after is not None:
+                after = store.sweep_ids(after)
+        store.store_orders(snapshot.stored_orders)
+        erase_offline(store, snapshot.order_book.trusted, size=store.commit_size(), progress=progress)
+        # A node started from this file without `restore` would be missing later records, so it must not vote.
+        store.set_stamps(Stamps(rollback=_COPIED_BY_HAND), makes_partial=True)
+    sync_closed(database.database_path(draft))
 
 
 def check_missing(target: Path) -> None:
@@ -158,14 +218,14 @@ def new_backup(target: Path, *, cluster: str, node: str, note: str) -> Iterator[
     ``note`` is the checkpoint to embed in the backup, optionally with a consistency proof, or "" for none. Raises the
     same errors as :func:`back_up`.
     """
-    with draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished") as draft:
+    with _draft_of(target, cluster=cluster, node=node) as draft:
         with closing(SqliteStore(draft, cluster=cluster, node=node)) as store:
             yield store
-        finished = database.database_path(draft)
-        if note:
-            offline.store_note(finished, note)
-        sync_closed(finished)
-        _publish(finished, target)
+        _publish(database.database_path(draft), target, note=note)
+
+
+def _draft_of(target: Path, *, cluster: str, node: str) -> AbstractContextManager[Path]:
+    return draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished")
 
 
 def _wait_for_records(reader: LogReader, checkpoint: Checkpoint) -> bool:
@@ -176,8 +236,7 @@ def _wait_for_records(reader: LogReader, checkpoint: Checkpoint) -> bool:
     deadline = time.monotonic() + CATCH_UP_S
     while True:
         size, state = reader.size_and_state()
-        origin_prefix = origin_of(cluster_of(checkpoint.origin), state.membership.log_id, history="")
-        if not checkpoint.origin.startswith(origin_prefix):  # log ID mismatch
+        if not is_of_log(checkpoint, state.membership.log_id):
             return False
         if state.commit_size >= checkpoint.size:
             return True
@@ -189,12 +248,11 @@ def _wait_for_records(reader: LogReader, checkpoint: Checkpoint) -> bool:
         time.sleep(POLL_S)
 
 
-def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
-    """Copy the log base and the first retained batch, if retention has deleted any records."""
+def _check_retention_record(reader: LogReader, *, size: int) -> None:
+    """Check that the first ``size`` records include the one that authorized the start offset, as a valid log must."""
     base = reader.base()
     if base is None:
         return
-    # The backup is valid only if it includes the retention record that authorized the deletion.
     retain = reader.last_id(retention_record_id(base.begin), retention_record_id(base.begin + 1), size=MAX_INT64)
     if retain is None:
         raise Unavailable(
@@ -204,69 +262,25 @@ def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
     _record_id, offset = retain
     if offset >= size:
         raise OffsetExpired("retention deleted records during the backup; try again", offset=base.begin)
-    try:
-        copy.start_at(base, batch_at(reader, base.begin))
-    except PeerError as exc:
-        raise _invalid_log_error(base.begin, exc) from exc
 
 
-def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: int, progress: ReportProgress) -> None:
-    """Verify and copy batches until the copy contains ``size`` records."""
-    first = copy.tree.size
-    while copy.tree.size < size:
-        try:
-            batches = reader.read(copy.tree.size, max_bytes=read_bytes, until_offset=size)
-            for batch in batches:
-                copy.add(batch)
-        except (PeerError, CorruptionError) as exc:
-            if _was_truncated(reader, copy.tree):  # the mismatch is due to truncation, not corruption
-                raise _truncation_error(size) from exc
-            raise _invalid_log_error(copy.tree.size, exc) from exc
-        if not batches:
-            raise _truncation_error(size)
-        progress(Progress("backing up", copy.tree.size - first, size - first))
-    copy.flush()
+def _contradiction(checkpoint: Checkpoint) -> CorruptionError:
+    return CorruptionError(f"its first {checkpoint.size} records contradict the cluster's checkpoint")
 
 
-def _check_erasures(reader: LogReader, copy: LogCopy, trusted: Orders) -> None:
-    """Check that the copy has an order for every erased record, without which it would not verify."""
-    try:
-        copy.erasure_audit.check()
-    except VerificationError as exc:
-        # A copy that includes the erasure records is preferable, because it can be verified without the erasure keys.
-        if logged_orders(reader, size=MAX_INT64).chain != logged_orders(reader, size=copy.tree.size).chain:
-            raise OffsetExpired("records were erased during the backup; try again") from exc
-        try:
-            copy.erasure_audit.check(trusted)
-        except VerificationError as error:
-            raise CorruptionError(f"{error}; run `replicad-cli status` and back up another node") from error
-
-
-def _invalid_log_error(offset: int, exc: PeerError | CorruptionError) -> CorruptionError:
-    reason = f"{exc.reason}: {exc}" if isinstance(exc, PeerError) else str(exc)
+def _invalid_log_error(exc: CorruptionError) -> CorruptionError:
+    where = "" if exc.offset is None else f" at offset {exc.offset}"
     return CorruptionError(
-        f"the log is not valid at offset {offset} ({reason}), so it was not backed up; run `replicad-cli verify` on a "
-        "copy of the data directory, and back up another node instead"
+        f"the log is not valid{where} ({exc}), so it was not backed up; run `replicad-cli status`, and back up "
+        "another node instead"
     )
 
 
-def _was_truncated(reader: LogReader, tree: Tree) -> bool:
-    """Return whether the log has been truncated since the records in Merkle tree ``tree`` were copied from it."""
-    with contextlib.suppress(CorruptionError):
-        return reader.size() < tree.size or reader.root_at(tree.size) != tree.root()
-    return False
-
-
-def _truncation_error(size: int) -> CorruptionError:
-    text = (
-        f"the log ({size} records) was truncated during the backup, which can happen when a former master rejoins; "
-        "try again"
-    )
-    return CorruptionError(text)
-
-
-def _publish(finished: Path, target: Path) -> None:
-    """Move the file to its final name, unless another process has taken that name in the meantime."""
+def _publish(finished: Path, target: Path, *, note: str) -> None:
+    """Embed the checkpoint, and move the file to its final name unless another process has taken that name."""
+    if note:
+        offline.store_note(finished, note)
+    sync_closed(finished)
     with translated(f"write {target}"):
         try:
             os.link(finished, target)  # unlike a rename, this never overwrites

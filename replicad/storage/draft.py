@@ -8,14 +8,15 @@ import re
 import shutil
 import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from replicad.errors import DataDirectoryError, DiskFullError
 from replicad.storage.errors import translated
-from replicad.storage.lock import LOCK_NAME, DirectoryLock
+from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 
+_DRAFT_LOCK_NAME = "draft-lock"
 INDEX_NAME = "search"  # the search index's subdirectory of a data directory
 #: Splits, the draft, interrupted deletions, and the files of release 0.5. Nothing else in the index directory is ever
 #: deleted, because an operator may have put it on a disk that contains other data.
@@ -87,19 +88,21 @@ def draft_directory(directory: Path) -> Iterator[Path]:
             ) from exc
     except OSError as exc:
         raise DataDirectoryError(f"{directory.parent} is not writable ({exc.strerror}); use another directory") from exc
-    DirectoryLock(directory).close()  # fails if another process is using the directory
-    _delete_files(directory)
-    try:
-        yield directory
-    finally:
-        with contextlib.suppress(OSError):
-            _delete_files(directory)
-            (directory / LOCK_NAME).unlink(missing_ok=True)
-            directory.rmdir()
+    # A store holds the usual lock only while it is open, so a second lock covers the steps in between.
+    with closing(DirectoryLock(directory, name=_DRAFT_LOCK_NAME)):
+        DirectoryLock(directory).close()  # fails if an older release is using the directory
+        _delete_files(directory)
+        try:
+            yield directory
+        finally:
+            with contextlib.suppress(OSError):
+                _delete_files(directory)
+                (directory / _DRAFT_LOCK_NAME).unlink()
+                directory.rmdir()
 
 
 def _delete_files(directory: Path) -> None:
-    """Delete every file in the directory except the lock file."""
+    """Delete every file in the directory except the lock file that the caller holds."""
     for file in directory.iterdir():
-        if file.name != LOCK_NAME:
+        if file.name != _DRAFT_LOCK_NAME:
             file.unlink()

@@ -13,6 +13,7 @@ from replicad.errors import CorruptionError, OffsetExpired
 from replicad.log.erasure import NO_CHAIN, Order, OrderChain, Orders, erasure_record_id, order_in_record
 from replicad.log.order_book import OrderBook
 from replicad.log.record import StoredRecord
+from replicad.progress import Progress, ReportProgress
 from replicad.storage.store import ErasableStore, Readable
 
 STEP_RECORDS = 64  # records checked per read, so that other readers are not delayed
@@ -85,6 +86,15 @@ def find_unerased(store: Readable, orders: Orders, offsets: Sequence[int]) -> It
                 break
             clean += 1
         yield clean, found
+
+
+def erase_offline(store: ErasableStore, orders: Orders, *, size: int, progress: ReportProgress) -> None:
+    """Erase the covered records below the committed ``size`` in a store that no node uses. Raises StorageError."""
+    offsets = list(dict.fromkeys(orders.offsets_in(range(store.begin, size))))
+    for clean, offset in find_unerased(store, orders, offsets):
+        progress(Progress("erasing", clean, len(offsets)))
+        if offset is not None:
+            store.erase(store.verified_append(offset), orders)
 
 
 def obeyed_untrusted(store: Readable, book: OrderBook, *, size: int) -> set[Order]:

@@ -73,6 +73,7 @@ class Evidence:
     policies: Sequence[PolicyFor] = ()
     is_required: bool = False  # fail if there is no valid checkpoint
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # saved checkpoints, keyed by file name
+    current: Consistency | None = None  # from the running cluster; replaces the embedded checkpoint
 
     def prove(self, stored_note: str | None, *, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
         """Verify an intact copy of the log against its embedded checkpoint and the operator's saved checkpoints.
@@ -86,7 +87,11 @@ class Evidence:
             VerificationError: A checkpoint contradicts the copy; a saved checkpoint cannot be verified, either directly
                 or through another valid checkpoint; or a valid checkpoint is required but none is available.
         """
-        proof = self._prove_by_stored(stored_note, sizes, root_at)
+        if self.current is None:
+            proof = self._prove_by_stored(stored_note, sizes, root_at)
+        else:
+            _Claim("the running cluster's checkpoint", self.current).check(sizes, root_at)
+            proof = Proof(verify_with_any(self.current.checkpoint, self.policies), size=self.current.old_size)
         # Largest first: a valid checkpoint vouches for all smaller ones that match, whichever keys signed them.
         for name, checkpoint in sorted(self.kept.items(), key=lambda item: item[1].size, reverse=True):
             if checkpoint.size < sizes.start and proof.cosigned:
@@ -104,7 +109,7 @@ class Evidence:
                     proof = proof._replace(cosigned=cosigned, size=checkpoint.size)
         if self.is_required and proof.cosigned is None:
             raise VerificationError("checkpoint", f"no checkpoint satisfies the policy: {proof.remark}")
-        return proof._replace(was_kept=bool(self.kept))
+        return proof._replace(was_kept=bool(self.kept or self.current))
 
     def _prove_by_stored(self, note: str | None, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
         """Verify the checkpoint embedded in a copy of the log. Raises VerificationError if the two do not match."""

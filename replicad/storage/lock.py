@@ -149,9 +149,9 @@ class DirectoryLock:
         DataDirectoryError: The lock file cannot be opened.
     """
 
-    def __init__(self, directory: Path, *, shared: bool = False) -> None:
+    def __init__(self, directory: Path, *, shared: bool = False, name: str = LOCK_NAME) -> None:
         self._handle: int | None = None
-        path = directory / LOCK_NAME
+        path = directory / name
         try:
             flags = os.O_RDONLY if shared else os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW
             handle = os.open(path, flags | os.O_CLOEXEC, 0o600)

@@ -2,41 +2,46 @@
 
 There are two levels of assurance:
 
-1. The log is *intact* if every retained batch passes the same checks as during replication, and the indexes and stored
-   tree match the batches exactly. If the start offset is above 0, the log must also contain the retention record that
-   authorized deleting the older records. Likewise, every erased record requires an erasure record or a
-   trusted order.
+1. The log is *intact* if the retained batches pass :mod:`replicad.log.range_check`, and the indexes and stored tree
+   match them exactly. If the start offset is above 0, the log must also contain the retention record that authorized
+   deleting the older records. Likewise, every erased record requires an erasure record or a trusted order.
 2. Anyone with a single node's key can forge an intact log, so records are *verified* only if they are covered by a
    checkpoint signed by a majority (:mod:`replicad.storage.evidence`).
+
+Worker processes check parts of the log in parallel. Each part starts from the stored tree, which is not verified yet,
+so its result counts only if it starts at the root with which the previous part ended. If a part does not count, or its
+worker fails for any reason, this process checks it again. Faults are therefore found and reported in offset order.
 """
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import TypeVar, cast
 
-from replicad.errors import (
-    PeerError,
-    PromiseLostError,
-    StorageError,
-    VerificationError,
-)
-from replicad.log.base import parse_retention_record, retention_record_id, tree_of
-from replicad.log.batch import Append, Batch
-from replicad.log.check import check_batch
-from replicad.log.erasure import NO_CHAIN, Erasure, ErasureAudit
+from replicad.errors import PromiseLostError, StorageError, VerificationError
+from replicad.log.base import tree_of
+from replicad.log.erasure import NO_CHAIN, Erasure
 from replicad.log.keyring import Keyring
 from replicad.log.order_book import OrderBook
 from replicad.log.tree import Tree, root_at
+from replicad.process.workers import worker_count, worker_pool
 from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.errors import translated
 from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
-from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, inspecting
+from replicad.storage.sqlite.ids.repair import bucket_ranges
+from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, inspecting
+from replicad.storage.sqlite.steps import Signatures
+from replicad.storage.store import Corruption
+
+T = TypeVar("T")
+
+_MIN_PARTS_PER_WORKER = 2  # starting a worker takes about as long as checking one part
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,14 +52,6 @@ class Violation:
     reason: str
     unknown_key: bool = False  # no known key matches the signature, so it is forged or a key is missing
     check: str = ""  # name of the failed checkpoint check; "" if the log is corrupt
-
-
-class SignerRun(NamedTuple):
-    """Consecutive batches with the same epoch and signer."""
-
-    epoch: int
-    first_offset: int
-    signer: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,17 +90,19 @@ def verify_directory(
     cluster: str,
     keyring: Keyring,
     evidence: Evidence = NO_EVIDENCE,
+    all_signatures: bool = False,
     progress: ReportProgress = ignore_progress,
 ) -> VerificationReport:
     """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
 
-    Only a few batches are held in memory at a time.
+    Memory use does not depend on the number of records.
 
     Args:
         data_dir: A stopped node's data directory, a copy of one, or a backup file.
         cluster: The expected cluster name.
         keyring: The public keys of all nodes that may have signed batches, and the erasure keys, if known.
         evidence: The operator's policy and checkpoints.
+        all_signatures: Check the root and signature of every batch instead of a sample, which is much slower.
         progress: Receives progress reports.
 
     Returns:
@@ -115,19 +114,21 @@ def verify_directory(
         CorruptionError: The database is completely unreadable.
     """
     path = database.existing_database(data_dir)
+    signatures = Signatures(cluster, keyring.accepting_erased(), all_signatures)
+    verify = partial(_verify_file, path, signatures, keyring.order_book(), evidence, progress=progress)
     if path == data_dir:  # a backup, which no daemon can be using
         database.check_backup(path)
-        return _verify_file(path, cluster, keyring, evidence, progress=progress)
+        return verify()
     with closing(DirectoryLock(data_dir, shared=True)):
-        return _verify_file(path, cluster, keyring, evidence, progress=progress)
+        return verify()
 
 
 def _verify_file(
-    path: Path, cluster: str, keyring: Keyring, evidence: Evidence, *, progress: ReportProgress
+    path: Path, signatures: Signatures, order_book: OrderBook, evidence: Evidence, *, progress: ReportProgress
 ) -> VerificationReport:
     """Verify a database file, recording the first error as the report's fault."""
-    with inspecting(path, cluster=cluster) as stored:
-        verification = _Verification(stored, cluster, keyring)
+    with inspecting(path, cluster=signatures.cluster) as stored:
+        verification = _Verification(path, stored, signatures, order_book)
         try:
             with translated(f"read {path}"):
                 verification.check_intact(progress)
@@ -147,58 +148,104 @@ def _verify_file(
     return verification.report(None)
 
 
+@cache
+def _opened(path: Path, cluster: str) -> tuple[Inspection, AbstractContextManager[Inspection]]:
+    """Open the database once per worker process. It stays open for as long as the context manager exists."""
+    manager = inspecting(path, cluster=cluster)
+    stored = manager.__enter__()
+    stored.start()
+    return stored, manager
+
+
+def _run_in_worker(path: Path, cluster: str, check: Callable[[Inspection], T]) -> T | None:
+    try:
+        stored, _ = _opened(path, cluster)
+        return check(stored)
+    except InvalidLogError:  # cannot be unpickled, which would break the pool
+        return None
+
+
 class _Verification:
     """One pass over the log. Its attributes describe the records that have been verified so far."""
 
-    def __init__(self, stored: Inspection, cluster: str, keyring: Keyring) -> None:
+    def __init__(self, path: Path, stored: Inspection, signatures: Signatures, order_book: OrderBook) -> None:
+        self._path = path
         self._stored = stored
-        self._cluster = cluster
-        self._keyring = keyring.accepting_erased()
-        self._erasure_audit = ErasureAudit()
-        self._order_book = keyring.order_book()
-        self._tree = Tree()
-        self._batches = 0
-        self._last_epoch = 0
-        self._signers: list[SignerRun] = []
-        self._retention_record_offset: int | None = (
-            None  # offset of the retention record that authorizes the start offset
-        )
+        self._signatures = signatures
+        self._order_book = order_book
+        self._verified = Verified(Tree())
         self._proof = NO_PROOF
 
     @property
     def size(self) -> int:
         """The offset of the first unverified record."""
-        return self._tree.size
+        return self._verified.tree.size
 
     def check_intact(self, progress: ReportProgress) -> None:
         """Verify the log. Raises InvalidLogError for the first fault."""
         stored = self._stored
         stored.start()
-        self._tree = tree_of(stored.base)
+        self._verified.tree = tree_of(stored.base)
+        parts = stored.parts()
+        with worker_pool(min(worker_count(), len(parts) // _MIN_PARTS_PER_WORKER)) as submit:
+
+            def start(check: Callable[[Inspection], T]) -> Callable[[], T | None]:
+                task = partial(_run_in_worker, self._path, self._signatures.cluster, check)
+                return cast("Callable[[], T | None]", submit(task))
+
+            structure = start(Inspection.check_structure)  # first, because it cannot be divided
+            check_part = partial(Inspection.check_part, signatures=self._signatures)
+            part_results = {offsets: start(partial(check_part, offsets=offsets)) for offsets in parts}
+            bucket_results = {
+                numbers: start(partial(Inspection.check_buckets, numbers=numbers)) for numbers in bucket_ranges()
+            }
+            self._check_batches(part_results, progress)
+            self._check_surplus_rows()
+            self._check_buckets(bucket_results, progress)
+            progress(Progress("checking the file structure"))
+            if (complaint := structure() or stored.check_structure()) != "ok":
+                raise InvalidLogError(None, f"the database file is corrupt: {complaint}")
+
+    def _check_batches(self, results: dict[range, Callable[[], Part | None]], progress: ReportProgress) -> None:
+        stored = self._stored
+        verified = self._verified
+        end = stored.state.size if stored.state.intact else stored.begin  # not verified yet
         try:
-            for batch in stored.batches():
-                self._check_batch(batch)
-                # The stored size has not been verified yet.
-                end = stored.state.size if stored.state.intact else stored.begin
+            for offsets in list(results):
+                part = results.pop(offsets)()
+                if part and (part.root_before, part.epoch_before) == (verified.tree.root(), verified.last_epoch):
+                    verified.extend(part.verified)
+                else:
+                    stored.check_batches(verified, until=offsets.stop, signatures=self._signatures)
                 progress(Progress("verifying", self.size - stored.begin, end - stored.begin))
-            progress(Progress("checking the indexes"))
-            stored.check_surplus_tiles(self.size)
+            stored.check_surplus_tiles(verified)
         except InvalidLogError:
             # Report the lowest invalid offset, which could be an orphaned index entry within the valid prefix.
-            stored.check_surplus_ids(last_offset=self.size - 1)
+            stored.check_surplus_ids(verified, last_offset=self.size - 1)
             raise
-        stored.check_surplus_ids()
-        if stored.base and self._retention_record_offset is None:
+
+    def _check_surplus_rows(self) -> None:
+        stored = self._stored
+        stored.check_surplus_ids(self._verified)
+        if stored.base and self._verified.retention_record_offset is None:
             why = "older records were removed, or the node has not caught up since receiving the log base"
             raise InvalidLogError(
                 None, f"the log starts at offset {stored.begin} without a matching retention record: {why}"
             )
-        stored.check_surplus_batches(self._batches)
+        stored.check_surplus_batches(self._verified.batches)
         self._check_state()
         stored.check_surplus_blocks(self.size)
-        stored.check_buckets(progress)
-        progress(Progress("checking the file structure"))
-        stored.check_structure()
+
+    def _check_buckets(
+        self, results: dict[range, Callable[[], list[Corruption] | None]], progress: ReportProgress
+    ) -> None:
+        duplicates = []
+        for count, (numbers, result) in enumerate(results.items(), start=1):
+            found = result()
+            duplicates += self._stored.check_buckets(numbers) if found is None else found
+            progress(Progress("checking the indexes", count, len(results), unit=""))
+        if first := min(duplicates, default=None):
+            raise InvalidLogError(first.offset, first.reason)
 
     def prove(self, evidence: Evidence) -> None:
         """Compare the intact log against checkpoints. Raises VerificationError."""
@@ -208,11 +255,8 @@ class _Verification:
             self._stored.note, sizes=range(begin, self.size + 1), root_at=partial(root_at, hashes)
         )
         # An attacker with one node's key could delete old records and append a retention record to cover it up.
-        if (
-            self._proof.cosigned
-            and self._retention_record_offset is not None
-            and self._retention_record_offset >= self._proof.size
-        ):
+        retention_offset = self._verified.retention_record_offset
+        if self._proof.cosigned and retention_offset is not None and retention_offset >= self._proof.size:
             text = f"the log starts at offset {begin}, but no checkpoint covers the matching retention record"
             raise VerificationError(
                 "begin",
@@ -221,7 +265,7 @@ class _Verification:
 
     def check_erasures(self) -> None:
         """Collect the log's orders, and check that every erased record is authorized. Raises VerificationError."""
-        audit = self._erasure_audit
+        audit = self._verified.erasure_audit
         base = self._stored.base
         chain = base.retain.erasures if base else NO_CHAIN
         orders = self._stored.orders()
@@ -242,60 +286,34 @@ class _Verification:
             raise VerificationError(TRUNCATED, text)
 
     def report(self, violation: Violation | None) -> VerificationReport:
+        verified = self._verified
         return VerificationReport(
-            cluster=self._cluster,
+            cluster=self._signatures.cluster,
             node=self._stored.node,
             records=self.size,
-            batches=self._batches,
-            epochs=len({run.epoch for run in self._signers}),
-            last_epoch=self._last_epoch,
-            root=self._tree.root(),
+            batches=verified.batches,
+            epochs=len({run.epoch for run in verified.signers}),
+            last_epoch=verified.last_epoch,
+            root=verified.tree.root(),
             commit_size=self._stored.state.commit_size,
             fault=violation,
-            signers=tuple(self._signers),
+            signers=tuple(verified.signers),
             proof=self._proof,
             begin=self._stored.begin,
-            erasures=tuple(self._erasure_audit.erasures),
-            erased_records=self._erasure_audit.erased_records,
+            erasures=tuple(verified.erasure_audit.erasures),
+            erased_records=verified.erasure_audit.erased_records,
             order_book=self._order_book,
         )
-
-    def _check_batch(self, batch: Batch) -> None:
-        """Verify the next batch and its index entries. The batch counts as verified only if both checks pass."""
-        try:
-            append, tree = check_batch(
-                batch, tree=self._tree, last_epoch=self._last_epoch, cluster=self._cluster, keyring=self._keyring
-            )
-        except PeerError as exc:
-            unknown_key = exc.reason in ("signer", "signature")
-            raise InvalidLogError(self.size, f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
-        self._stored.check_entries(append)
-        self._find_retention_record(append)
-        self._erasure_audit.add(append)
-        self._tree = tree
-        self._batches += 1
-        if batch.epoch != self._last_epoch or batch.signer != self._signers[-1].signer:
-            self._signers.append(SignerRun(batch.epoch, batch.first_offset, batch.signer))
-        self._last_epoch = batch.epoch
-
-    def _find_retention_record(self, append: Append) -> None:
-        """If this batch contains the retention record that authorizes the log base, remember that record's offset."""
-        base = self._stored.base
-        if base is None or retention_record_id(base.begin) not in append.ids:
-            return
-        index = append.ids.index(retention_record_id(base.begin))
-        with suppress(ValueError):  # an invalid retention record authorizes nothing
-            if parse_retention_record(append.records.payloads[index]) == base.retain:
-                self._retention_record_offset = append.batch.first_offset + index
 
     def _check_state(self) -> None:
         """Check that the stored commit size and promise are consistent with the log."""
         state = self._stored.state
+        last_epoch = self._verified.last_epoch
         if not 0 <= state.commit_size <= self.size:
             text = f"the commit size is {state.commit_size}, but the log has {self.size} records"
             raise InvalidLogError(self.size, text)
-        if state.promised_epoch < self._last_epoch:
-            text = f"the promised epoch is {state.promised_epoch}, but the last record has epoch {self._last_epoch}"
+        if state.promised_epoch < last_epoch:
+            text = f"the promised epoch is {state.promised_epoch}, but the last record has epoch {last_epoch}"
             raise InvalidLogError(None, text)
         if not state.intact:
             raise InvalidLogError(None, "the node's stored promise is corrupt: checksum mismatch")

@@ -136,7 +136,7 @@ class Indexer:
 
     async def _check_if_due(self) -> None:
         config = self._live.config
-        interval_s = config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
+        interval_s = config.timeouts.scrub_interval_s if config.limits.scrub_rate != 0 else math.inf
         if self._checked_at is None:
             await self._thread.run(self._builder.abort)
             await self._check(await self._thread.run(self._index.paths))

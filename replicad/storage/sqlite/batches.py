@@ -35,7 +35,7 @@ from replicad.storage.sqlite.schema import check_types
 from replicad.storage.sqlite.state import intact_state, stored_base
 
 _MAX_FIELD_BYTES = (1 << 16) - 1  # signer, signature and root; checksums and signed data use 16-bit lengths
-_MAX_BATCH_BYTES = 4 * MAX_PAYLOAD_BYTES  # exceeds any real batch; stops a forged count from exhausting memory
+MAX_BATCH_BYTES = 4 * MAX_PAYLOAD_BYTES  # exceeds any real batch; stops a forged count from exhausting memory
 
 #: The columns in Batch field order, followed by the checksum. X'' stands in for the body.
 _COLUMNS = "epoch, first_offset, count, time_ms, root, signer, signature, X'', checksum"
@@ -155,10 +155,15 @@ def records_by_batch(
                     block = next(blocks)
                     parts.append(block.cut(head.first_offset, head.end))
                     size_bytes += block.size_bytes + len(block.salts)
-                    if size_bytes > _MAX_BATCH_BYTES:
-                        text = f"the batch at offset {head.first_offset} is corrupt: it has too many records"
-                        raise CorruptionError(text, offset=head.first_offset)
+                    if size_bytes > MAX_BATCH_BYTES:
+                        raise too_many_records(head)
                 yield head, join_blocks(parts)
+
+
+def too_many_records(head: Batch) -> CorruptionError:
+    """Build the error for a batch whose records exceed MAX_BATCH_BYTES."""
+    text = f"the batch at offset {head.first_offset} is corrupt: it has too many records"
+    return CorruptionError(text, offset=head.first_offset)
 
 
 def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | None:

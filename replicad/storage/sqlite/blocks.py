@@ -45,8 +45,7 @@ WHERE first_offset >= (SELECT max(first_offset) FROM blocks WHERE first_offset <
 ORDER BY first_offset"""
 _ROWS_BACKWARDS = """SELECT first_offset, CAST(ifnull(data, '') AS BLOB) FROM blocks
 WHERE first_offset >= ? AND first_offset < ? ORDER BY first_offset DESC"""
-_STARTS_BETWEEN_BORDERS = """SELECT first_offset FROM blocks
-WHERE first_offset >= ? AND first_offset < ? AND first_offset % ? != 0"""
+_STARTS_BETWEEN = "SELECT first_offset FROM blocks WHERE first_offset >= ? AND first_offset < ?"
 
 
 class _Contexts(threading.local):
@@ -141,15 +140,18 @@ def block_at(connection: sqlite3.Connection, offset: int) -> EncodedBlock:
     return block
 
 
-def check_no_overlap(connection: sqlite3.Connection, start: int, stop: int) -> None:
-    """Raise CorruptionError if a block that starts in ``[start, stop)`` overlaps an earlier block.
+def check_no_overlap(connection: sqlite3.Connection, offsets: range, *, read: Sequence[int]) -> None:
+    """Raise CorruptionError if a block that starts within ``offsets`` overlaps an earlier block.
 
-    This needs a separate check because a sequential read can skip the overlapping block without noticing it, whereas a
-    read that starts at that block's offset would return its records.
+    ``read`` lists the first offsets of the blocks that a sequential read of the range has returned. Such a read can
+    skip an overlapping block without noticing it, whereas a read that starts at that block would return its records.
     """
-    for (offset,) in connection.execute(_STARTS_BETWEEN_BORDERS, (start, stop, BLOCK_RECORDS)).fetchall():
-        if _block_across(connection, offset) is not None:
-            raise CorruptionError(f"the block at offset {offset} overlaps another block", offset=offset)
+    overlapping = {offset for (offset,) in connection.execute(_STARTS_BETWEEN, (offsets.start, offsets.stop))} - {*read}
+    if read[0] == offsets.start and offsets.start % BLOCK_RECORDS and _block_across(connection, offsets.start):
+        overlapping.add(offsets.start)
+    if overlapping:
+        offset = min(overlapping)
+        raise CorruptionError(f"the block at offset {offset} overlaps another block", offset=offset)
 
 
 # --- writing --------------------------------------------------------------------------------------------------------

@@ -36,6 +36,8 @@ from replicad.storage.sqlite.state import NEW_STATE, write_state
 from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 
 DATABASE_NAME = "log.db"
+#: The database that a restore is verifying, and its auxiliary files.
+RESTORING_NAMES = tuple(f"{DATABASE_NAME}.restoring{suffix}" for suffix in ("", "-wal", "-shm"))
 APPLICATION_ID = 0x72706C64  # "rpld", for `file log.db`
 
 # The SQLite file header; see https://www.sqlite.org/fileformat.html#the_database_header
@@ -130,14 +132,19 @@ def wal_bytes(database: Path) -> int:
     return wal.stat().st_size if exists(wal) else 0
 
 
+def uri_of(path: Path, *, mode: str) -> str:
+    """Return the URI with which SQLite opens the file in this mode."""
+    # Since Python 3.14, Path.as_uri imports a module on first use, which can fail after a tool has dropped privileges.
+    return f"file://{quote(bytes(path.resolve()))}?mode={mode}"
+
+
 def connect(path: Path, *, mode: str) -> sqlite3.Connection:
     """Open an unconfigured connection in autocommit mode.
 
     ``mode`` is "rw", "ro" or IMMUTABLE. Raises sqlite3.Error.
     """
-    # Since Python 3.14, Path.as_uri imports a module on first use, which can fail after a tool has dropped privileges.
     return sqlite3.connect(
-        f"file://{quote(bytes(path.resolve()))}?mode={mode}",
+        uri_of(path, mode=mode),
         uri=True,
         isolation_level=None,
         timeout=BUSY_TIMEOUT_S,
@@ -332,7 +339,9 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
     """
     draft = path.with_name(f"{path.name}.unfinished")
     try:
-        draft.unlink(missing_ok=True)
+        # No erasure would ever reach the copy that an interrupted restore has left.
+        for name in (draft.name, *RESTORING_NAMES):
+            path.with_name(name).unlink(missing_ok=True)
         os.close(os.open(draft, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
     except OSError as exc:
         raise DataDirectoryError(f"{path} cannot be created: {exc.strerror}") from exc

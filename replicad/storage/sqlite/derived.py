@@ -9,10 +9,11 @@ import sqlite3
 from dataclasses import replace
 
 from replicad.log.batch import Append, Tile
+from replicad.log.range_check import CheckedRange
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.times import find_time_corruption
-from replicad.storage.sqlite.tree import TileRow, stored_row, tile_row, tiles_to_store
+from replicad.storage.sqlite.tree import LARGE_RECORD_BYTES, TileRow, stored_row, tile_row, tiles_to_store
 from replicad.storage.store import Corruption
 
 _TILE_BYTES = TILE_WIDTH * HASH_BYTES
@@ -20,22 +21,31 @@ _OFFSET_OF_ID = 'SELECT "offset" FROM {table} WHERE id = ?'
 
 
 def find_entry_corruption(
-    connection: sqlite3.Connection, append: Append, *, begin: int, ids_from: int
+    connection: sqlite3.Connection, checked: CheckedRange, *, begin: int, ids_from: int
 ) -> Corruption | None:
-    """Check a batch's rows in the reserved ID index, tile table and time index, and return the first fault.
+    """Check a range's rows in the reserved ID index, tile table and time index, and return the first fault.
 
     ``ids_from`` is the result of :func:`replicad.storage.sqlite.ids.reserved.complete_from`.
     """
-    if corruption := _find_id_corruption(connection, append, ids_from):
+    if corruption := _find_id_corruption(connection, checked, ids_from):
         return corruption
-    for tile in expected_tiles(connection, append):
-        if corruption := find_tile_corruption(connection, tile, may_grow=True):
+    for tile in checked.tiles:
+        # An optional tile is used in proofs if it is present.
+        is_expected = tile.level or stored_row(connection, 0, tile.index) or _ends_in_large_batch(checked, tile)
+        if is_expected and (corruption := find_tile_corruption(connection, tile, may_grow=True)):
             return corruption
-    return find_time_corruption(connection, append.batch, begin=begin)
+    return find_time_corruption(connection, checked.offsets, begin=begin)
 
 
-def _find_id_corruption(connection: sqlite3.Connection, append: Append, ids_from: int) -> Corruption | None:
-    for record_id, offset in reserved.reserved_in([append]).items():
+def _ends_in_large_batch(checked: CheckedRange, tile: Tile) -> bool:
+    """Return whether a level 0 tile must have been stored, because a batch of large records completed it."""
+    head = checked.head_at((tile.index + 1) * TILE_WIDTH - 1)
+    first = head.first_offset - checked.offsets.start
+    return sum(map(len, checked.block.payloads[first : first + head.count])) >= LARGE_RECORD_BYTES * head.count
+
+
+def _find_id_corruption(connection: sqlite3.Connection, checked: CheckedRange, ids_from: int) -> Corruption | None:
+    for record_id, offset in reserved.reserved_among(checked.ids, checked.offsets.start).items():
         first, copy = (
             connection.execute(_OFFSET_OF_ID.format(table=table), (record_id,)).fetchone() for table in reserved.TABLES
         )
@@ -49,21 +59,6 @@ def _find_id_corruption(connection: sqlite3.Connection, append: Append, ids_from
     return None
 
 
-def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
-    """Return the Merkle tree tiles to check for a batch.
-
-    In addition to the required tiles, the result includes any optional tiles that are present in the database, because
-    those are also used in proofs.
-    """
-    query = 'SELECT 1 FROM tiles WHERE level = ? AND "index" = ?'
-    required = tiles_to_store(append)
-    return [
-        tile
-        for tile in append.tiles
-        if tile in required or connection.execute(query, (tile.level, tile.index)).fetchone()
-    ]
-
-
 def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileRow]:
     """Return the tile rows to write when repairing a batch, preserving the hashes added by later batches.
 
@@ -72,8 +67,11 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileR
     again once every hash is correct.
     """
     rows = []
-    for tile in expected_tiles(connection, append):
+    required = tiles_to_store(append)
+    for tile in append.tiles:
         stored = stored_row(connection, tile.level, tile.index)
+        if stored is None and tile not in required:
+            continue
         if stored and (later_hashes := stored.hashes[len(tile.hashes) : _TILE_BYTES]):
             rows.append(replace(stored, hashes=tile.hashes + later_hashes))
         else:

@@ -1,4 +1,4 @@
-"""The schema-specific part of log verification. :mod:`replicad.storage.verify` checks the batches themselves.
+"""The schema-specific part of log verification, in parts that can run in separate processes.
 
 Indexes and tiles are derived from the batches and are not signed, so they must match the batches exactly. We check that
 each verified batch has its entries, then count rows at the end to rule out extra ones. Rows below the start offset are
@@ -8,43 +8,51 @@ ignored because they may not have been swept yet.
 from __future__ import annotations
 
 import sqlite3
-from array import array
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
-from replicad.errors import CorruptionError, IdIndexCorruptionError, PromiseLostError
-from replicad.log.base import Base
-from replicad.log.batch import Append, Batch, Tile
+from replicad.errors import CorruptionError, IdIndexCorruptionError, PeerError
+from replicad.log.base import Base, parse_retention_record, retention_record_id, tree_of
+from replicad.log.batch import Tile
 from replicad.log.block import BLOCK_RECORDS, next_border
-from replicad.log.erasure import Order
+from replicad.log.erasure import ERASURE_PREFIX, ErasureAudit, Order
 from replicad.log.limits import MAX_INT64
-from replicad.log.tree import Hashes
-from replicad.progress import Progress, ReportProgress
+from replicad.log.range_check import CheckedRange, anchors_in
+from replicad.log.record import RESERVED_ID_PREFIX
+from replicad.log.tree import TILE_WIDTH, Hashes, Tree, edge_start
 from replicad.storage.sqlite import database, schema
-from replicad.storage.sqlite.batches import batches_from
+from replicad.storage.sqlite.batches import log_end
 from replicad.storage.sqlite.blocks import blocks_from
-from replicad.storage.sqlite.derived import expected_tiles, find_entry_corruption, find_tile_corruption
+from replicad.storage.sqlite.derived import find_tile_corruption
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.duplicates import DuplicateCheck, check_steps
 from replicad.storage.sqlite.ids.entries import are_in_order
-from replicad.storage.sqlite.ids.lookup import IndexCheck
-from replicad.storage.sqlite.ids.repair import bucket_ranges
+from replicad.storage.sqlite.ids.lookup import IndexCheck, stored_ids
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.orders import stored_orders
 from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
-from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
+from replicad.storage.sqlite.steps import Signatures, check_step
+from replicad.storage.sqlite.tree import LeafHashCache, read_tree, stored_row, tree_hashes
 from replicad.storage.store import Corruption
 from replicad.storage.tiles import partial_tiles
 
-# Indexed offsets up to :last, skipping the range where the index may be incomplete. Negative offsets are included so
-# that they are reported as orphans.
-_INDEXED_OFFSETS = """SELECT "offset" FROM {table} WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1
-ORDER BY "offset" """
-_INDEXED_BETWEEN = 'SELECT id, "offset" FROM {table} WHERE "offset" BETWEEN ? AND ?'
+# A part takes about half a second, unless the log is so large that there would be too many of them.
+PART_RECORDS = 8192
+_PART_BYTES = 32 << 20
+_MAX_PARTS = 4096
+_STEP_BYTES = 4 << 20
+
+_BATCH_CONTAINING = "SELECT max(first_offset) FROM batches WHERE first_offset <= ?"
+# Rows below the start offset are skipped. Negative offsets are included so that they are reported as orphans.
+_INDEXED_IDS = """SELECT CAST(ifnull(id, '') AS BLOB), "offset" FROM {table}
+WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :begin - 1 ORDER BY "offset" """
+_COUNT_INDEXED = 'SELECT count(*) FROM {table} WHERE "offset" BETWEEN ? AND ?'
 _SURPLUS_BLOCK = "SELECT first_offset FROM blocks WHERE first_offset < 0 OR first_offset > ?"
-_LOOKUP_BYTES = 256 << 10  # batch data to accumulate before looking up its IDs in bulk
 
 _COUNT_EXPIRED_TILES = 'SELECT count(*) FROM tiles WHERE level = ? AND "index" >= 0 AND "index" < ?'
 _COUNT_KEPT_BATCHES = "SELECT count(*) FROM batches WHERE first_offset NOT BETWEEN 0 AND ? - 1"
@@ -59,6 +67,54 @@ class InvalidLogError(Exception):
         self.unknown_key = unknown_key  # a signature matches none of the keys
 
 
+class SignerRun(NamedTuple):
+    """Consecutive batches with the same epoch and signer."""
+
+    epoch: int
+    first_offset: int
+    signer: str
+
+
+@dataclass(slots=True)
+class Verified:
+    """A summary of consecutive verified batches."""
+
+    tree: Tree  # includes their records
+    last_epoch: int = 0
+    batches: int = 0
+    signers: list[SignerRun] = field(default_factory=list)
+    erasure_audit: ErasureAudit = field(default_factory=ErasureAudit)
+    retention_record_offset: int | None = None  # of the record that authorizes the start offset
+    leaf_tiles: int = 0  # stored level 0 tiles that they complete
+    reserved_ids: int = 0  # rows that the `ids` table must contain for them
+
+    def add_signer(self, run: SignerRun) -> None:
+        """Note the next run, unless it continues the last one."""
+        if not self.signers or (run.epoch, run.signer) != (self.signers[-1].epoch, self.signers[-1].signer):
+            self.signers.append(run)
+
+    def extend(self, later: Verified) -> None:
+        """Add the batches that follow."""
+        self.tree = later.tree
+        self.last_epoch = later.last_epoch
+        self.batches += later.batches
+        for run in later.signers:
+            self.add_signer(run)
+        self.erasure_audit.extend(later.erasure_audit)
+        if later.retention_record_offset is not None:
+            self.retention_record_offset = later.retention_record_offset
+        self.leaf_tiles += later.leaf_tiles
+        self.reserved_ids += later.reserved_ids
+
+
+class Part(NamedTuple):
+    """The result of :meth:`Inspection.check_part`, which is valid only if the log really has this state before it."""
+
+    root_before: bytes
+    epoch_before: int
+    verified: Verified
+
+
 def _surplus_id(offset: int) -> InvalidLogError:
     return InvalidLogError(offset, f"the ID index entry for offset {offset} does not match any record")
 
@@ -71,7 +127,7 @@ def inspecting(path: Path, *, cluster: str) -> Iterator[Inspection]:
 
 
 class Inspection:
-    """A single verification pass over a database. Call :meth:`start` first. Failed checks raise InvalidLogError.
+    """The checks of one database. Call :meth:`start` first. Failed checks raise InvalidLogError.
 
     SQLite errors propagate unchanged, so wrap calls in :func:`replicad.storage.errors.translated`.
     """
@@ -87,12 +143,6 @@ class Inspection:
         self.base: Base | None = None
         self.begin = 0
         self._ids_from = 0  # all IDs from this offset onward must be indexed
-        self._last_tiles: dict[int, Tile] = {}  # latest tile at each level, computed from the verified batches
-        self._leaf_tiles = 0  # number of stored level 0 tiles accounted for so far
-        self._reserved_offsets = array("q")  # offsets that the `ids` table must contain
-        self._older_reserved: set[tuple[str, int]] = set()  # additional rows that it may contain
-        self._unchecked: list[Append] = []  # verified batches whose IDs have not been looked up yet
-        self._unchecked_bytes = 0
 
     def orders(self) -> list[Order]:
         """Return the stored erasure orders, whose signatures the caller must verify."""
@@ -118,39 +168,72 @@ class Inspection:
         self._ids_from = reserved.complete_from(self._connection)
         if self.base:
             self.begin = self.base.begin
-            self._last_tiles = {tile.level: tile for tile in self.base.tiles() if tile.level > 0}
 
-    def batches(self) -> Iterator[Batch]:
-        """Yield the retained batches for the caller to verify."""
-        try:
-            yield from batches_from(self._connection, self.begin)
-        except PromiseLostError:
-            return  # raised only after the last batch; the caller's state check reports the details
-        except CorruptionError as exc:
-            raise InvalidLogError(exc.offset, str(exc)) from exc
+    def parts(self) -> list[range]:
+        """Split the retained batches into ranges of offsets. The last range is open-ended."""
+        records = max(1, self.state.size - self.begin)  # not verified, but only a hint
+        file_bytes = self._connection.execute("PRAGMA page_count").fetchone()[0] * database.PAGE_BYTES
+        width = max(1, min(PART_RECORDS, records * _PART_BYTES // file_bytes), records // _MAX_PARTS)
+        starts = {self.begin}
+        with suppress(sqlite3.DatabaseError):  # reported with its offset by the part that cannot be read
+            for offset in range(self.begin + width, self.state.size, width):
+                (start,) = self._connection.execute(_BATCH_CONTAINING, (offset,)).fetchone()
+                starts.add(max(self.begin, start or 0))
+        return [range(start, stop) for start, stop in pairwise([*sorted(starts), MAX_INT64])]
 
-    def check_entries(self, append: Append) -> None:
-        """Check the index entries and tiles for the next verified batch."""
-        if corruption := find_entry_corruption(self._connection, append, begin=self.begin, ids_from=self._ids_from):
-            raise InvalidLogError(corruption.offset, corruption.reason)
-        for tile in expected_tiles(self._connection, append):
-            if tile.level == 0:
-                self._leaf_tiles += 1
-            else:
-                self._last_tiles[tile.level] = tile
-        if append.batch.first_offset >= self._ids_from:
-            self._reserved_offsets.extend(reserved.reserved_in([append]).values())
-        else:
-            self._older_reserved.update(reserved.reserved_in([append]).items())
-        # The master skips the duplicate lookup for any ID above greatest_id.
-        if self.state.intact and reserved.greatest_posted([append]) > self.state.greatest_id:
-            raise InvalidLogError(
-                append.batch.first_offset, "the batch contains an ID that sorts after the stored greatest_id"
+    def check_part(self, offsets: range, signatures: Signatures) -> Part:
+        """Verify one of :meth:`parts` without waiting for the earlier ones, by starting from the stored tree."""
+        verified = Verified(tree_of(self.base))
+        if offsets.start > self.begin:
+            verified = Verified(read_tree(self._connection, offsets.start))
+            verified.last_epoch = log_end(self._connection, offsets.start).last_epoch
+        part = Part(verified.tree.root(), verified.last_epoch, verified)
+        self.check_batches(verified, until=offsets.stop, signatures=signatures)
+        return part
+
+    def check_batches(self, verified: Verified, *, until: int, signatures: Signatures) -> None:
+        """Verify the batches that follow ``verified`` and start below ``until``, and add them to it."""
+        while True:
+            ranges, error = check_step(
+                self._connection,
+                verified.tree,
+                last_epoch=verified.last_epoch,
+                until=until,
+                max_bytes=_STEP_BYTES,
+                signatures=signatures,
             )
-        self._unchecked.append(append)
-        self._unchecked_bytes += len(append.batch.body)
-        if self._unchecked_bytes >= _LOOKUP_BYTES:
-            self._look_up_ids()
+            for checked in ranges:
+                self._check_ids(checked)
+                self._add(checked, verified)
+            if isinstance(error, PeerError):
+                unknown_key = error.reason in ("signer", "signature")
+                raise InvalidLogError(verified.tree.size, f"{error.reason}: {error}", unknown_key=unknown_key)
+            if isinstance(error, CorruptionError):
+                raise InvalidLogError(error.offset, str(error))
+            if error:
+                raise error
+            if not ranges:
+                return
+
+    def _add(self, checked: CheckedRange, verified: Verified) -> None:
+        verified.tree = checked.tree
+        verified.last_epoch = checked.heads[-1].epoch
+        verified.batches += len(checked.heads)
+        for head in anchors_in(checked.heads):
+            verified.add_signer(SignerRun(head.epoch, head.first_offset, head.signer))
+        leaf_tiles = [tile.index for tile in checked.tiles if tile.level == 0]
+        verified.leaf_tiles += sum(stored_row(self._connection, 0, index) is not None for index in leaf_tiles)
+
+        first = checked.offsets.start
+        system = reserved.reserved_among(checked.ids, first)
+        verified.reserved_ids += sum(offset >= self._ids_from for offset in system.values())
+        erasure_records = [offset for name, offset in system.items() if name.startswith(ERASURE_PREFIX)]
+        for append in checked.appends_with([*erasure_records, *checked.erased_offsets()]):
+            verified.erasure_audit.add(append)
+        if self.base and (offset := system.get(retention_record_id(self.begin))) is not None:
+            with suppress(ValueError):  # an invalid retention record authorizes nothing
+                if parse_retention_record(checked.block.payloads[offset - first]) == self.base.retain:
+                    verified.retention_record_offset = offset
 
     @cached_property
     def _waiting(self) -> WaitingEntries | CorruptionError:
@@ -160,57 +243,47 @@ class Inspection:
         except CorruptionError as exc:
             return exc
 
-    def _look_up_ids(self) -> None:
-        """Check that all IDs accumulated since the last call are indexed."""
-        appends = self._unchecked
-        self._unchecked = []
-        self._unchecked_bytes = 0
-        # Defer reporting corruption at the end of the log, so that the report shows how many records are valid.
-        if not appends or isinstance(self._waiting, CorruptionError):
+    def _check_ids(self, checked: CheckedRange) -> None:
+        """Check that the master would recognize each of these IDs as a duplicate."""
+        # The master skips the lookup for any ID above greatest_id.
+        if self.state.intact and (greatest := reserved.greatest_posted(checked.ids)) > self.state.greatest_id:
+            head = checked.head_at(checked.offsets[checked.ids.index(greatest)])
+            raise InvalidLogError(head.first_offset, "the batch contains an ID that sorts after the stored greatest_id")
+        # A corrupt index or state is reported later, so that the report shows how many records are valid.
+        if isinstance(self._waiting, CorruptionError) or checked.offsets.stop > self.state.size:
             return
-        check = IndexCheck(self._waiting, appends)
-        try:
+        check = IndexCheck(self._waiting, checked.ids, checked.offsets.start)
+        with suppress(IdIndexCorruptionError):
             check.fetch(self._connection, begin=self.begin)
-        except IdIndexCorruptionError:
-            return  # check_buckets() reports it
-        if first := min(check.missing(), key=lambda fault: fault.offset, default=None):
-            raise InvalidLogError(first.offset, first.reason)
+            if first := min(check.missing(), key=lambda fault: fault.offset, default=None):
+                raise InvalidLogError(first.offset, first.reason)
 
-    def check_buckets(self, progress: ReportProgress) -> None:
-        """Finish checking the ID index after the last batch."""
-        if isinstance(self._waiting, CorruptionError):
-            raise InvalidLogError(self._waiting.offset, str(self._waiting))
-        self._look_up_ids()
-        buckets = self._waiting.buckets
-        schedule = buckets.schedule
+    def check_buckets(self, numbers: range) -> list[Corruption]:
+        """Check these buckets of the ID index, and return the first duplicate ID in them, if there is one."""
+        waiting = self._waiting
+        if isinstance(waiting, CorruptionError):
+            raise InvalidLogError(waiting.offset, str(waiting))
+        schedule = waiting.buckets.schedule
         size = self.state.size
-        # Reordered entries do not hide any IDs yet, but would cause a later flush to prune the wrong ones.
-        for numbers in bucket_ranges(buckets):
-            progress(Progress("checking the indexes", numbers.stop, schedule.buckets, unit=""))
-            flushes = schedule.required_rows(numbers, begin=self.begin, size=size)
-            for row, entries in buckets.fetch(self._connection, flushes).items():
+        duplicates: list[Corruption] = []
+        for step in check_steps(size - self.begin, numbers):
+            # Reordered entries do not hide any IDs yet, but would cause a later flush to prune the wrong ones.
+            flushes = schedule.required_rows(step, begin=self.begin, size=size)
+            for row, entries in waiting.buckets.fetch(self._connection, flushes).items():
                 offsets = range(schedule.first_flush(row) - schedule.round_records, flushes[row])
                 if entries is None or not are_in_order(entries, offsets):
                     raise InvalidLogError(None, str(IdIndexCorruptionError(row)))
-        for bucket, waiting in enumerate(self._waiting.by_bucket):
-            if waiting and not are_in_order(waiting, range(schedule.last_flush(bucket, size), size)):
-                raise InvalidLogError(None, "the ID index journal does not match the log")
-        if first := min(self._duplicates(self._waiting, progress), key=lambda fault: fault.offset, default=None):
-            raise InvalidLogError(first.offset, first.reason)
-
-    def _duplicates(self, waiting: WaitingEntries, progress: ReportProgress) -> Iterator[Corruption]:
-        for numbers in check_steps(self.state.size - self.begin):
-            progress(Progress("checking for duplicate IDs", numbers.stop, waiting.buckets.schedule.buckets, unit=""))
-            check = DuplicateCheck(waiting, numbers)
+            for bucket in step:
+                entries = waiting.by_bucket[bucket]
+                if entries and not are_in_order(entries, range(schedule.last_flush(bucket, size), size)):
+                    raise InvalidLogError(None, "the ID index journal does not match the log")
+            check = DuplicateCheck(waiting, step)
             check.fetch(self._connection, begin=self.begin)
-            yield from check.duplicates(self._connection, unique_from=self._ids_from)
+            duplicates = sorted([*duplicates, *check.duplicates(self._connection, unique_from=self._ids_from)])[:1]
+        return duplicates
 
     def check_surplus_blocks(self, size: int) -> None:
-        """Check that no block extends past the last verified record.
-
-        Only the end of the log needs checking, because overlapping blocks elsewhere are detected while the records are
-        read.
-        """
+        """Check that no block extends past the last verified record. Earlier overlaps have been detected already."""
         last_offset = -1  # first offset of the last legitimate block
         if size:
             # Read sequentially, as verification did. A direct lookup could find a forged block inside the last one.
@@ -222,15 +295,17 @@ class Inspection:
         if row := self._connection.execute(_SURPLUS_BLOCK, (last_offset,)).fetchone():
             raise InvalidLogError(None, f"the block at offset {row[0]} does not belong to any batch")
 
-    def check_surplus_tiles(self, size: int) -> None:
+    def check_surplus_tiles(self, verified: Verified) -> None:
         """After the last batch, check that there are no extra tiles and no extra hashes within a tile."""
-        for tile in self._last_tiles.values():
-            if corruption := find_tile_corruption(self._connection, tile):
-                raise InvalidLogError(corruption.offset, corruption.reason)
+        size = verified.tree.size
         # Each level must be complete from the tile containing the start offset. Older tiles may not be swept yet.
         first_kept = {level: index for level, index, _length in partial_tiles(self.begin)}
-        expected = sum(tile.index + 1 - first_kept.get(tile.level, 0) for tile in self._last_tiles.values())
-        expected += self._leaf_tiles
+        expected = verified.leaf_tiles
+        for level, hashes in enumerate(verified.tree.edge()[1:], start=1):
+            last = Tile(level, edge_start(size, level) // TILE_WIDTH, hashes)
+            if hashes and (corruption := find_tile_corruption(self._connection, last)):
+                raise InvalidLogError(corruption.offset, corruption.reason)
+            expected += last.index - first_kept.get(level, 0) + (1 if hashes else 0)
         (tiles,) = self._connection.execute("SELECT count(*) FROM tiles").fetchone()
         for level, index in first_kept.items():
             (expired,) = self._connection.execute(_COUNT_EXPIRED_TILES, (level, index)).fetchone()
@@ -238,18 +313,20 @@ class Inspection:
         if tiles != expected:
             raise InvalidLogError(size, f"found {tiles} Merkle tree tiles, expected {expected}")
 
-    def check_surplus_ids(self, *, last_offset: int = MAX_INT64) -> None:
+    def check_surplus_ids(self, verified: Verified, *, last_offset: int = MAX_INT64) -> None:
         """Check that every reserved ID indexed at or below ``last_offset`` belongs to a verified record."""
-        bounds = {"last": last_offset, "first": self._ids_from}
         for table in reserved.TABLES:
-            older = (self.begin, min(last_offset, self._ids_from - 1))
-            for record_id, offset in self._connection.execute(_INDEXED_BETWEEN.format(table=table), older):
-                if (record_id, offset) not in self._older_reserved:
+            count_query = _COUNT_INDEXED.format(table=table)
+            (rows,) = self._connection.execute(count_query, (self._ids_from, last_offset)).fetchone()
+            # Each record from _ids_from onward is known to have its row, so those rows only need to be counted.
+            last = last_offset if rows != verified.reserved_ids else min(last_offset, self._ids_from - 1)
+            bounds = {"begin": self.begin, "last": last}
+            for record_id, offset in self._connection.execute(_INDEXED_IDS.format(table=table), bounds):
+                is_plausible = 0 <= offset < verified.tree.size and record_id.startswith(RESERVED_ID_PREFIX.encode())
+                if not is_plausible or (offset, record_id) not in stored_ids(self._connection, {offset}):
                     raise _surplus_id(offset)
-            expected = iter(self._reserved_offsets)
-            for (offset,) in self._connection.execute(_INDEXED_OFFSETS.format(table=table), bounds):
-                if offset != next(expected, None):
-                    raise _surplus_id(offset)
+            if rows != verified.reserved_ids:
+                raise InvalidLogError(None, f"table {table} has {rows} rows, expected {verified.reserved_ids}")
 
     def check_surplus_batches(self, verified: int) -> None:
         """Check that the number of stored batches equals the number verified."""
@@ -257,11 +334,9 @@ class Inspection:
         if rows != verified:
             raise InvalidLogError(None, f"found {rows} batches, expected {verified}")
 
-    def check_structure(self) -> None:
-        """Run SQLite's integrity check."""
-        (corruption,) = self._connection.execute("PRAGMA integrity_check(1)").fetchone()
-        if corruption != "ok":
-            raise InvalidLogError(None, f"the database file is corrupt: {corruption}")
+    def check_structure(self) -> str:
+        """Run SQLite's integrity check, and return its first complaint or "ok"."""
+        return str(self._connection.execute("PRAGMA integrity_check(1)").fetchone()[0])
 
     def tree_hashes(self, size: int) -> Hashes:
         """Return a hash lookup function for the stored tree. All ``size`` records must have been verified."""

@@ -6,12 +6,14 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 from replicad.log.erasure import Order
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.batches import log_end
 from replicad.storage.sqlite.orders import stored_orders, write_orders
-from replicad.storage.sqlite.state import StoredState, intact_state, write_state
+from replicad.storage.sqlite.state import StoredState, intact_state, stored_state, write_state
 
 
 class OfflineLog:
@@ -68,8 +70,21 @@ def store_note(path: Path, note: str) -> None:
         connection.execute("INSERT INTO meta VALUES (?, ?)", (schema.CHECKPOINT_KEY, note))
 
 
-def check_backup_of(path: Path, cluster: str) -> None:
-    """Raise DataDirectoryError unless the file is a backup of this cluster that this release can read."""
+class BackupClaims(NamedTuple):
+    """What a backup says about itself. Nothing is verified."""
+
+    log_id: int
+    size: int
+    root: bytes
+
+
+def claims_of(path: Path, cluster: str) -> BackupClaims:
+    """Read the end of a backup.
+
+    Raises DataDirectoryError unless the file is a backup of this cluster that this release can read, or StorageError.
+    """
     database.check_backup(path)
     with opening(path), closing(database.connect(path, mode=database.IMMUTABLE)) as connection:
         schema.read_meta(connection, path, cluster=cluster)
+        end = log_end(connection)
+        return BackupClaims(stored_state(connection).membership.log_id, end.size, end.root)

@@ -1,7 +1,7 @@
 """Incrementally check a live log for disk corruption.
 
-The scrub verifies each batch's checksums, Merkle root, index entries and tiles without modifying anything. It does not
-verify signatures; use :mod:`replicad.storage.verify` to detect forged records.
+The scrub verifies the records, their checksums, index entries and tiles without modifying anything. It does not verify
+signatures; use :mod:`replicad.storage.verify` to detect forged records.
 
 Progress is tracked by a ``tree`` of the records checked so far, whose size is the next offset to check.
 """
@@ -9,14 +9,15 @@ Progress is tracked by a ``tree`` of the records checked so far, whose size is t
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing, suppress
 
-from replicad.errors import CorruptionError
+from replicad.errors import CorruptionError, DerivedDataCorruptionError
 from replicad.log.base import start_offset_of
 from replicad.log.batch import Append, Batch
 from replicad.log.block import Block
-from replicad.log.erasure import Orders
+from replicad.log.erasure import Orders, apply_orders
+from replicad.log.range_check import CheckedRange
 from replicad.log.record import ERASED_SALT, SALT_BYTES, erased_digests
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.sqlite.batches import (
@@ -26,11 +27,8 @@ from replicad.storage.sqlite.batches import (
     records_by_batch,
     with_body,
 )
-from replicad.storage.sqlite.blocks import check_no_overlap
-from replicad.storage.sqlite.derived import find_entry_corruption
-from replicad.storage.sqlite.ids import reserved
-from replicad.storage.sqlite.ids.lookup import IndexCheck
 from replicad.storage.sqlite.state import base_unless_expired, stored_start_offset
+from replicad.storage.sqlite.steps import Signatures, check_step
 from replicad.storage.sqlite.tree import read_tree
 from replicad.storage.store import Corruption, Gap, ScrubStep
 
@@ -42,46 +40,51 @@ def check_batches(
     until: int,
     max_bytes: int,
     accepted: Orders | None,
-    must_be_erased: Callable[[Append], bool],
-) -> tuple[ScrubStep, list[Append]]:
+    applied: Sequence[Orders],
+) -> tuple[ScrubStep, list[CheckedRange]]:
     """Check the batches starting at offset ``tree.size``.
 
     Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Returns the result and the
-    batches that passed, which the caller must still check against the ID index buckets.
+    ranges that were read. The caller must still check the records below the result's tree against the ID index buckets.
 
-    A record may be erased only if the ``accepted`` orders cover it.
+    A record may be erased only if the ``accepted`` orders cover it, and must be erased if all of ``applied`` do.
     """
     begin = start_offset_of(base_unless_expired(connection, needed_offset=tree.size))
+    ranges, error = check_step(
+        connection, tree, last_epoch=0, until=until, max_bytes=max_bytes, signatures=Signatures()
+    )
     checked_bytes = 0
-    passed: list[Append] = []
-    fault = None
-    try:
-        ids_from = reserved.complete_from(connection)
-        with closing(records_by_batch(connection, tree.size, until=until)) as batches:
-            for head, block in batches:
-                append, after = checked_append(tree, head, block)
-                check_authorized(block, accepted)
-                check_no_overlap(connection, head.first_offset, head.end)
-                checked_bytes += len(append.batch.body)
-                fault = find_entry_corruption(connection, append, begin=begin, ids_from=ids_from)
-                if must_be_erased(append):
-                    fault = Corruption(head.first_offset, "erased content has reappeared")
-                if fault:
-                    # The batch is intact, so it can be repaired locally. A corrupt tile hash may belong to a deleted
-                    # record, so clamp the reported offset to the start offset.
-                    fault = Corruption(max(fault.offset, begin), fault.reason, append)
-                    break
-                passed.append(append)
-                tree = after
-                if checked_bytes >= max_bytes:
-                    break
-    except sqlite3.OperationalError:  # e.g., an I/O error rather than corruption
-        raise
-    except (sqlite3.DatabaseError, CorruptionError) as exc:
-        fault = Corruption(tree.size, str(exc))
-    if not fault and not passed and tree.size < until:
-        fault = Corruption(tree.size, f"the batch containing offset {tree.size} is missing")
-    return ScrubStep(tree, checked_bytes, fault), passed
+    for checked in ranges:
+        checked_bytes += checked.block.size_bytes + sum(map(len, checked.records.leaves))
+        tree = checked.tree
+        try:
+            check_authorized(checked.block, accepted)
+        except CorruptionError as exc:
+            head = checked.head_at(exc.offset or 0)
+            fault = Corruption(head.first_offset, str(exc))
+            return ScrubStep(checked.tree_at(head.first_offset), checked_bytes, fault), ranges
+        for append in checked.appends_with(list(applied[0].offsets_in(checked.offsets))):
+            if all(apply_orders(append, orders) is not append for orders in applied):
+                fault = Corruption(append.batch.first_offset, "erased content has reappeared")
+                return stop_before(checked, fault, checked_bytes), ranges
+    if isinstance(error, DerivedDataCorruptionError):
+        # The batch is intact, so it can be repaired locally. A corrupt tile hash may belong to a deleted record, so
+        # clamp the reported offset to the start offset.
+        [(head, block)] = records_by_batch(connection, tree.size, until=tree.size + 1)
+        append, _ = checked_append(tree, head, block)
+        return ScrubStep(tree, checked_bytes, Corruption(max(error.offset or 0, begin), str(error), append)), ranges
+    if error or (not ranges and tree.size < until):
+        reason = str(error or f"the batch containing offset {tree.size} is missing")
+        return ScrubStep(tree, checked_bytes, Corruption(tree.size, reason)), ranges
+    return ScrubStep(tree, checked_bytes, None), ranges
+
+
+def stop_before(checked: CheckedRange, fault: Corruption, checked_bytes: int) -> ScrubStep:
+    """End a step before the intact batch that has a repairable fault, so that it is rechecked after the repair."""
+    head = checked.head_at(fault.offset)
+    tree = checked.tree_at(head.first_offset)
+    append, _ = checked_append(tree, head, checked.block.cut(head.first_offset, head.end))
+    return ScrubStep(tree, checked_bytes, fault._replace(append=append))
 
 
 def checked_append(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
@@ -109,23 +112,6 @@ def check_authorized(block: Block, orders: Orders | None) -> None:
             record_id = block.ids[index].decode("ascii", "replace")
             if not orders.covers(record_id, offset=offset, time_ms=block.arrivals[index].time_ms):
                 raise CorruptionError(f"the record at offset {offset} was erased without an order", offset=offset)
-
-
-def check_ids(check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep) -> ScrubStep:
-    """Check that the records in a scrub step are present in the ID index, and return the updated ``step``.
-
-    ``appends`` and ``step`` are the results of :func:`check_batches`, and ``tree`` must be the Merkle tree that was
-    passed to that function.
-    """
-    fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
-    if fault is None:
-        return step
-    # Stop before the faulty batch so that the scrub rechecks it after the repair.
-    before = [append for append in appends if append.batch.end <= fault.offset]
-    tree = tree.copy()
-    for append in before:
-        tree.append(leaf_hashes(append.records.leaves))
-    return ScrubStep(tree, step.bodies, fault._replace(append=appends[len(before)]))
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:

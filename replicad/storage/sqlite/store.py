@@ -272,7 +272,7 @@ class SqliteStore(LogReader):
         return self._state._replace(
             size=appends[-1].batch.end,
             commit_size=max(self._state.commit_size, commit_size),
-            greatest_id=max(self._state.greatest_id, reserved.greatest_posted(appends)),
+            greatest_id=max(self._state.greatest_id, *(reserved.greatest_posted(append.ids) for append in appends)),
         )
 
     def check_disk_space(self) -> None:
@@ -450,26 +450,27 @@ class SqliteStore(LogReader):
 
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
         with self.snapshot() as connection:
-            step, appends = scrub.check_batches(
+            step, ranges = scrub.check_batches(
                 connection,
                 tree,
                 until=until,
                 max_bytes=max_bytes,
                 accepted=self.accepted_orders,
-                must_be_erased=self._must_be_erased,
+                # Content that this node has already erased once, and may erase again.
+                applied=(self.applied_orders, self.order_book.erasable),
             )
         if step.fault is not None:
             with suppress(RootMismatchError):  # if the batch was tampered with, this blocks further reads of it
                 self.check_unedited(range(step.tree.size, step.tree.size + 1))
-        if not appends or self._waiting is None:
+        ids = [record_id for checked in ranges for record_id in checked.ids][: step.tree.size - tree.size]
+        if not ids or self._waiting is None:
             return step
-        with self._looking_up(lambda waiting: IndexCheck(waiting, appends)) as (_, check):
-            return scrub.check_ids(check, appends, tree=tree, step=step)
-
-    def _must_be_erased(self, append: Append) -> bool:
-        """Return whether a batch contains content that this node has already erased once, and may erase again."""
-        both = (self.applied_orders, self.order_book.erasable)
-        return all(apply_orders(append, orders) is not append for orders in both)
+        with self._looking_up(partial(IndexCheck, ids=ids, first_offset=tree.size)) as (_, check):
+            fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
+        if fault is None:
+            return step
+        [checked] = (checked for checked in ranges if fault.offset in checked.offsets)
+        return scrub.stop_before(checked, fault, step.bodies)
 
     def duplicate_ids(self) -> Iterator[DuplicateStep]:
         for numbers in check_steps(self._size - self._begin):
@@ -629,7 +630,8 @@ class SqliteStore(LogReader):
     def _incomplete_rows(
         self, connection: sqlite3.Connection, waiting: WaitingEntries, appends: Sequence[Append]
     ) -> set[int]:
-        check = IndexCheck(waiting, appends)
+        ids = [record_id for append in appends for record_id in append.ids]
+        check = IndexCheck(waiting, ids, appends[0].batch.first_offset)
         check.fetch(connection, begin=self._begin)
         return check.incomplete_rows()
 

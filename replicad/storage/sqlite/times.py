@@ -35,6 +35,9 @@ _ROW = struct.Struct(">Iqq")
 _CHECKED = struct.Struct(">qqq")  # checksum input: row number and timestamps
 _UNKNOWN = b"\0"  # deliberately invalid row for a span with deleted or corrupt batches
 
+_EXTREMES = """SELECT min(time_ms), max(time_ms) FROM batches
+WHERE first_offset >= (SELECT max(first_offset) FROM batches WHERE first_offset <= ?) AND first_offset < ?"""
+
 
 class Span(NamedTuple):
     """The offset range ``[start, stop)`` with its minimum and maximum timestamps."""
@@ -180,28 +183,37 @@ def plan_times(open_spans: OpenSpans, batches: Iterable[Batch]) -> TimesChange:
     return TimesChange(rows, tuple(spans))
 
 
-def _computed_rows(connection: sqlite3.Connection, batch: Batch, begin: int) -> Iterator[tuple[int, bytes]]:
-    """Yield (row number, data) for each time index span that ends in this batch, computed from the level below."""
+def _computed_row(connection: sqlite3.Connection, level: int, stop: int) -> bytes | None:
+    """Compute the row of the span that ends at ``stop`` from the level below. Return None if a head is corrupt."""
+    with suppress(CorruptionError):  # reported when the corrupt head itself is checked
+        return _encode(level, reduce(_joined, _walk(connection, range(stop - WIDTHS[level], stop), level=level - 1)))
+    return None
+
+
+def _spans_ending_in(offsets: range, begin: int) -> Iterator[tuple[int, int]]:
+    """Yield the level and end offset of each span whose last record is in ``offsets``, lowest level first."""
     for level, width in enumerate(WIDTHS):
-        for stop in _stops_in(level, batch.first_offset, batch.end):
-            if stop - width < begin:  # readers never use a partly deleted span
-                continue
-            try:
-                span = reduce(_joined, _walk(connection, range(stop - width, stop), level=level - 1))
-            except CorruptionError:  # reported when the corrupt head itself is checked
-                continue
-            yield _row_number(level, stop), _encode(level, span)
+        for stop in _stops_in(level, offsets.start, offsets.stop):
+            if stop - width >= begin:  # readers never use a partly deleted span
+                yield level, stop
 
 
-def find_time_corruption(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> Corruption | None:
-    """Check the time index rows for spans that end in this batch. Earlier batches must already have been checked."""
-    for number, data in _computed_rows(connection, batch, begin):
-        if fetch_rows(connection, TABLE, [number]) != {number: data}:
-            return Corruption(batch.first_offset, f"row {number} of the time index does not match the log")
+def find_time_corruption(connection: sqlite3.Connection, offsets: range, *, begin: int) -> Corruption | None:
+    """Check the time index rows for spans that end in these verified batches."""
+    for level, stop in _spans_ending_in(offsets, begin):
+        start = stop - WIDTHS[level]
+        stored = _stored(connection, level, range(stop, stop + 1)).get(start)
+        # SQLite finds the extremes much faster than we can, but does not notice corrupt heads.
+        if level == 0 and stored == (start, stop, *connection.execute(_EXTREMES, (start, stop)).fetchone()):
+            continue
+        data = _computed_row(connection, level, stop)
+        if data and not (stored and _encode(level, stored) == data):
+            return Corruption(offsets.start, f"row {_row_number(level, stop)} of the time index does not match the log")
     return None
 
 
 def repair_times(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> None:
     """Rewrite the time index rows for spans that end in this batch."""
-    for number, data in _computed_rows(connection, batch, begin):
-        store_rows(connection, TABLE, {number: data})
+    for level, stop in _spans_ending_in(range(batch.first_offset, batch.end), begin):
+        if data := _computed_row(connection, level, stop):
+            store_rows(connection, TABLE, {_row_number(level, stop): data})

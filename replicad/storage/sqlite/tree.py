@@ -29,7 +29,7 @@ from replicad.storage.sqlite.blocks import decoded_blocks
 from replicad.storage.sqlite.state import StoredState, base_unless_expired, stored_start_offset
 from replicad.storage.tiles import deleted_hashes, hash_in, partial_tiles, restore_tree, stored_hashes
 
-_LARGE_RECORD_BYTES = 4096
+LARGE_RECORD_BYTES = 4096
 _CACHED_TILES = 64  # about 1 MB
 
 # The casts tolerate corrupt column types.
@@ -39,7 +39,7 @@ WHERE level = ? AND "index" = ?"""
 
 def tiles_to_store(append: Append) -> list[Tile]:
     """Return the batch's tiles that must be stored."""
-    has_large_records = len(append.batch.body) > _LARGE_RECORD_BYTES * append.batch.count
+    has_large_records = len(append.batch.body) > LARGE_RECORD_BYTES * append.batch.count
     return [tile for tile in append.tiles if tile.level > 0 or has_large_records]
 
 
@@ -64,7 +64,7 @@ def plan_tiles(open_bytes: int, appends: Sequence[Append]) -> TilesChange:
         if batch.count <= in_last_tile:  # the batch does not complete a tile
             open_bytes += len(batch.body)
             continue
-        if open_bytes > _LARGE_RECORD_BYTES * TILE_WIDTH:
+        if open_bytes > LARGE_RECORD_BYTES * TILE_WIDTH:
             tiles += [tile for tile in append.tiles if tile.level == 0][:1]
         open_bytes = len(batch.body) * in_last_tile // batch.count
     return TilesChange(tiles, open_bytes)

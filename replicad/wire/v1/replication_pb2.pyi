@@ -26,16 +26,20 @@ class CosignResponse(_message.Message):
     def __init__(self, signature: _Optional[str] = ...) -> None: ...
 
 class CheckpointRequest(_message.Message):
-    __slots__ = ("all_voters",)
+    __slots__ = ("old_size", "all_voters")
+    OLD_SIZE_FIELD_NUMBER: _ClassVar[int]
     ALL_VOTERS_FIELD_NUMBER: _ClassVar[int]
+    old_size: int
     all_voters: bool
-    def __init__(self, all_voters: _Optional[bool] = ...) -> None: ...
+    def __init__(self, old_size: _Optional[int] = ..., all_voters: _Optional[bool] = ...) -> None: ...
 
 class CheckpointResponse(_message.Message):
-    __slots__ = ("checkpoint",)
+    __slots__ = ("checkpoint", "consistency_proof")
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_PROOF_FIELD_NUMBER: _ClassVar[int]
     checkpoint: str
-    def __init__(self, checkpoint: _Optional[str] = ...) -> None: ...
+    consistency_proof: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, checkpoint: _Optional[str] = ..., consistency_proof: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class AuditRequest(_message.Message):
     __slots__ = ("cluster", "node", "events")

@@ -10,20 +10,21 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from replicad.errors import CorruptionError, DataDirectoryError, DiskFullError
+from replicad.log.checkpoint import Checkpoint, origin_of
 from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.state import NO_STAMPS, Membership
 from replicad.progress import Progress
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
-from replicad.storage.copying import STEP_BYTES
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.restore import NewLog
+from replicad.storage.sqlite import SqliteStore, row_copy
 from replicad.storage.sqlite.offline import OfflineLog
-from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 from tests.support.small_disk import fill_with_index
@@ -80,8 +81,13 @@ def small_disk(tmp_path: Path, full_wal: None) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", str(disk)], check=True)
 
 
-def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER, read_bytes: int = STEP_BYTES) -> Backup:
-    return back_up(node.data_dir, target, cluster=cluster, keyring=keyring(), read_bytes=read_bytes)
+def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER, **options: Any) -> Backup:
+    return back_up(node.data_dir, target, cluster=cluster, keyring=keyring(), **options)
+
+
+def checkpoint_of(log: LogBuilder) -> Checkpoint:
+    """Return an unsigned checkpoint of the entire log. Verifying it is up to the caller of ``back_up``."""
+    return Checkpoint(origin_of(CLUSTER, 0, "0" * 16), log.size, log.tree.root(), ())
 
 
 def verify_report(path: Path) -> VerificationReport:
@@ -95,8 +101,7 @@ def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLU
         unproved=True,
         cluster=cluster,
         node=node,
-        log_id=7,
-        leads=False,
+        new_log=NewLog(7, leads=False),
         keyring=keyring(),
     )
 
@@ -117,62 +122,63 @@ def test_a_live_backup_holds_the_whole_log_in_one_private_file(node: Node, outsi
     node.store.append([node.log.add()], commit_size=COMMITTED)  # the node goes on
 
 
-def test_a_backup_neither_waits_for_nor_includes_later_commits(
+def test_a_backup_ends_at_a_checkpoint_taken_after_the_bulk_of_the_copy(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log grows at every step, which would restart SQLite's own backup."""
-    size, root = node.log.size, node.log.tree.root()
-    real = LogReader.read
+    """The log grows at every step, which would restart SQLite's own backup, and no step holds back the node's WAL."""
+    monkeypatch.setattr(row_copy, "STEP_BYTES", 1)
+    node.store.set_commit_size(node.log.size)
+    steps = []
 
-    def read(*args: object, **named: object) -> object:
-        node.store.append([node.log.add()], commit_size=size)
-        return real(*args, **named)  # type: ignore[arg-type]
+    def post(progress: Progress) -> None:
+        if progress.work == "backing up":
+            steps.append(progress.done)
+            node.store.append([node.log.add(9)], commit_size=node.log.size)
+            assert node.store.empty_wal()
 
-    monkeypatch.setattr(LogReader, "read", read)
-    made = backup_of(node, outside / "one", read_bytes=1)
-    assert (made.size, made.root, made.commit_size) == (size, root, size)
-    assert node.log.size > size + 50
+    def get_checkpoint() -> Checkpoint:
+        checkpoints.append(checkpoint_of(node.log))
+        node.store.append([node.log.add(200), node.log.add_epoch(4)], commit_size=node.log.size)
+        return checkpoints[-1]
+
+    checkpoints: list[Checkpoint] = []
+    made = backup_of(node, outside / "one", get_checkpoint=get_checkpoint, progress=post)
+    [checkpoint] = checkpoints
+    assert steps == [64, 128, 192, 256, 320]
+    assert (made.size, made.root, made.commit_size) == (checkpoint.size, checkpoint.root, checkpoint.size)
+    assert (made.checkpoint, made.last_epoch) == (checkpoint, 3)
     assert verify_report(outside / "one").ok
 
 
-def test_truncation_during_a_backup_fails_the_backup(
-    node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_former_master_that_follows_its_successor_during_a_backup_yields_the_new_log(
+    node: Node, outside: Path
 ) -> None:
-    real = LogReader.read
-
-    def read(reader: LogReader, from_offset: int, **named: int) -> object:
-        if from_offset == 101:
-            node.store.truncate(101)
-        return real(reader, from_offset, max_bytes=named["max_bytes"], until_offset=named["until_offset"])
-
-    monkeypatch.setattr(LogReader, "read", read)
-    with pytest.raises(CorruptionError, match="truncated during the backup"):
-        backup_of(node, outside / "one", read_bytes=1)
-    assert names(outside) == []
-
-
-def test_truncation_and_appends_during_a_backup_are_not_reported_as_corruption(
-    node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """This happens when a former master follows its successor."""
-    real, other = LogReader.read, LogBuilder("n1")
+    other = LogBuilder("n1")
     other.add_epoch(1)
-    for _ in range(12):
+    for _ in range(30):
         other.add(5)
     other.add_epoch(5)
     other.add(400)
+    node.store.set_commit_size(151)
 
-    def read(reader: LogReader, from_offset: int, **named: int) -> object:
-        if from_offset == 101 and node.store.load().last_epoch != 5:
-            node.store.truncate(61)
-            node.store.append(other.appends[13:], commit_size=0)
-        return real(reader, from_offset, max_bytes=named["max_bytes"], until_offset=named["until_offset"])
+    def fail_over() -> Checkpoint:
+        node.store.set_promise(5, "n1")
+        node.store.truncate(151)
+        node.store.append(other.appends[31:], commit_size=0)
+        return checkpoint_of(other)
 
-    monkeypatch.setattr(LogReader, "read", read)
-    with pytest.raises(
-        CorruptionError, match="truncated during the backup, which can happen when a former master rejoins; try again"
-    ):
-        backup_of(node, outside / "one", read_bytes=1)
+    made = backup_of(node, outside / "one", get_checkpoint=fail_over)
+    assert (made.size, made.root, made.last_epoch) == (other.size, other.tree.root(), 5)
+
+
+@pytest.mark.parametrize("records", [100, 302], ids=["within a batch", "at the end"])
+def test_a_log_that_contradicts_the_checkpoint_is_not_backed_up(node: Node, outside: Path, records: int) -> None:
+    node.store.set_commit_size(node.log.size)
+    other = LogBuilder("n1")
+    other.add_epoch(1)
+    other.add(records + 1)
+    with pytest.raises(CorruptionError, match="contradict the cluster's checkpoint"):
+        backup_of(node, outside / "one", get_checkpoint=lambda: checkpoint_of(other))
     assert names(outside) == []
 
 
@@ -216,13 +222,12 @@ def test_a_foreign_path_at_the_temporary_name_is_not_emptied(
 
 
 def test_concurrent_backups_into_one_directory_are_rejected(node: Node, outside: Path) -> None:
-    running = outside / f".replicad-backup-{CLUSTER}-n2.unfinished"
-    running.mkdir()
-    lock = DirectoryLock(running)
-    with pytest.raises(DataDirectoryError, match="in use by process"):
-        backup_of(node, outside / "one")
-    lock.close()
-    assert names(outside) == [running.name]
+    def start_another() -> None:
+        with pytest.raises(DataDirectoryError, match="in use by process"):
+            backup_of(node, outside / "two")
+
+    backup_of(node, outside / "one", get_checkpoint=start_another)
+    assert names(outside) == ["one"]
 
 
 def test_backup_of_corrupt_log_fails(node: Node, outside: Path) -> None:
@@ -466,6 +471,7 @@ def test_a_backup_has_a_vote_only_after_a_restore(node: Node, outside: Path, tmp
 
 
 def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None:
+    node.store.set_commit_size(node.log.size)
     reports: list[Progress] = []
     file = outside / "one"
     back_up(node.data_dir, file, cluster=CLUSTER, keyring=keyring(), progress=reports.append)
@@ -474,18 +480,16 @@ def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None
         outside / "data",
         cluster=CLUSTER,
         node="n3",
-        log_id=7,
-        leads=False,
+        new_log=NewLog(7, leads=False),
         keyring=keyring(),
         progress=reports.append,
     )
     size = node.log.size
     mib = file.stat().st_size >> 20
     assert list({report.work: report for report in reports}.values()) == [
-        Progress("backing up", size, size),
-        Progress("copying", mib, mib, "MiB"),
+        Progress("backing up", 256, size),
         Progress("verifying", size, size),
-        Progress("checking the indexes", 65_536, 65_536, ""),
-        Progress("checking for duplicate IDs", 65_536, 65_536, ""),
+        Progress("checking the indexes", 64, 64, ""),
         Progress("checking the file structure"),
+        Progress("copying", mib, mib, "MiB"),
     ]

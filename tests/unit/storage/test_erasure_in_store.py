@@ -22,7 +22,7 @@ from replicad.log.tree import Tree
 from replicad.services.retention.expiry import base_for, next_retain
 from replicad.storage.backup import back_up
 from replicad.storage.erasure import logged_orders, obeyed_untrusted
-from replicad.storage.restore import restore
+from replicad.storage.restore import NewLog, restore
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Corruption, Gap
 from tests.support.erasure import KEY, OTHER_KEY, blank_record
@@ -149,8 +149,8 @@ def test_restore_accepts_an_erased_record_whose_order_was_signed_again(tmp_path:
 
     keyring.order_book = lambda: OrderBook(ErasureKeys(CLUSTER, [OTHER_KEY.public]))
     run = partial(restore, tmp_path / "backup", tmp_path / "restored", cluster=CLUSTER, node=NODE, keyring=keyring)
-    assert "was erased" in str(run(log_id=1, leads=True, unproved=True).fault)
-    assert run(log_id=1, leads=True, unproved=True, newer_orders=[OTHER_KEY.sign(order, CLUSTER)]).ok
+    assert "was erased" in str(run(new_log=NewLog(1, leads=True), unproved=True).fault)
+    assert run(new_log=NewLog(1, leads=True), unproved=True, newer_orders=[OTHER_KEY.sign(order, CLUSTER)]).ok
 
 
 def test_erasure_record_counts_only_below_the_checkpoint(log: Log) -> None:

@@ -17,7 +17,7 @@ from replicad.errors import DataDirectoryError
 from replicad.storage.backup import back_up
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.data_dir import check_owner, open_log
-from replicad.storage.restore import restore
+from replicad.storage.restore import NewLog, restore
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_directory
@@ -73,7 +73,7 @@ def test_old_backup_is_rejected_untouched(tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryError, match=REMEDY):
         verify_directory(backup, cluster=CLUSTER, keyring=KEYRING)
     with pytest.raises(DataDirectoryError, match=REMEDY):
-        restore(backup, tmp_path / "data", cluster=CLUSTER, node=NODE, log_id=1, leads=True, keyring=KEYRING)
+        restore(backup, tmp_path / "data", cluster=CLUSTER, node=NODE, new_log=NewLog(1, leads=True), keyring=KEYRING)
     assert contents(tmp_path) == before
 
 

@@ -23,8 +23,9 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import payload_digest
 from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.inspection import SignerRun
 from replicad.storage.sqlite.state import stored_state, write_state
-from replicad.storage.verify import SignerRun, VerificationReport, Violation, verify_directory
+from replicad.storage.verify import VerificationReport, Violation, verify_directory
 from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.stored_blocks import (
     edit_record,

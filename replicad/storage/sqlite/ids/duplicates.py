@@ -22,12 +22,13 @@ from replicad.storage.store import Corruption
 _STEP_ENTRIES = 50_000  # about 15 ms
 
 
-def check_steps(records: int) -> Iterator[range]:
-    """Split the buckets of a log with this many retained records into ranges that can be checked quickly."""
-    buckets = range(schedule.SCHEDULE.buckets)
-    step = max(1, len(buckets) * _STEP_ENTRIES // max(1, records))
-    for first in buckets[::step]:
-        yield buckets[first : first + step]
+def check_steps(records: int, numbers: range | None = None) -> Iterator[range]:
+    """Split these buckets, or all, of a log with this many retained records into ranges that can be checked quickly."""
+    count = schedule.SCHEDULE.buckets
+    numbers = numbers or range(count)
+    step = max(1, count * _STEP_ENTRIES // max(1, records))
+    for at in range(0, len(numbers), step):
+        yield numbers[at : at + step]
 
 
 class DuplicateCheck:

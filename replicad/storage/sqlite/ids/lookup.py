@@ -9,11 +9,11 @@ from itertools import islice
 from typing import NamedTuple
 
 from replicad.errors import IdIndexCorruptionError
-from replicad.log.batch import Append
 from replicad.log.block import next_border
 from replicad.storage.sqlite.blocks import block_at
 from replicad.storage.sqlite.ids.entries import (
     BUCKET_BYTES,
+    ENTRY_BYTES,
     HASH_BYTES,
     OF_ID,
     OF_KEY,
@@ -159,17 +159,17 @@ def stored_ids(connection: sqlite3.Connection, offsets: set[int]) -> Iterator[tu
 
 
 class IndexCheck(Lookup):
-    """Checks the ID index by looking up every record ID and source key from consecutive verified batches."""
+    """Checks the ID index by looking up every record ID and source key from consecutive verified records."""
 
-    def __init__(self, waiting: WaitingEntries, appends: Sequence[Append]) -> None:
-        self._first_offset = appends[0].batch.first_offset
-        self._ids = [record_id for append in appends for record_id in append.ids]
+    def __init__(self, waiting: WaitingEntries, ids: Sequence[str], first_offset: int) -> None:
+        self._first_offset = first_offset
+        self._ids = ids
         self._locators: list[bytes] = []
-        start = self._first_offset
-        while start < appends[-1].batch.end:
+        start = first_offset
+        while start < first_offset + len(ids):
             stop = next_border(start)
-            ids = self._ids[start - self._first_offset : stop - self._first_offset]
-            self._locators += locators_of(waiting.buckets.secret, list(map(str.encode, ids)), start)
+            encoded = list(map(str.encode, ids[start - first_offset : stop - first_offset]))
+            self._locators += locators_of(waiting.buckets.secret, encoded, start)
             start = stop
         super().__init__(waiting, self._locators)
 
@@ -199,7 +199,12 @@ class IndexCheck(Lookup):
         """Yield the bucket and offset of each missing entry."""
         by_key: dict[bytes, set[int]] = {}  # cached by key hash, because all records may share one key
         required_from: dict[bytes, int] = {}  # the index may omit older records for a frequently used key
+        end = self._first_offset + len(self._ids)
         for index, locator in enumerate(self._locators):
+            # The usual case needs no decoding: the first list with a matching tag contains the entire entry.
+            entries, stop = self._matches[index][0] if index in self._matches else (b"", 0)
+            if stop >= end and entries.find(locator[BUCKET_BYTES:]) % ENTRY_BYTES == 0:
+                continue
             offset = self._offset_of(locator)
             if kind_at(locator, BUCKET_BYTES) == OF_ID:
                 is_missing = offset not in self.offsets(index, OF_ID)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 
+from replicad.storage.sqlite.ids import schedule
 from replicad.storage.sqlite.ids.buckets import TABLE, Buckets
 from replicad.storage.sqlite.ids.entries import BUCKET_BYTES, bytes_below, limit_keys
 from replicad.storage.sqlite.ids.waiting import stored_locators
@@ -20,9 +21,9 @@ _STEP_RECORDS = 4096
 _MAX_ROWS = 8192  # per pass; holding this many rows in memory takes about 15 MB
 
 
-def bucket_ranges(buckets: Buckets) -> Iterator[range]:
+def bucket_ranges() -> Iterator[range]:
     """Split the bucket numbers into ranges that are small enough to check quickly."""
-    count = buckets.schedule.buckets
+    count = schedule.SCHEDULE.buckets
     for first in range(0, count, _STEP_BUCKETS):
         yield range(first, min(first + _STEP_BUCKETS, count))
 
@@ -47,7 +48,7 @@ class BucketRepair:
     def __init__(self, buckets: Buckets) -> None:
         self._buckets = buckets
         self._schedule = buckets.schedule
-        self._unchecked = list(bucket_ranges(buckets))
+        self._unchecked = list(bucket_ranges())
         self._generation = 0  # generation of the first corrupt row
         self._entries: dict[int, bytearray] = {}  # rebuilt entries, keyed by bucket
         self._hashed_to = 0  # the entries are complete below this offset

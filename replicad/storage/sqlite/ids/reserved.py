@@ -38,24 +38,26 @@ _TOTALS = 'SELECT count(*), total("offset") FROM {table}'
 _HAS_REPEATS = 'SELECT count(*) != count(DISTINCT id || "offset") FROM {table}'
 
 
+def reserved_among(ids: Sequence[str], first_offset: int) -> dict[str, int]:
+    """Map each reserved ID among those of consecutive records to its offset."""
+    if RESERVED_ID_PREFIX not in "".join(ids):  # fast path: no need to inspect each ID
+        return {}
+    return {name: offset for offset, name in enumerate(ids, first_offset) if name.startswith(RESERVED_ID_PREFIX)}
+
+
 def reserved_in(appends: Sequence[Append]) -> dict[str, int]:
     """Map each reserved ID in these batches to its offset."""
-    offsets = {}
+    offsets: dict[str, int] = {}
     for append in appends:
-        if RESERVED_ID_PREFIX not in "".join(append.ids):  # fast path: no need to inspect each ID
-            continue
-        for offset, record_id in enumerate(append.ids, append.batch.first_offset):
-            if record_id.startswith(RESERVED_ID_PREFIX):
-                offsets[record_id] = offset
+        offsets |= reserved_among(append.ids, append.batch.first_offset)
     return offsets
 
 
-def greatest_posted(appends: Sequence[Append]) -> str:
-    """Return the lexicographically greatest unreserved ID in these batches, or "" if there is none."""
-    greatest = max(max(append.ids) for append in appends)
+def greatest_posted(ids: Sequence[str]) -> str:
+    """Return the lexicographically greatest unreserved ID, or "" if there is none."""
+    greatest = max(ids)
     if not greatest.startswith(RESERVED_ID_PREFIX):
         return greatest
-    ids = (record_id for append in appends for record_id in append.ids)
     return max((record_id for record_id in ids if not record_id.startswith(RESERVED_ID_PREFIX)), default="")
 
 

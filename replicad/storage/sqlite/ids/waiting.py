@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import sqlite3
 import zlib
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from replicad.log.block import Block, next_border
@@ -180,16 +181,20 @@ class WaitingEntries:
         self.has_uncommitted = False
 
 
-def stored_locators(connection: sqlite3.Connection, secret: bytes, start: int, stop: int) -> list[bytes]:
-    """Compute the bucket-prefixed ID index entries for the records in ``[start, stop)``. Raises CorruptionError."""
-    locators = []
+def stored_ids_from(connection: sqlite3.Connection, start: int, stop: int) -> Iterator[tuple[int, list[bytes]]]:
+    """Yield the first offset and the IDs of the records in ``[start, stop)``, by block. Raises CorruptionError."""
     for block in blocks_from(connection, start, stop):
         first_offset = max(start, block.first_offset)
         with parsing_block(first_offset):
             ids = block.ids()
-        locators += locators_of(
-            secret, ids[first_offset - block.first_offset : stop - block.first_offset], first_offset
-        )
+        yield first_offset, ids[first_offset - block.first_offset : stop - block.first_offset]
+
+
+def stored_locators(connection: sqlite3.Connection, secret: bytes, start: int, stop: int) -> list[bytes]:
+    """Compute the bucket-prefixed ID index entries for the records in ``[start, stop)``. Raises CorruptionError."""
+    locators = []
+    for first_offset, ids in stored_ids_from(connection, start, stop):
+        locators += locators_of(secret, ids, first_offset)
     return locators
 
 
