@@ -87,24 +87,20 @@ def stored_heads(
     """
     offset = start  # next record, for error reporting
     with closing(connection.execute(_BATCHES_FROM, {"start": start, "until": until})) as rows:
-        while True:
-            try:
-                row = next(rows, None)
-                if row is None:
-                    return
-                *values, checksum = row
-                batch = Batch(*check_types(tuple(values), COLUMN_TYPES, "batches"))
-            except CorruptionError as exc:
-                raise CorruptionError(str(exc), offset=offset) from exc
-            except sqlite3.OperationalError as exc:
-                if getattr(exc, "sqlite_errorcode", None) is not None:
-                    raise
-                # An error without a code comes from the sqlite3 module and indicates invalid UTF-8.
-                raise CorruptionError(f"the batch at offset {offset} is corrupt: {exc}", offset=offset) from exc
-            if batch.end > start:  # otherwise `start` is beyond the log's last batch
-                intact = has_valid_ranges(batch) and checksum == checksum_of(batch)
-                yield batch, intact
-                offset = batch.end
+        try:
+            for row in rows:
+                batch = Batch(*check_types(row[:-1], COLUMN_TYPES, "batches"))
+                end = batch.first_offset + batch.count
+                if end > start:  # otherwise `start` is beyond the log's last batch
+                    yield batch, has_valid_ranges(batch) and row[-1] == checksum_of(batch)
+                    offset = end
+        except CorruptionError as exc:
+            raise CorruptionError(str(exc), offset=offset) from exc
+        except sqlite3.OperationalError as exc:
+            if getattr(exc, "sqlite_errorcode", None) is not None:
+                raise
+            # An error without a code comes from the sqlite3 module and indicates invalid UTF-8.
+            raise CorruptionError(f"the batch at offset {offset} is corrupt: {exc}", offset=offset) from exc
 
 
 def heads_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:

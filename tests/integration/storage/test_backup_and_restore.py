@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import subprocess
 import threading
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
+from replicad.errors import ExitCode
 from replicad.log.limits import EPOCHS_SKIPPED
+from replicad.log.seal import Part, Sealer
+from replicad.log.state import Membership
+from replicad.security.signing_key import load_signer
+from replicad.storage.sqlite import SqliteStore, offline
+from tests.support.builders import messages
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, running_cluster, verify_node
+from tests.support.erasure import KEY, order_for, reconfigure, submit
+from tests.support.nodes import TOKEN, edit_config, events, running_cluster, verify_node
+from tests.support.stored_blocks import edit_record, stored_bytes
 from tests.support.waiting import eventually_true
 
 POSTED_BEFORE = 5_000  # what it takes for a backup not to be over at once
@@ -195,3 +204,79 @@ def test_backup_of_another_cluster_is_rejected(cluster: DevCluster, cli: Command
     told = cli.fails(3, "restore", file, "--config", str(other), "--yes")["message"]
     assert "belongs to cluster 'dev', not 'other'" in told
     assert subprocess.run(["ls", str(node.data_dir)], check=True, capture_output=True).stdout
+
+
+def test_a_seeded_node_catches_up_under_load_and_votes_only_afterward(
+    own: DevCluster, cli: CommandLine, tmp_path: Path
+) -> None:
+    master, peer, seeded = own.nodes
+    tool = CommandLine.of(own)
+    [secret] = tool.objects("post", "-w", "all", "a canary")
+    own.stop(seeded.name)
+    shutil.rmtree(seeded.data_dir)
+    seeded.data_dir.mkdir(0o700)
+    file = str(seeded.data_dir / "seed")
+    [made] = cli.objects("backup", "--config", str(peer.config_file), "--out", file)
+    edit_config(seeded, erasure_keys=[KEY.public])
+    reconfigure(own, [master, peer], erasure_keys=[KEY.public])
+    with Client(master.address, token=TOKEN) as client:
+        submit(own, master, KEY.sign(order_for([client.get(secret["id"])]), "dev"))
+    [later] = tool.objects("post", "acknowledged by the other two")
+
+    [joined] = cli.objects("restore", file, "--join", "--move", "--config", str(seeded.config_file))
+    assert (joined["size"], joined["root"], joined["proved"]) == (made["size"], made["root"], True)
+    assert sorted(path.name for path in seeded.data_dir.iterdir()) == ["lock", "log.db"]
+    assert b"a canary" not in stored_bytes(seeded.data_dir)
+
+    # With only one other node, the seeded node must not complete a majority that could lack an acknowledged post.
+    own.stop(master.name)
+    own.start(seeded.name, wait=False)
+    eventually_true(lambda: "ready" in events(seeded)[-20:], what="the seeded node")
+    assert tool.run("promote", peer.name, "--address", peer.address, "--timeout", "2").code != 0
+    own.start(master.name)
+    with Load(own).running() as load:
+        eventually_true(lambda: len(load.acknowledged) >= 20, what="posts on all three nodes")
+    assert ids_of(own, 2).items() >= {**load.acknowledged, later["id"]: later["offset"]}.items()
+    own.stop()
+    assert len({verify_node(own, node).root for node in own.nodes}) == 1
+
+
+def test_seeding_rejects_a_foreign_forked_or_forged_backup(own: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
+    node = own.nodes[2]
+    good = tmp_path / "good"
+    [made] = cli.objects("backup", "--config", str(node.config_file), "--out", str(good))
+    own.stop(node.name)
+    shutil.rmtree(node.data_dir)
+    join = ("--join", "--config", str(node.config_file))
+
+    def rejection(code: int, change: Callable[[Path], object]) -> str:
+        file = Path(shutil.copy(good, tmp_path / "bad"))
+        change(file)
+        message: str = cli.fails(code, "restore", str(file), *join)["message"]
+        assert not node.data_dir.exists()
+        return message
+
+    def change_log_id(file: Path) -> None:
+        with offline.editing_copy(file) as log:
+            log.set_state(log.state()._replace(membership=Membership(7)))
+
+    def fork(file: Path) -> None:
+        """Append a record that the master's own key has signed, but that the cluster never committed."""
+        directory = tmp_path / "fork"
+        directory.mkdir(0o700)
+        file.rename(directory / "log.db")
+        signer = load_signer(own.master.directory / "key", own.master.name)
+        sealer = Sealer("dev", own.master.name, signer.sign, os.urandom)
+        with closing(SqliteStore(directory, cluster="dev", node=node.name)) as store:
+            tree = store.load().tree
+            append = sealer.seal([Part(messages("forged"), "x")], tree=tree, epoch=made["last_epoch"], time_ms=1)
+            store.append([append], commit_size=tree.size)
+        (directory / "log.db").rename(file)
+        CommandLine.of(own).succeeds("post", "the real record at that offset")
+
+    assert "is a backup of log 0000000000000007" in rejection(3, change_log_id)
+    assert "records that the cluster's log does not have" in rejection(10, fork)
+    assert "root" in rejection(10, lambda file: edit_record(file, 100, payloads=b"forged"))
+    assert "--move requires --join" in cli.fails(2, "restore", str(good), "--move", *join[1:])["message"]
+    own.stop()
+    assert "returned no checkpoint" in rejection(ExitCode.TRY_AGAIN, lambda _: None)

@@ -18,7 +18,7 @@ from replicad.log.tree import Tree
 from replicad.node.corruption import KnownCorruption
 from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
-from replicad.node.scrub import POSITION_NAME, STEP_BYTES, Scrubber
+from replicad.node.scrub import POSITION_NAME, STEP_BYTES, Scrubber, rest_s
 from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Gap, ScrubStep
@@ -226,3 +226,10 @@ async def test_paused_scrub_resumes_at_its_saved_position(tmp_path: Path, monkey
         with pytest.raises(InterruptedError):
             await scrubbing_of(corruption, records=8, store=store, live=live).run()
     assert offsets == [0, 2, 2, 4]
+
+
+@pytest.mark.parametrize(("log_gib", "days"), [(1, 1 / 84.375), (253.125, 3), (580, 3), (20_000, 3)])
+def test_the_default_rate_is_one_mib_per_second_or_finishes_in_three_days(log_gib: float, days: float) -> None:
+    steps = log_gib * (1 << 30) / STEP_BYTES
+    assert steps * rest_s(STEP_BYTES, share=1 / steps, rate=None) == pytest.approx(days * 86400)
+    assert rest_s(STEP_BYTES, share=1 / steps, rate=STEP_BYTES) == 1

@@ -11,16 +11,19 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from replicad.errors import CorruptionError, DataDirectoryError, DiskFullError
-from replicad.log.checkpoint import Checkpoint, origin_of
+from replicad.log.checkpoint import Checkpoint, Consistency, origin_of
 from replicad.log.limits import EPOCHS_SKIPPED
+from replicad.log.policy import Cosigned
 from replicad.log.state import NO_STAMPS, Membership
 from replicad.progress import Progress
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
+from replicad.storage.evidence import Evidence
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.restore import NewLog
 from replicad.storage.sqlite import SqliteStore, row_copy
@@ -307,7 +310,7 @@ def test_restore_accepts_only_an_empty_directory(node: Node, outside: Path, tmp_
 
 
 @pytest.mark.extended
-def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
+def test_leftovers_of_a_killed_restore_are_removed_by_the_next_or_by_the_node(
     node: Node, outside: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup_of(node, outside / "one")
@@ -320,8 +323,12 @@ def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
         os._exit(1)
     assert os.WTERMSIG(os.waitpid(child, 0)[1]) == signal.SIGKILL
     assert names(directory) == ["lock", "log.db.restoring", "log.db.restoring-shm", "log.db.restoring-wal"]
+    shutil.copytree(directory, tmp_path / "started empty")
     restored(outside / "one", directory)
     assert names(directory) == ["lock", "log.db"]
+    with closing(open_store(tmp_path / "started empty", "n3")) as store:
+        assert (store.size(), store.load().membership.partial) == (0, True)
+    assert names(tmp_path / "started empty") == ["lock", "log.db"]
 
 
 def test_directory_that_a_daemon_holds_is_rejected(node: Node, outside: Path, tmp_path: Path) -> None:
@@ -493,3 +500,39 @@ def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None
         Progress("checking the file structure"),
         Progress("copying", mib, mib, "MiB"),
     ]
+
+
+def joined(node: Node, file: Path, data_dir: Path, *, move: bool = False) -> VerificationReport:
+    """Seed a node, with the proof that a cluster with the same log would supply."""
+    checkpoint = checkpoint_of(node.log)
+    current = Consistency(checkpoint.size, (), checkpoint)
+    policy = Mock(verify=lambda checkpoint: Cosigned(checkpoint, {}, 0))
+    evidence = Evidence([lambda _: policy], current=current)
+    return restore.restore(
+        file, data_dir, cluster=CLUSTER, node="n3", new_log=None, keyring=keyring(), evidence=evidence, move=move
+    )
+
+
+def test_a_seeded_node_is_recovering_and_inherits_no_promise(node: Node, outside: Path, tmp_path: Path) -> None:
+    node.store.set_promise(9, "n3", Membership(log_id=5))
+    backup_of(node, outside / "one")
+    assert joined(node, outside / "one", tmp_path / "new").ok
+    with closing(open_store(tmp_path / "new", "n3")) as store:
+        state = store.load()
+        assert store.stamps() == NO_STAMPS
+    assert (state.membership, state.promised_epoch, state.promised_to) == (Membership(5, partial=True), 3, "")
+    assert state.commit_size == state.size == node.log.size
+
+
+def test_move_consumes_only_a_plain_file_outside_a_log(node: Node, outside: Path, tmp_path: Path) -> None:
+    file = backup_of(node, outside / "log.db").file
+    outside.chmod(0o700)
+    with pytest.raises(DataDirectoryError, match="is not empty"):
+        joined(node, file, outside, move=True)
+    for link in (os.symlink, os.link):
+        link(file, tmp_path / "link")
+        with pytest.raises(DataDirectoryError, match="is a link"):
+            joined(node, tmp_path / "link", tmp_path / "new", move=True)
+        (tmp_path / "link").unlink()
+    assert joined(node, file, tmp_path / "new", move=True).ok
+    assert not file.exists()

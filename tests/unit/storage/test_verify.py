@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +24,11 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import payload_digest
 from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.batches import checksum_of, heads_from
 from replicad.storage.sqlite.inspection import SignerRun
 from replicad.storage.sqlite.state import stored_state, write_state
 from replicad.storage.verify import VerificationReport, Violation, verify_directory
+from tests.support.builders import LogBuilder, keyring, node_key
 from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.stored_blocks import (
     edit_record,
@@ -403,6 +406,62 @@ def test_signatures_by_another_key_fail_verification(directory: Path) -> None:
     assert report.fault is not None
     assert (report.fault.offset, report.records) == (0, 0)
     assert report.fault.reason.startswith("signature")
+
+
+# --- anchors and worker processes -------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def singly_posted(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    data_dir = tmp_path_factory.mktemp("single") / "data"
+    log = LogBuilder()
+    log.add_epoch(1)
+    for _ in range(1500):
+        log.add()
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
+        store.set_promise(1, NODE)
+        store.append(log.appends, commit_size=log.size)
+    return data_dir
+
+
+@pytest.mark.extended
+def test_a_bad_signature_between_anchors_is_found_only_with_all_signatures(singly_posted: Path, tmp_path: Path) -> None:
+    file = Path(shutil.copy(singly_posted / "log.db", tmp_path))
+    with closing(sqlite3.connect(file)) as connection:
+        [head] = heads_from(connection, 700, until=701)
+    checksum = checksum_of(replace(head, signature=bytes(64)))
+    execute(file, "UPDATE batches SET signature = zeroblob(64), checksum = ? WHERE first_offset = 700", checksum)
+    assert verify_directory(file, cluster=CLUSTER, keyring=keyring()).ok
+    fault = verify_directory(file, cluster=CLUSTER, keyring=keyring(), all_signatures=True).fault
+    assert fault is not None
+    assert (fault.offset, fault.unknown_key) == (700, True)
+
+
+@pytest.mark.extended
+def test_a_retired_key_is_rejected_at_its_first_invalid_batch(singly_posted: Path) -> None:
+    fault = verify_directory(singly_posted, cluster=CLUSTER, keyring=keyring(n1=[node_key("n1", until=1300)])).fault
+    assert fault is not None
+    assert (fault.offset, fault.reason.split(":")[0]) == (1300, "revoked")
+
+
+@pytest.mark.extended
+def test_workers_do_the_work_and_report_what_one_process_does(
+    singly_posted: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = Path(shutil.copy(singly_posted / "log.db", tmp_path))
+    run = partial(verify_directory, file, cluster=CLUSTER, keyring=keyring())
+    alone = run()
+    monkeypatch.setattr("replicad.storage.sqlite.inspection.PART_RECORDS", 200)
+    monkeypatch.setattr("replicad.storage.verify.worker_count", lambda: 2)
+    with monkeypatch.context() as patch:
+        patch.setattr("replicad.storage.sqlite.inspection.check_step", None)  # affects only this process
+        patch.setattr("replicad.storage.sqlite.inspection.DuplicateCheck", None)
+        assert run() == alone
+    edit_record(file, 1250, payloads=b"forged")
+    edit_record(file, 777, payloads=b"forged")
+    report = run()
+    assert report.fault is not None
+    assert (report.fault.offset, report.records) == (777, 777)
 
 
 # --- the data directory -----------------------------------------------------------------------------------------

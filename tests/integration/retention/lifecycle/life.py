@@ -61,6 +61,7 @@ STEPS = {  # step names and their relative weights
     "stop_node": 1,
     "long_outage": 1,
     "wipe_node": 1.2,
+    "seed_node": 1.5,
     "roll_back_node": 1.2,
     "rotate_erasure_key": 0.7,
     "steal_erasure_key": 0.8,
@@ -329,6 +330,20 @@ class Life(Rules):
         node = self._take_down("new node")
         shutil.rmtree(node.data_dir)
         self._lose_orders(node)
+        self._bring_back(node)
+
+    def seed_node(self) -> None:
+        """Replace a node's disk with any backup, which may be expired, of another history, or older than an order."""
+        if not self._backups:
+            self.back_up()
+        node = self._take_down("new node")
+        shutil.rmtree(node.data_dir)
+        self._lose_orders(node)
+        backup = self.rng.choice(self._backups)
+        ran = cli("restore", backup.file, "--join", "--config", node.config_file)
+        is_usable = backup.history is self._history and backup.size >= self._cluster.client.status().begin
+        require(ran.code == 0 or not is_usable or "was erased" in ran.err, "H", f"a backup was rejected: {ran}")
+        require(ran.code == 0 or not node.data_dir.exists(), "H", "a rejected backup has left a data directory")
         self._bring_back(node)
 
     def roll_back_node(self) -> None:

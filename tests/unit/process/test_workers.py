@@ -1,0 +1,55 @@
+"""Tests for the pool of worker processes, which must never outlive the command or keep it from finishing."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from replicad.process.workers import worker_pool
+from tests.support.waiting import eventually_true
+
+pytestmark = pytest.mark.extended
+
+PARENT = """import os, signal
+from replicad.process.workers import worker_pool
+with worker_pool(2) as submit:
+    print(submit(os.getpid)(), flush=True)
+    submit(signal.pause)()"""
+
+
+def has_exited(pid: object) -> bool:
+    try:
+        return "Z (zombie)" in Path(f"/proc/{pid}/status").read_text()
+    except OSError:
+        return True
+
+
+def test_a_failed_task_or_a_killed_worker_leaves_the_work_to_the_caller() -> None:
+    with worker_pool(2) as submit:
+        assert submit(os.getpid)() not in (None, os.getpid())
+        assert submit(partial(int, "not a number"))() is None
+        assert submit(partial(signal.raise_signal, signal.SIGKILL))() is None
+        assert submit(os.getpid)() is None
+
+
+def test_leaving_the_block_does_not_wait_for_a_running_task() -> None:
+    with worker_pool(2) as submit:
+        submit(signal.pause)
+        pid = submit(os.getpid)()
+    assert pid
+    assert has_exited(pid)
+
+
+def test_workers_exit_when_the_command_is_killed() -> None:
+    command = [sys.executable, "-c", PARENT]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as parent:
+        assert parent.stdout is not None
+        pid = int(parent.stdout.readline())
+        parent.kill()
+    eventually_true(lambda: has_exited(pid), what="the worker's exit")
