@@ -3,6 +3,9 @@
 Steps accumulate in a batch, which becomes searchable when it is committed. If the process fails, only the current batch
 is lost. Its records are then indexed again with a commit after every step, which isolates a step that keeps failing.
 The records of such a step are added as opaque: the index knows nothing about their content, so searches read them.
+
+A split can only grow forward, but most searches concern recent records. A large gap in the index is therefore filled in
+sections, from the newest to the oldest, and each section is filled forward.
 """
 
 from __future__ import annotations
@@ -23,6 +26,9 @@ from replicad.services.search.splits import Split, delete
 from replicad.storage.store import Store
 
 MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque
+#: The maximum length of a section, in units of IndexLimits.split_records. If splits reach their byte limit first, each
+#: section ends with a partly filled split, so short sections would increase the number of splits.
+SECTION_SPLITS = 8
 
 
 @dataclass(slots=True)
@@ -97,7 +103,7 @@ class IndexBuilder:
             gaps.pop()
         if not gaps:
             return None
-        gap = gaps[-1]  # new records take precedence over rebuilding old splits
+        gap = self._newest_section(gaps[-1], commit_size)  # new records take precedence over rebuilding old splits
         base = next((split for split in self._index.splits if split.offsets.stop == gap.start), None)
         # Repeated failures may be caused by merging with the base.
         if base is not None and (self._is_full(base) or self._failures.get(gap.start, 0) >= MAX_FAILURES - 1):
@@ -106,6 +112,16 @@ class IndexBuilder:
         return _Batch(
             base, gap[: min(room, limits.batch_records)], gap.start, time.monotonic() + limits.batch_s, orders
         )
+
+    def _newest_section(self, gap: range, commit_size: int) -> range:
+        """Return the end of a large gap, or all of a small one. Sections get longer with their age."""
+        split_records = self._limits.split_records
+        length = min(max(commit_size - gap.stop, split_records), SECTION_SPLITS * split_records)
+        if len(gap) <= length + split_records:  # the rest of a section, or the usual backlog under load
+            return gap
+        # Start at a multiple, so that the splits get the same boundaries as when they are built in order.
+        start = gap.stop - length
+        return range(start + -start % split_records, gap.stop)
 
     def _is_worth_a_commit(self, backlog: range, min_backlog: int) -> bool:
         if len(backlog) < min_backlog:

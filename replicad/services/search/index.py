@@ -1,7 +1,8 @@
 """The catalog of usable splits.
 
-A split is used only if this process has built it or verified its checksums. Searches scan all other offsets, so any
-split can be deleted at any time.
+A split is used only if this process has built it, or has *adopted* it because its manifest matches the log and the
+erasure orders. Searches scan all other offsets, so any split can be deleted at any time. Hashing the files of a large
+index takes hours, so an adopted split is used before its checksums have been verified.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ class SearchIndex:
     Attributes:
         splits: Sorted and disjoint. The tuple is replaced on every change, so readers need no lock.
         suspects: The splits in which an operation has failed. The indexer verifies them promptly.
+        unverified: The paths that the indexer verifies next, starting from the end. Only the indexer uses this list.
         draft: The directory in which the next split is written.
         orders: The erasure orders that have been applied to the log.
     """
@@ -56,6 +58,7 @@ class SearchIndex:
         self.splits: tuple[Split, ...] = ()
         self.orders = NO_ORDERS
         self.suspects: set[Split] = set()
+        self.unverified: list[Path] = []
         self.draft = self._directory / DRAFT_NAME
 
     @property
@@ -104,6 +107,8 @@ class SearchIndex:
         if not is_usable:
             delete(Path(split.path))
         elif base is not None:
+            if Path(base.path) in self.unverified:  # the extension shares its files
+                self.unverified.append(Path(split.path))
             delete(Path(base.path))
 
     def set_orders(self, orders: Orders) -> None:
@@ -134,15 +139,20 @@ class SearchIndex:
             paths.discard(self._directory / DRAFT_NAME)
         return sorted(paths, reverse=True)
 
-    def check(self, path: Path, *, commit_size: int) -> str:
+    def check(self, path: Path, *, commit_size: int, only_manifest: bool = False) -> str:
         """Use a split if it is intact and belongs to this log, and otherwise delete it.
+
+        Args:
+            path: One of :meth:`paths`.
+            commit_size: The number of committed records.
+            only_manifest: Whether to adopt the split without reading its other files.
 
         Returns:
             A description of the corruption, or "" if the split is intact, outdated or already deleted.
         """
         corruption = ""
         try:
-            if split := self._verified(path, commit_size):
+            if split := self._verified(path, commit_size, only_manifest=only_manifest):
                 self.add(split)
                 return ""
         except OffsetExpired:
@@ -155,8 +165,8 @@ class SearchIndex:
         self.remove(path)
         return corruption
 
-    def _verified(self, path: Path, commit_size: int) -> Split | None:
-        if not SPLIT_NAME.fullmatch(path.name):  # for example, an index file of release 0.5
+    def _verified(self, path: Path, commit_size: int, *, only_manifest: bool) -> Split | None:
+        if not SPLIT_NAME.fullmatch(path.name):  # for example, an interrupted deletion or copy
             return None
         manifest = read_manifest(path, format_of(self.settings, self.limits))
         if manifest is None:
@@ -165,8 +175,9 @@ class SearchIndex:
         size = split.offsets.stop
         if not self._store.begin < size <= commit_size or manifest.root != self._store.root_at(size).hex():
             return None  # it was built from other records, for example before a restore
-        for name, checksum in manifest.checksums.items():
-            verify_file(path / name, checksum)
+        if not only_manifest:
+            for name, checksum in manifest.checksums.items():
+                verify_file(path / name, checksum)
         return split
 
     def delete_expired(self, *, partly: bool) -> None:

@@ -28,7 +28,7 @@ from replicad.services.search.process import ProcessFailed, ProcessPool
 from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts
-HURRIED_SHARE = 1 / 2  # the same while the lag is too high
+HURRIED_SHARE = 1 / 2  # the same while the lag is too high, or the splits have not been verified since startup
 RETRY_S = 5.0  # the delay after encountering corrupt records, which the scrub repairs
 #: While the log keeps growing, wait for this many records or for IndexLimits.batch_s, because commits are expensive.
 MIN_BACKLOG = 1024
@@ -43,7 +43,7 @@ EVICT_BELOW_BYTES = 128 << 20
 
 
 class Indexer:
-    """Indexes committed records, and verifies the splits at startup and as often as the log is scrubbed."""
+    """Indexes committed records, and verifies the splits after startup and as often as the log is scrubbed."""
 
     def __init__(
         self, live: LiveConfig, runtime: Runtime, index: SearchIndex, pool: ProcessPool, *, log: Logger
@@ -62,7 +62,7 @@ class Indexer:
         self._recycle_at_cpu_s = RECYCLE_CPU_S
         self._seen_size = 0  # the commit size at the previous step
         self._idle_state: object = None  # the state in which there was last nothing to index
-        self._unchecked: list[Path] = []  # the rest of the current periodic verification
+        self._is_starting = True  # until every adopted split has been verified once
         # Monotonic times.
         self._recheck_at = 0.0
         self._checked_at: float | None = None
@@ -108,7 +108,7 @@ class Indexer:
 
     def _busy_share(self) -> float:
         self._observe_lag()
-        return HURRIED_SHARE if self._lag.must_hurry else BUSY_SHARE
+        return HURRIED_SHARE if self._lag.must_hurry or self._is_starting else BUSY_SHARE
 
     async def _attempt(self) -> float:
         """Do whatever is due, and return the delay in seconds until the next attempt."""
@@ -135,27 +135,32 @@ class Indexer:
         return tuning.index_idle_s
 
     async def _check_if_due(self) -> None:
+        index = self._index
         config = self._live.config
         interval_s = config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
         if self._checked_at is None:
             await self._thread.run(self._builder.abort)
-            await self._check(await self._thread.run(self._index.paths))
+            await self._check(await self._thread.run(index.paths), only_manifest=True)
+            self._checked_at = -math.inf  # the first verification is due now, even if the scrub is disabled
+        if not index.unverified and time.monotonic() - self._checked_at >= interval_s:
+            index.unverified = sorted(await self._thread.run(index.paths))
             self._checked_at = time.monotonic()
-        elif not self._unchecked and time.monotonic() >= self._checked_at + interval_s:
-            self._unchecked = await self._thread.run(self._index.paths)
-        # Rechecking a large index takes many minutes, so it gets half of the time while indexing and erasure continue.
+        # Verifying a large index takes a long time, so it gets half of the time while indexing and erasure continue.
         started_at = time.monotonic()
-        if self._unchecked and started_at >= self._recheck_at:
-            while self._unchecked and time.monotonic() < started_at + RECHECK_SLICE_S:
-                await self._check([self._unchecked.pop()])
+        if index.unverified and started_at >= self._recheck_at:
+            while index.unverified and time.monotonic() < started_at + RECHECK_SLICE_S:
+                await self._check([index.unverified.pop()])
             self._checked_at = time.monotonic()
             self._recheck_at = self._checked_at + (self._checked_at - started_at)
-        if self._index.suspects:
-            await self._check([Path(self._index.suspects.pop().path)])
+        if not index.unverified:
+            self._is_starting = False
+        if index.suspects:
+            await self._check([Path(index.suspects.pop().path)])
 
-    async def _check(self, paths: Iterable[Path]) -> None:
+    async def _check(self, paths: Iterable[Path], *, only_manifest: bool = False) -> None:
         for path in paths:
-            check = partial(self._index.check, path, commit_size=self._runtime.commit_on_disk)
+            commit_size = self._runtime.commit_on_disk
+            check = partial(self._index.check, path, commit_size=commit_size, only_manifest=only_manifest)
             try:
                 if corruption := await self._thread.run(check):
                     self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {corruption}")

@@ -112,8 +112,11 @@ def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
     """Return the verified manifest, or None if the split has another format. Raises BrokenSplit or OSError."""
     _, _, checksum = directory.name.rpartition("-")
     verify_file(directory / MANIFEST_NAME, checksum)
-    values = json.loads((directory / MANIFEST_NAME).read_bytes())
-    return Manifest(**values) if values["format"] == expected_format else None
+    try:
+        values = json.loads((directory / MANIFEST_NAME).read_bytes())
+        return Manifest(**values) if values["format"] == expected_format else None
+    except (ValueError, KeyError, TypeError) as exc:  # the split may have been copied from elsewhere
+        raise BrokenSplit(f"{MANIFEST_NAME} is malformed") from exc
 
 
 def verify_file(path: Path, checksum: str) -> None:

@@ -321,6 +321,32 @@ def test_content_stays_erased_after_rollback_and_replacement(shared: DevCluster)
     assert_erased(shared, canary)
 
 
+def test_copied_split_is_deleted_when_the_node_learns_of_an_order(shared: DevCluster) -> None:
+    peer, _, node = shared.nodes
+    canary = post_canary(shared)
+    with client_of(peer) as client:
+        list(client.post_many([{"user": "bo"}] * 130))
+        size = client.status().commit_size
+        eventually_true(lambda: (client.status().indexed or 0) > size - 64, what="the canary is indexed")
+    with client_of(node) as client:
+        client.count(min_offset=size - 1)
+    shared.stop(peer.name, node.name)
+    shutil.rmtree(node.data_dir / "search", ignore_errors=True)
+    shutil.copytree(peer.data_dir / "search", node.data_dir / "search")
+    [copied] = index_files(node)
+    staged = shutil.copytree(copied, copied.with_suffix(".deleted"))
+    # The link count reveals whether any split still has this file, including an extension of the copied one.
+    terms = node.directory / "copied-terms"
+    terms.hardlink_to(max(copied.glob("*.term"), key=lambda file: file.stat().st_size))
+    shared.start(peer.name)
+    erase_records(shared, [canary.record])
+
+    shared.start(node.name)
+    wait_finished(shared)
+    assert (copied.exists(), staged.exists(), terms.stat().st_nlink) == (False, False, 1)
+    assert_erased(shared, canary)
+
+
 @pytest.mark.slow
 def test_stolen_key_is_replaced(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", settings=ENABLED) as cluster:

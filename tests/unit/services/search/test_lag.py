@@ -119,6 +119,7 @@ async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_p
     index = Mock(
         records=1000, paths=list, orders=NO_ORDERS, suspects=set(), draft=tmp_path / "draft", limits=IndexLimits()
     )
+    index.unverified = []
     index.gaps = Mock(return_value=[])
     indexer = Indexer(live, runtime, index, Mock(cpu_s=0), log=Mock())
     running = asyncio.create_task(indexer.run())
