@@ -85,6 +85,7 @@ class BatchKeys:
         self._configured = keyring_of(config) if config else Keyring({})
         self._candidates: dict[str, list[Verifier]] = {}  # by node, most recently matched first
         self._needed: dict[str, NeededKey] = {}  # by public key
+        self._previous_key: Verifier | None = None  # the candidate that signed the previous batch, if any
         self.substitutes: dict[str, Signer] = {}  # replacements for lost keys, by node
         known = set(public_lines(config)) if config else set()
         for key in candidates:
@@ -111,13 +112,19 @@ class BatchKeys:
             PeerError: No key matches, and no trusted checkpoint covers the batch.
         """
         statement = signed_bytes(batch, cluster=self._cluster)
-        try:
-            self._configured.check(batch, statement)
-            return batch
-        except PeerError:
-            key = self._key_of(batch, statement)
-            if key is None and not is_verified:
-                raise
+        # A failed verification is as slow as a successful one, so do not start with the config if it lacked the key of
+        # the previous batch.
+        key = self._previous_key
+        if not (key and key.name == batch.signer and key.verify(batch.signature, statement)):
+            self._previous_key = None
+            try:
+                self._configured.check(batch, statement)
+                return batch
+            except PeerError:
+                key = self._key_of(batch, statement)
+                if key is None and not is_verified:
+                    raise
+            self._previous_key = key
         if key is None:
             if batch.signer not in self.substitutes:
                 self.substitutes[batch.signer] = Signer(batch.signer, Ed25519PrivateKey.generate())

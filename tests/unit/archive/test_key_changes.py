@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import yaml
@@ -11,8 +12,11 @@ import yaml
 pytest.importorskip("pyarrow")
 
 from replicad.archive.command import main as archive_main
+from replicad.archive.keys import BatchKeys, NeededKey
 from replicad.cli.main import main as cli_main
-from replicad.errors import ExitCode
+from replicad.config.file import load_for_tool
+from replicad.errors import ExitCode, PeerError
+from replicad.log.keyring import Keyring
 from replicad.log.state import Membership
 from replicad.storage.backup import new_backup
 from tests.support.archives import VOTERS, checkpoint_of, policy_for, rewrite, write_file
@@ -141,3 +145,20 @@ def test_retired_keys_cannot_extend_the_archive(log: LogBuilder) -> None:
 
 def test_cluster_option_is_not_ignored_beside_a_config() -> None:
     assert archive("verify archive --config config --policy old.policy --cluster other") == ExitCode.USAGE
+
+
+def test_restore_tries_the_key_of_the_previous_batch_first(log: LogBuilder) -> None:
+    unconfigured = signer("n1", 3).verifier
+    keys = BatchKeys(CLUSTER, [unconfigured], load_for_tool(Path("config"), as_node=False))
+    with patch.object(Keyring, "check", autospec=True, side_effect=Keyring.check) as check:
+        for generation in (3, 3, 3, 2, 2, 3, 3):
+            log.generation = generation
+            batch = log.add().batch
+            assert keys.verify_or_re_sign(batch, is_verified=True) is batch
+    assert check.call_count == 4
+    assert keys.needed == [NeededKey("n1", unconfigured.line, until=log.size)]
+
+    forged = replace(log.add().batch, signature=bytes(64))
+    with pytest.raises(PeerError):
+        keys.verify_or_re_sign(forged, is_verified=False)
+    assert keys.verify_or_re_sign(forged, is_verified=True).signature != forged.signature
