@@ -21,7 +21,7 @@ from replicad.config.tuning import Tuning
 from replicad.log.erasure import NO_ORDERS, Orders, make_order
 from replicad.services.search import index
 from replicad.services.search.indexer import Indexer
-from replicad.services.search.splits import MANIFEST_NAME, IndexLimits
+from replicad.services.search.splits import MANIFEST_NAME, IndexLimits, verify_file
 from replicad.wire.filters import Filter
 from tests.support.searching import InlinePool, SearchedLog, flip_bit
 
@@ -110,7 +110,6 @@ def test_splits_are_used_first_and_then_verified_newest_first(peer: SearchedLog)
     flip_bit(next(splits[1].glob("*.idx")), Random(1))
     started = StartedIndexer(peer)
     indexed_when_hashed: dict[Path, int] = {}
-    verify_file = index.verify_file
 
     def observe(file: Path, checksum: str) -> None:
         indexed_when_hashed.setdefault(file.parent, peer.index.records)
