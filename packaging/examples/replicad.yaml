@@ -143,9 +143,9 @@ limits:
   # Maximum total rate, in bytes per second, at which the master reads records from disk for workers that are catching
   # up. If clients post faster than this, the workers never catch up. 0 means unlimited. Default: 0.
   catch_up_rate: 0
-  # Rate at which the scrub checks records for corruption, in bytes per second. 0 disables scrubbing. By default, the
-  # rate is 1MiB, or more if the log is too large to be scrubbed in three days at that rate.
-  # scrub_rate: 4MiB
+  # Rate at which the scrub checks records for corruption, in bytes per second. 0 disables scrubbing. auto means 1MiB,
+  # or more if the log is too large to be scrubbed in three days at that rate. Default: auto.
+  scrub_rate: auto
 
 # Intervals and timeouts. They must satisfy heartbeat < suspect < unhealthy.
 timeouts:

@@ -326,5 +326,5 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not completed a scrub in more than a week."
           description: >-
-            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_aborted` on its host. If limits.scrub_rate is set,
-            raise or remove it.
+            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_aborted` on its host. If limits.scrub_rate is a
+            fixed rate, raise it or set it to auto.

@@ -55,4 +55,4 @@ def verify_copy(
     if config is not None and report.fault is not None and report.fault.unknown_key:
         missing = missing_keys(config, copy.path)
     has_keys = not isinstance(copy.keyring, NoKeyring)
-    return CopyVerification(report, missing, signatures_checked=has_keys, all_signatures=has_keys and all_signatures)
+    return CopyVerification(report, missing, signatures_checked=has_keys, all_signatures=all_signatures)

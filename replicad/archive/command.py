@@ -29,6 +29,7 @@ from replicad.cli.options import (
     FilePath,
     OutputPath,
     Session,
+    all_signatures_option,
     common_options,
     epilog,
     offset,
@@ -251,6 +252,7 @@ Examples:
     metavar="FILE",
     help="A node config whose keys are used to verify its cluster's files, including batch signatures.",
 )
+@all_signatures_option
 @click.option(
     "--checkpoint",
     "checkpoint_files",
@@ -280,6 +282,7 @@ def verify(
     erasure_keys: Sequence[str],
     policy_files: Sequence[Path],
     config_file: Path | None,
+    all_signatures: bool,
     checkpoint_files: Sequence[Path],
     cluster: str | None,
     consumer: str,
@@ -291,6 +294,8 @@ def verify(
     from replicad.archive import reading
 
     config = load_for_tool(config_file, as_node=False) if config_file else None
+    if all_signatures and not config:
+        raise click.UsageError("--all-signatures requires --config, which lists the keys that signed the batches")
     if config and cluster and cluster != config.cluster:
         raise click.UsageError(
             f"--config is for cluster {config.cluster}, not {cluster}; omit either --config or --cluster."
@@ -300,6 +305,7 @@ def verify(
         config,
         erasure_keys,
         keyring=keyring_of(config) if config else None,
+        all_signatures=all_signatures,
         kept={str(file): read_checkpoint(file) for file in checkpoint_files},
         cluster=config.cluster if config else cluster or "",
         consumer=consumer,

@@ -7,7 +7,7 @@ only the user's policy determines which records are authentic.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from io import BytesIO
@@ -85,7 +85,6 @@ class BatchKeys:
         self._configured = keyring_of(config) if config else Keyring({})
         self._candidates: dict[str, list[Verifier]] = {}  # by node, most recently matched first
         self._needed: dict[str, NeededKey] = {}  # by public key
-        self._previous_key: Verifier | None = None  # the candidate that signed the previous batch, if any
         self.substitutes: dict[str, Signer] = {}  # replacements for lost keys, by node
         known = set(public_lines(config)) if config else set()
         for key in candidates:
@@ -98,6 +97,25 @@ class BatchKeys:
     def needed(self) -> list[NeededKey]:
         """The keys that signed a batch but are not in the config, sorted by node and then newest first."""
         return sorted(self._needed.values(), key=lambda key: (key.node, -key.until))
+
+    def are_signed_by_one_key(self, run: Sequence[Batch]) -> bool:
+        """Return whether the same known key has signed the first and the last of these batches.
+
+        If so, that key is added to :attr:`needed` as if it had signed all of them.
+        """
+        first, last = (self._any_key_of(batch) for batch in (run[0], run[-1]))
+        if first is None or first != last:
+            return False
+        if isinstance(last, Verifier):
+            self._needed[last.line] = NeededKey(last.name, last.line, until=run[-1].end)
+        return True
+
+    def _any_key_of(self, batch: Batch) -> str | Verifier | None:
+        """Return the ID of the configured key that signed the batch, or else the candidate that did."""
+        statement = signed_bytes(batch, cluster=self._cluster)
+        with suppress(PeerError):
+            return self._configured.check(batch, statement)
+        return self._key_of(batch, statement)
 
     def verify_or_re_sign(self, batch: Batch, *, is_verified: bool) -> Batch:
         """Verify the batch's signature and return the batch, re-signing it if no known key matches.
@@ -112,19 +130,13 @@ class BatchKeys:
             PeerError: No key matches, and no trusted checkpoint covers the batch.
         """
         statement = signed_bytes(batch, cluster=self._cluster)
-        # A failed verification is as slow as a successful one, so do not start with the config if it lacked the key of
-        # the previous batch.
-        key = self._previous_key
-        if not (key and key.name == batch.signer and key.verify(batch.signature, statement)):
-            self._previous_key = None
-            try:
-                self._configured.check(batch, statement)
-                return batch
-            except PeerError:
-                key = self._key_of(batch, statement)
-                if key is None and not is_verified:
-                    raise
-            self._previous_key = key
+        try:
+            self._configured.check(batch, statement)
+            return batch
+        except PeerError:
+            key = self._key_of(batch, statement)
+            if key is None and not is_verified:
+                raise
         if key is None:
             if batch.signer not in self.substitutes:
                 self.substitutes[batch.signer] = Signer(batch.signer, Ed25519PrivateKey.generate())

@@ -17,10 +17,11 @@ from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target, sha256_of
 from replicad.archive.verify import ArchiveVerification, Listing, Remnant, VerifyOptions, check_archives
 from replicad.errors import PeerError, UnreadableFileError, VerificationError
 from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
-from replicad.log.batch import signed_bytes
+from replicad.log.batch import Batch
 from replicad.log.erasure import ErasureAudit, Order, Orders
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.position import POSITION_PREFIX, Position, parse_position
+from replicad.log.range_check import RANGE_RECORDS, check_signatures
 from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.text.human import count_text
 
@@ -184,14 +185,17 @@ class ArchiveReader:
         positions: list[tuple[int, Position]] = []
         retains: list[tuple[int, RetentionRecord]] = []
         audit = ErasureAudit()
+        unchecked: list[Batch] = []
         with self.target.open(name.path, version) as content:
             reader = parquet.FileReader(content, name)
             footer = reader.footer
             for batch in reader.batches():
                 head = batch.head
                 audit.add(batch.as_append(with_body=False))
-                if self.options.keyring:
-                    self.options.keyring.check(head, signed_bytes(head, cluster=name.cluster))
+                unchecked.append(head)
+                if head.end == footer.end or head.end - unchecked[0].first_offset >= RANGE_RECORDS:
+                    self._check_signatures(unchecked, name.cluster)
+                    unchecked = []
                 if has_all_points or head.end in self._point_sizes or head.end == footer.end:
                     points[Point(head.end, head.root)] = head.time_ms
                 for first in self._firsts_between(head.first_offset, head.end):
@@ -221,6 +225,10 @@ class ArchiveReader:
             audit=audit,
             flaw=flaw,
         )
+
+    def _check_signatures(self, heads: list[Batch], cluster: str) -> None:
+        if keyring := self.options.keyring:
+            check_signatures(heads, cluster=cluster, keyring=keyring, all_signatures=self.options.all_signatures)
 
     def _firsts_between(self, start: int, stop: int) -> list[int]:
         """Return the offsets in [start, stop) at which a file starts."""

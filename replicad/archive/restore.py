@@ -19,13 +19,13 @@ its last record.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from replicad.archive import parquet
 from replicad.archive.keys import BatchKeys
 from replicad.archive.layout import FileName, directory_of
-from replicad.archive.model import Archive, ChainLink, History
+from replicad.archive.model import Archive, ArchiveFile, ChainLink, History
 from replicad.archive.reading import ArchiveReader
 from replicad.archive.target import Target
 from replicad.errors import (
@@ -44,11 +44,12 @@ from replicad.log.erasure import Orders, apply_orders, erased_leaves
 from replicad.log.keyring import NoKeyring
 from replicad.log.order_book import OrderBook
 from replicad.log.policy import OUTDATED
+from replicad.log.range_check import in_ranges, runs_in
 from replicad.log.state import Membership
 from replicad.log.tree import Tree, tree_from_edge
 from replicad.progress import Progress, ReportProgress
 from replicad.storage.backup import new_backup
-from replicad.storage.copying import LogCopy
+from replicad.storage.copying import STEP_BYTES, LogCopy
 from replicad.text.json_text import time_text
 
 # --- read no more than is needed --------------------------------------------------------------------------------------
@@ -267,14 +268,9 @@ def write_backup(
         copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring().accepting_erased())
         last_signer = ""
         for link in links:
-            proved_size = archive.proofs.size(link.file)
             try:
-                for archived in _batches(target, link, accepted=accepted, applied=book.trusted, begin=history.begin):
-                    if archived.first_offset < history.begin:
-                        dropped.append(leaf_hashes_of(archived))
-                        continue
-                    # If no known key matches the signature, re-sign a verified batch and reject any other.
-                    batch = keys.verify_or_re_sign(archived, is_verified=archived.end <= proved_size)
+                batches = _batches(target, link, accepted=accepted, applied=book.trusted, begin=history.begin)
+                for batch in _signed(_retained(batches, history.begin, dropped), keys, archive, link.file):
                     if history.retain and not store.begin:  # first batch after the deleted records
                         copy.start_at(_base_before(batch, history.retain, dropped), batch)
                     else:
@@ -291,6 +287,28 @@ def write_backup(
         store.set_commit_size(copy.tree.size)
         # In a valid log, the promised epoch is at least the epoch of the last record.
         store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
+
+
+def _retained(batches: Iterable[Batch], begin: int, dropped: Tree) -> Iterator[Batch]:
+    """Yield the batches from the start offset onward, and append the earlier ones to ``dropped``."""
+    for batch in batches:
+        if batch.first_offset < begin:
+            dropped.append(leaf_hashes_of(batch))
+        else:
+            yield batch
+
+
+def _signed(batches: Iterable[Batch], keys: BatchKeys, archive: Archive, file: ArchiveFile) -> Iterator[Batch]:
+    """Check a file's signatures. If no known key matches, re-sign a verified batch and reject any other."""
+    proved_size = archive.proofs.size(file)
+    # If the log vouches for the file's bytes, nobody has changed a signature, and it remains to identify the keys.
+    is_authentic = archive.proofs.has_verified_bytes(file)
+    for heads in in_ranges(batches, max_bytes=STEP_BYTES):
+        for run in runs_in(heads):
+            if is_authentic and len(run) > 2 and keys.are_signed_by_one_key(run):
+                yield from run
+            else:
+                yield from (keys.verify_or_re_sign(batch, is_verified=batch.end <= proved_size) for batch in run)
 
 
 def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:

@@ -32,6 +32,7 @@ class VerifyOptions:
 
     policies: Sequence[PolicyFor] = ()
     keyring: Keyring | None = None  # verifies batch signatures
+    all_signatures: bool = False  # otherwise only those of the anchors; see replicad.log.range_check
     erasure_keys: Sequence[str] = ()
     legacy_orders: Sequence[Order] = ()  # trusted without a signature
     origins: Sequence[str] = ()  # the origins that the policies cover

@@ -45,14 +45,6 @@ def evidence_options(function: _Function) -> _Function:
     )(function)
 
 
-all_signatures_option = click.option(
-    "--all-signatures",
-    is_flag=True,
-    help="Check every batch signature instead of a sample. Changed records are detected either way; use this for a "
-    "copy that others could modify. Up to ten times slower.",
-)
-
-
 def evidence_of(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
     """Load the given policies and checkpoints. Raises click.UsageError, KeyFileError, VerificationError, OSError."""
     evidence = gather_evidence(config, policy_files, checkpoint_files)

@@ -76,7 +76,7 @@ SECTIONS: dict[str, dict[str, Listed]] = {
         "doctor": Listed("doctor", "Diagnose problems with the local node and suggest fixes."),
         "verify": Listed("verify", "Verify a data directory or a backup offline."),
         "backup": Listed("backup", "Back up a running node's log to a file."),
-        "restore": Listed("restore", "Restore a node's log from a backup after losing the entire cluster."),
+        "restore": Listed("restore", "Restore a node's log from a backup."),
         "rebuild": Listed("rebuild", "Rebuild a corrupt log using records from other nodes."),
         "reset": Listed("reset", "Abandon this node's history and adopt another node's."),
         "quarantine": Listed("quarantine", "List, show and resubmit quarantined records."),

@@ -384,3 +384,11 @@ def timeout_option(default: str | None, help_text: str) -> Callable[[_Function],
 def wants_color() -> bool:
     """Return whether terminal output should be colored (see https://no-color.org)."""
     return not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+
+
+all_signatures_option = click.option(
+    "--all-signatures",
+    is_flag=True,
+    help="Check every batch signature instead of a sample, which is much slower if events were posted singly. Changed "
+    "records are detected either way.",
+)

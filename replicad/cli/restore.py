@@ -17,14 +17,13 @@ from replicad.cli.errors import Failure
 from replicad.cli.evidence import (
     INCONCLUSIVE,
     NEWER_CHECKPOINT,
-    all_signatures_option,
     evidence_of,
     evidence_options,
     proof_fields,
     proof_text,
     records_text,
 )
-from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
+from replicad.cli.options import FilePath, Session, all_signatures_option, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config

@@ -18,14 +18,13 @@ from replicad.cli.errors import Failure
 from replicad.cli.evidence import (
     INCONCLUSIVE,
     NEWER_CHECKPOINT,
-    all_signatures_option,
     evidence_of,
     evidence_options,
     proof_fields,
     proof_text,
     records_text,
 )
-from replicad.cli.options import FilePath, Session, epilog, offset, output_option
+from replicad.cli.options import FilePath, Session, all_signatures_option, epilog, offset, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
@@ -125,6 +124,8 @@ def command(
         raise click.UsageError("--config already provides the keys and cluster name; omit --key and --cluster")
     config = None if config_file is None else load_for_tool(config_file, as_node=False)
     copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_files)
+    if all_signatures and isinstance(copy.keyring, NoKeyring):
+        raise click.UsageError("--all-signatures requires the nodes' public keys; specify --config or --key")
     evidence = evidence_of(config, policy_files, checkpoint_files)
     started = time.monotonic()
     with closing(output.progress_line()) as progress:

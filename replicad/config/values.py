@@ -342,14 +342,25 @@ class Size(BoundedNumber):
 
     def show(self, value: Any) -> str:
         """Format the size in the largest unit that divides it evenly."""
-        if value is None:
-            return "unset"
         if not value:
             return "0"
         for unit, factor in SIZE_UNITS.items():
             if value % factor == 0:
                 return f"{value // factor}{unit}"
         return str(value)
+
+
+class SizeOrAuto(Size):
+    """A number of bytes, or `auto`, which is read as None."""
+
+    def read(self, value: object) -> Any:
+        return None if value == "auto" else super().read(value)
+
+    def show(self, value: Any) -> str:
+        return "auto" if value is None else super().show(value)
+
+    def form(self) -> str:
+        return f"auto, or {super().form()}"
 
 
 class Duration(BoundedNumber):

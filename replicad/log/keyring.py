@@ -57,8 +57,8 @@ class Keyring:
         keyring.order_book = OrderBook  # unused now, and the original may not be picklable
         return keyring
 
-    def check(self, batch: Batch, statement: bytes) -> None:
-        """Verify ``batch.signature`` over ``statement``, using the signer's keys that are valid for this batch.
+    def check(self, batch: Batch, statement: bytes) -> str:
+        """Verify ``batch.signature`` over ``statement`` with the signer's keys for this batch, and return the key's ID.
 
         Raises PeerError with reason "signer" (the node is not in the config), "revoked" (the key is not valid at these
         offsets) or "signature" (none of the signer's known keys match).
@@ -72,11 +72,11 @@ class Keyring:
             raise PeerError("signer", text)
         matched = self._matched.get(batch.signer, keys[0])
         if matched.may_sign(batch) and matched.verifier.verify(batch.signature, statement):
-            return
+            return matched.key_id
         for key in keys:
             if key is not matched and key.may_sign(batch) and key.verifier.verify(batch.signature, statement):
                 self._matched[batch.signer] = key
-                return
+                return key.key_id
         raise _signature_error(batch, statement, keys)
 
 
@@ -109,5 +109,5 @@ class NoKeyring(Keyring):
     def __init__(self) -> None:
         super().__init__({})
 
-    def check(self, batch: Batch, statement: bytes) -> None:
-        pass
+    def check(self, batch: Batch, statement: bytes) -> str:
+        return ""

@@ -13,7 +13,7 @@ batch during catch-up or repair. ``all_signatures`` closes that gap (docs/unders
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -78,16 +78,38 @@ class CheckedRange:
         return [at for index, at in enumerate(self.offsets) if salts.startswith(ERASED_SALT, index * SALT_BYTES)]
 
 
-def anchors_in(heads: Sequence[Batch]) -> list[Batch]:
-    """Return the first and last of these consecutive batches for each epoch and signer.
+def runs_in(heads: Sequence[Batch]) -> list[list[Batch]]:
+    """Group consecutive batches by epoch and signer. The first and last batch of each run are its anchors."""
+    return [list(run) for _, run in groupby(heads, attrgetter("epoch", "signer"))]
 
-    A retired key is valid only below some offset, so it is valid for all of these batches if it is for the last.
-    """
-    anchors = []
-    for _, group in groupby(heads, attrgetter("epoch", "signer")):
-        first, *others = group
-        anchors += [first, *others[-1:]]
-    return anchors
+
+def check_signatures(heads: Sequence[Batch], *, cluster: str, keyring: Keyring, all_signatures: bool = False) -> None:
+    """Verify the signatures of the anchors among these consecutive batches, or of all. Raises PeerError."""
+
+    def key_of(head: Batch) -> str:
+        return keyring.check(head, signed_bytes(head, cluster=cluster))
+
+    for run in runs_in(heads):
+        # If the node has changed its key within the run, it may have used a third one in between, or the old one for
+        # longer than allowed.
+        if all_signatures or len(run) <= 2 or key_of(run[0]) != key_of(run[-1]):
+            for head in run:
+                key_of(head)
+
+
+def in_ranges(batches: Iterable[Batch], *, max_bytes: int) -> Iterator[list[Batch]]:
+    """Group consecutive batches into lists of about RANGE_RECORDS records, or fewer if their bodies are large."""
+    group: list[Batch] = []
+    size_bytes = 0
+    for batch in batches:
+        group.append(batch)
+        size_bytes += len(batch.body)
+        if batch.end - group[0].first_offset >= RANGE_RECORDS or size_bytes >= max_bytes:
+            yield group
+            group = []
+            size_bytes = 0
+    if group:
+        yield group
 
 
 def check_range(
@@ -124,7 +146,8 @@ def check_range(
     if not all_signatures and _matches_heads(block, heads, size=tree.size, last_epoch=last_epoch):
         with suppress(PeerError):  # an earlier batch may be the cause, which the loop below finds
             check_erased(records, keyring)
-            after, tiles = _check_anchors(heads, block, records, tree, last_epoch, cluster=cluster, keyring=keyring)
+            check_signatures(heads, cluster=cluster, keyring=keyring)
+            after, tiles = _check_roots(heads, block, records, tree=tree, last_epoch=last_epoch)
     if after is None:
         after = tree
         for head in heads:
@@ -151,21 +174,21 @@ def _matches_heads(block: Block, heads: Sequence[Batch], *, size: int, last_epoc
     return has_valid_ids and expected == [arrival[:3] for arrival in block.arrivals]
 
 
-def _check_anchors(
-    heads: Sequence[Batch], block: Block, records: Records, tree: Tree, epoch: int, *, cluster: str, keyring: Keyring
+def _check_roots(
+    heads: Sequence[Batch], block: Block, records: Records, *, tree: Tree, last_epoch: int
 ) -> tuple[Tree, list[Tile]]:
-    """Hash the records, check the anchors, and return the new tree and its tiles. Raises PeerError."""
+    """Hash the records, check the anchors' roots, and return the new tree and its tiles. Raises PeerError."""
     hashes = leaf_hashes(records.leaves)
     start = tree.size
     tree = tree.copy()
     tiles = []
-    for anchor in anchors_in(heads):
-        keyring.check(anchor, signed_bytes(anchor, cluster=cluster))
-        if anchor.epoch > epoch:
-            epoch = anchor.epoch
-            first = block.cut(anchor.first_offset, anchor.first_offset + 1)
-            voter_lists(anchor, first.ids[0].decode(), first.records())
-        tiles += tree.append(hashes[tree.size - start : anchor.end - start])
-        if tree.root() != anchor.root:
-            raise PeerError("root", f"the batch at offset {anchor.first_offset} does not match its signed root")
+    for run in runs_in(heads):
+        if run[0].epoch > last_epoch:
+            last_epoch = run[0].epoch
+            first = block.cut(run[0].first_offset, run[0].first_offset + 1)
+            voter_lists(run[0], first.ids[0].decode(), first.records())
+        for anchor in (run[0], run[-1]):
+            tiles += tree.append(hashes[tree.size - start : anchor.end - start])
+            if tree.root() != anchor.root:
+                raise PeerError("root", f"the batch at offset {anchor.first_offset} does not match its signed root")
     return tree, tiles

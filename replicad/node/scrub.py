@@ -46,7 +46,7 @@ SAVE_S = 600.0  # interval at which a running scrub saves its position
 def rest_s(read_bytes: int, *, share: float, rate: int | None) -> float:
     """Return how long to rest after a step that has covered this share of the log's records.
 
-    ``rate`` is in bytes per second, or None for the default.
+    ``rate`` is in bytes per second, or None for `auto`.
     """
     if rate:
         return read_bytes / rate

@@ -22,7 +22,7 @@ from replicad.log.batch import Tile
 from replicad.log.block import BLOCK_RECORDS, next_border
 from replicad.log.erasure import ERASURE_PREFIX, ErasureAudit, Order
 from replicad.log.limits import MAX_INT64
-from replicad.log.range_check import CheckedRange, anchors_in
+from replicad.log.range_check import CheckedRange, runs_in
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.tree import TILE_WIDTH, Hashes, Tree, edge_start
 from replicad.storage.sqlite import database, schema
@@ -219,7 +219,7 @@ class Inspection:
         verified.tree = checked.tree
         verified.last_epoch = checked.heads[-1].epoch
         verified.batches += len(checked.heads)
-        for head in anchors_in(checked.heads):
+        for head, *_ in runs_in(checked.heads):
             verified.add_signer(SignerRun(head.epoch, head.first_offset, head.signer))
         leaf_tiles = [tile.index for tile in checked.tiles if tile.level == 0]
         verified.leaf_tiles += sum(stored_row(self._connection, 0, index) is not None for index in leaf_tiles)

@@ -24,7 +24,7 @@ from replicad.storage.sqlite import SqliteStore, offline
 from tests.support.builders import messages
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, order_for, reconfigure, submit
-from tests.support.nodes import TOKEN, edit_config, events, running_cluster, verify_node
+from tests.support.nodes import TOKEN, edit_config, running_cluster, verify_node
 from tests.support.stored_blocks import edit_record, stored_bytes
 from tests.support.waiting import eventually_true
 
@@ -230,9 +230,9 @@ def test_a_seeded_node_catches_up_under_load_and_votes_only_afterward(
 
     # With only one other node, the seeded node must not complete a majority that could lack an acknowledged post.
     own.stop(master.name)
-    own.start(seeded.name, wait=False)
-    eventually_true(lambda: "ready" in events(seeded)[-20:], what="the seeded node")
-    assert tool.run("promote", peer.name, "--address", peer.address, "--timeout", "2").code != 0
+    own.start(seeded.name)
+    ran = tool.run("promote", peer.name, "--address", peer.address, "--timeout", "2")
+    assert (ran.code != 0, "recovering" in ran.err) == (True, True), ran
     own.start(master.name)
     with Load(own).running() as load:
         eventually_true(lambda: len(load.acknowledged) >= 20, what="posts on all three nodes")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 import yaml
@@ -15,8 +14,7 @@ from replicad.archive.command import main as archive_main
 from replicad.archive.keys import BatchKeys, NeededKey
 from replicad.cli.main import main as cli_main
 from replicad.config.file import load_for_tool
-from replicad.errors import ExitCode, PeerError
-from replicad.log.keyring import Keyring
+from replicad.errors import ExitCode
 from replicad.log.state import Membership
 from replicad.storage.backup import new_backup
 from tests.support.archives import VOTERS, checkpoint_of, policy_for, rewrite, write_file
@@ -147,18 +145,26 @@ def test_cluster_option_is_not_ignored_beside_a_config() -> None:
     assert archive("verify archive --config config --policy old.policy --cluster other") == ExitCode.USAGE
 
 
-def test_restore_tries_the_key_of_the_previous_batch_first(log: LogBuilder) -> None:
+@pytest.mark.parametrize(("generations", "is_uniform"), [((3, 3, 3), True), ((3, 4, 2), False), ((4, 4, 4), False)])
+def test_restore_samples_only_batches_between_two_signatures_of_one_known_key(
+    log: LogBuilder, generations: tuple[int, ...], is_uniform: bool
+) -> None:
     unconfigured = signer("n1", 3).verifier
     keys = BatchKeys(CLUSTER, [unconfigured], load_for_tool(Path("config"), as_node=False))
-    with patch.object(Keyring, "check", autospec=True, side_effect=Keyring.check) as check:
-        for generation in (3, 3, 3, 2, 2, 3, 3):
-            log.generation = generation
-            batch = log.add().batch
-            assert keys.verify_or_re_sign(batch, is_verified=True) is batch
-    assert check.call_count == 4
-    assert keys.needed == [NeededKey("n1", unconfigured.line, until=log.size)]
+    run = []
+    for generation in generations:
+        log.generation = generation
+        run.append(log.add().batch)
+    assert keys.are_signed_by_one_key(run) == is_uniform
+    assert keys.needed == ([NeededKey("n1", unconfigured.line, until=log.size)] if is_uniform else [])
 
-    forged = replace(log.add().batch, signature=bytes(64))
-    with pytest.raises(PeerError):
-        keys.verify_or_re_sign(forged, is_verified=False)
-    assert keys.verify_or_re_sign(forged, is_verified=True).signature != forged.signature
+
+def test_a_short_lived_key_that_the_config_lacks_is_noticed(log: LogBuilder) -> None:
+    """Both anchors have valid signatures, but from different keys."""
+    for generation in (4, 4, 2):
+        log.generation = generation
+        log.add()
+    write_backup("new.backup", log)
+    write_file(Path("other"), log, 0)
+    assert cli("verify new.backup --config config --policy old.policy") == ExitCode.VERIFY_FAILED
+    assert archive("verify other --config config --policy old.policy") == ExitCode.VERIFY_FAILED
