@@ -12,6 +12,7 @@ SUBCOMMANDS = {
     "search": Subcommand("search.command", "query latency and indexing cost on realistic events (W10)"),
     "indexing": Subcommand("indexing", "throughput including search indexing"),
     "scale": Subcommand("scale.command", "cost of routine operations on up to 50 million records"),
+    "recovery": Subcommand("scale.recovery", "time for backup, verify, restore, node replacement and the scrub"),
     "ids": Subcommand("scale.ids", "deduplication rate with 400 million stored IDs"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),

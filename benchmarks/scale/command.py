@@ -1,8 +1,8 @@
 """``python -m benchmarks scale``: measure how the cost of routine operations grows with the log.
 
-For each size, time posts, receipts, failover, a restart, the scrub, backup, restore, node replacement, retention and
-erasure on three local nodes, starting with a warm and with a cold page cache. Requires faketime. Preparing 50 million
-small events takes over an hour, and measuring them requires 30 GB of disk space.
+For each size, time posts, receipts, failover, a restart, retention and erasure on three local nodes, starting with a
+warm and with a cold page cache. Requires faketime. Preparing 50 million small events takes over an hour, and measuring
+them requires 30 GB of disk space.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def main(argv: list[str]) -> None:
     parser.add_argument("--records", type=int, nargs="+", default=SIZES, help="log sizes (default: %(default)s)")
     parser.add_argument(
         "--events",
-        choices=("small", "mixed", "unbatched"),
+        choices=dataset.EVENTS,
         default="small",
         help="small: 65 bytes, without word and field indexes; mixed: 1.3 KB, fully indexed; unbatched: like mixed, "
         "but stored as if posted one at a time (default: %(default)s)",

@@ -10,7 +10,7 @@ import os
 import random
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import count, islice
 from pathlib import Path
@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 from benchmarks.events import BATCH_EVENTS
 from benchmarks.mixed_events import json_text, mixed_events
 from benchmarks.rig import NODES, signals_interrupt
-from replicad.dev import DevCluster, create, free_ports
+from replicad.dev import DevCluster, DevNode, create, free_ports
 from replicad.dev.layout import CLUSTER, FIRST_NODE, load
 from replicad.dev.status import status_of
 from replicad.log.record import Messages
@@ -31,6 +31,7 @@ from tests.support.clocks import Clocks, with_clock
 from tests.support.tuned_node import NODE_PROGRAM
 
 DAYS = 400  # the records' timestamps are spread evenly over this many days
+EVENTS = ("small", "mixed", "unbatched")
 _POLL_S = 5.0
 
 
@@ -70,7 +71,7 @@ def sealer_of(directory: Path) -> Sealer:
     return Sealer(CLUSTER, FIRST_NODE, signer.sign, random.randbytes)
 
 
-def fill(directory: Path, events: str, *, size: int) -> None:
+def fill(directory: Path, events: str, *, size: int, days: int = DAYS) -> None:
     """Append events with random IDs to the first node's log until it has ``size`` records."""
     sealer = sealer_of(directory)
     source = payloads(events)
@@ -79,13 +80,18 @@ def fill(directory: Path, events: str, *, size: int) -> None:
     with closing(open_store(directory)) as store:
         state = store.load()
         tree = state.tree
+        appends = []
         while tree.size < size:
             batch = list(islice(source, min(batch_events, size - tree.size)))
             messages = Messages([random_id() for _ in batch], batch, [], size_bytes=sum(map(len, batch)))
-            age_s = DAYS * DAY_S * (1 - tree.size / size)
+            age_s = days * DAY_S * (1 - tree.size / size)
             time_ms = int(1000 * (now_s - age_s))
-            append = sealer.seal([Part(messages, "benchmark")], tree=tree, epoch=state.last_epoch, time_ms=time_ms)
-            store.append([append], commit_size=tree.size)
+            appends.append(
+                sealer.seal([Part(messages, "benchmark")], tree=tree, epoch=state.last_epoch, time_ms=time_ms)
+            )
+            if len(appends) * batch_events >= BATCH_EVENTS or tree.size == size:  # fewer commits yield the same rows
+                store.append(appends, commit_size=tree.size)
+                appends = []
 
 
 def build_index(directory: Path, *, size: int) -> None:
@@ -106,19 +112,25 @@ def prepare(parent: Path, events: str, *, size: int) -> Path:
     return directory
 
 
+def copy_log(source: Path, node: DevNode) -> None:
+    """Replace the node's data directory with a copy of the log in another one."""
+    shutil.rmtree(node.data_dir, ignore_errors=True)
+    node.data_dir.mkdir(0o700)
+    shutil.copy(source / "log.db", node.data_dir)
+    with offline.editing_copy(node.data_dir / "log.db") as log:
+        log.assign_to(node.name)
+
+
 @contextmanager
-def cloned(directory: Path) -> Iterator[DevCluster]:
+def cloned(directory: Path, *, command: Sequence[str] = NODE_PROGRAM) -> Iterator[DevCluster]:
     """Yield a stopped, temporary cluster in which every node has the prepared log and search index."""
     source = directory / FIRST_NODE / "data"
     with signals_interrupt(), TemporaryDirectory(prefix="clone-", dir=directory.parent) as clone:
         shutil.copytree(directory, clone, ignore=shutil.ignore_patterns("data", "log"), dirs_exist_ok=True)
         layout = load(Path(clone))
         for node in layout.nodes:
-            node.data_dir.mkdir(0o700)
-            shutil.copy(source / "log.db", node.data_dir)
-            with offline.editing_copy(node.data_dir / "log.db") as log:
-                log.assign_to(node.name)
+            copy_log(source, node)
             if (source / "search").exists():  # splits are immutable, so the nodes can share their files
                 shutil.copytree(source / "search", node.data_dir / "search", copy_function=os.link)
-        with DevCluster(layout, command=NODE_PROGRAM) as cluster:
+        with DevCluster(layout, command=command) as cluster:
             yield cluster

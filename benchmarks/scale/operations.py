@@ -5,10 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import shutil
 import statistics
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from itertools import islice
@@ -19,12 +16,11 @@ from benchmarks import workloads
 from benchmarks.indexing import UNINDEXED, disk_usage
 from benchmarks.others.system import BenchmarkError
 from benchmarks.rig import MIB
-from benchmarks.scale.dataset import DAYS, open_store, payloads, random_id
+from benchmarks.scale.dataset import DAYS, payloads, random_id
 from benchmarks.search.usage import Meter
 from replicad.client import AsyncClient, NewMessage, Posted, Status
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
-from replicad.node.scrub import STEP_BYTES
 from tests.support.erasure import KEY, order_for, reconfigure, submit
 from tests.support.nodes import edit_config, events
 from tests.support.tuned_node import set_tuning
@@ -35,7 +31,6 @@ BULK_POSTS = {"small": 200_000, "mixed": 20_000, "unbatched": 20_000}
 SINGLE_POSTS_S = 5.0
 RECEIPTS = 21
 ERASED_RECORDS = 100
-SCRUBBED_RECORDS = 200_000
 LONGEST_WAIT_S = 6 * 3600.0
 
 
@@ -133,61 +128,6 @@ class Operations:
         await wait_until(lambda: self._is_indexed(master))
         yield "Restart until the search index is in use, s", perf_counter() - started_at
 
-    async def scrub(self) -> Results:
-        """Run the scrub's steps without its rate limit on a sample from the middle of the log."""
-        self._set_cache()
-        store = open_store(self._cluster.layout.directory)
-        try:
-            first = store.find_batch(self._size // 2)
-            assert first is not None
-            tree = store.tree_at(first.first_offset)
-            until = min(self._size, tree.size + SCRUBBED_RECORDS)
-            started_at = perf_counter()
-            while tree.size < until:
-                step = store.scrub_step(tree, until=until, max_bytes=STEP_BYTES)
-                if step.fault:
-                    raise BenchmarkError(step.fault.reason)
-                tree = step.tree
-            yield "Scrubbed records per second", (tree.size - first.first_offset) / (perf_counter() - started_at)
-        finally:
-            store.close()
-
-    async def backup(self) -> Results:
-        """Back up a running node, and restore the backup to a new data directory."""
-        await self._start()
-        node = self._cluster.nodes[-1]
-        file = self._cluster.layout.directory / "log.backup"
-        for name, value in self._run_cli("backup", "--config", node.config_file, "--out", file):
-            yield name, value
-        self._cluster.stop()
-        edit_config(node, data_dir="restored")
-        for name, value in self._run_cli("restore", "--config", node.config_file, "--yes", file):
-            yield name, value
-        edit_config(node, data_dir=node.data_dir.name)
-        shutil.rmtree(node.directory / "restored")
-        file.unlink()
-
-    async def replace(self) -> Results:
-        """Let a worker with an empty data directory copy the log."""
-        await self._start()
-        worker = next(node for node in reversed(self._cluster.nodes) if node != self._master())
-        size = self._status(worker).commit_size
-        self._cluster.stop(worker.name)
-        old_dir = worker.data_dir.rename(worker.directory / "old")
-        (old_dir / "log.db").unlink()
-        self._set_cache()
-        started_at = perf_counter()
-        self._cluster.start(worker.name)
-        with Meter(self._pid(worker)) as meter:
-            await wait_until(lambda: self._status(worker).commit_size >= size)
-        yield "Replace a node, s", perf_counter() - started_at
-        yield "Replacement's peak memory, MiB", meter.peak_bytes / MIB
-        # Spare the remaining operations the wait for a new search index, which the search benchmark measures.
-        self._cluster.stop(worker.name)
-        shutil.rmtree(worker.data_dir / "search", ignore_errors=True)
-        (old_dir / "search").rename(worker.data_dir / "search")
-        shutil.rmtree(old_dir)
-
     async def retention(self) -> Results:
         """Shorten the retention period so that the oldest tenth of the log expires."""
         await self._start()  # indexes the records that earlier operations have posted
@@ -265,26 +205,12 @@ class Operations:
         begin = self._status(self._cluster.master).begin
         return sorted(random.sample(range(begin + 1, self._size), count))
 
-    def _run_cli(self, command: str, *arguments: str | Path) -> list[tuple[str, float]]:
-        self._set_cache()
-        env = os.environ | self._cluster.client_env()
-        started_at = perf_counter()
-        argv = [sys.executable, "-m", "replicad.cli", command, *arguments]
-        with subprocess.Popen(argv, env=env, stdout=subprocess.DEVNULL) as child, Meter(child.pid) as meter:
-            if child.wait():
-                raise BenchmarkError(f"replicad-cli {command} failed")
-        name = command.capitalize()
-        return [(f"{name}, s", perf_counter() - started_at), (f"{name}'s peak memory, MiB", meter.peak_bytes / MIB)]
-
 
 #: The operations in the order in which they must run, because each leaves its changes in the cluster.
 OPERATIONS: dict[str, Callable[[Operations], Results]] = {
     "disk": Operations.disk,
-    "scrub": Operations.scrub,
     "receipts": Operations.receipts,
     "crash": Operations.crash,
-    "backup": Operations.backup,
-    "replace": Operations.replace,
     "posts": Operations.posts,
     "retention": Operations.retention,
     "erasure": Operations.erasure,

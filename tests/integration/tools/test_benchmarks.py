@@ -52,12 +52,20 @@ def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
 def test_scale_benchmark_keeps_only_the_prepared_log(tmp_path: Path) -> None:
-    options = ("--records", "12000", "--cache", "cold", "--only", "scrub", "backup", "replace", "retention")
+    options = ("--records", "12000", "--cache", "cold", "--only", "crash", "retention")
     ran = CommandLine({}, module="benchmarks").run("scale", str(tmp_path), *options)
     assert ran.code == 0, ran.err
-    for measurement in ("Scrubbed records per second", "Restore, s", "Replace a node, s", "of the log, s"):
+    for measurement in ("Failover, s", "of the log, s"):
         assert re.search(rf"{measurement} +\d", ran.out)
     assert [path.name for path in tmp_path.iterdir()] == ["small-12000"]
+
+
+@pytest.mark.slow
+def test_recovery_benchmark_times_each_operation(tmp_path: Path) -> None:
+    ran = CommandLine({}, module="benchmarks").run("recovery", str(tmp_path), "--records", "500", "--rounds", "1")
+    assert ran.code == 0, ran.err
+    for measurement in ("sha256sum, s", "verify, s", "replace a node, s", "scrub, CPU s", "archive restore, s"):
+        assert re.search(rf"{measurement} +\d", ran.out)
 
 
 @pytest.mark.slow
