@@ -14,6 +14,7 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
@@ -78,9 +79,12 @@ class Recovery:
         self._cluster.stop(node.name)
         shutil.rmtree(node.data_dir)
         started_at = time.perf_counter()
-        if "--join" in (self._checkout / "replicad/cli/restore.py").read_text():
-            self._module("cli", "backup", "--config", peer.config_file, "--out", self._file)
-            self._module("cli", "restore", "--config", node.config_file, "--join", "--move", self._file)
+        if (self._checkout / "replicad/cli/seed.py").exists():
+            send = ("--config", peer.config_file, "--to", node.name, "--temp-dir", self._file.parent)
+            with ThreadPoolExecutor() as pool:
+                sender = pool.submit(self._module, "cli", "seed", *send)
+                self._module("cli", "seed", "--config", node.config_file, "--from", peer.name)
+                sender.result()
         self._cluster.start(node.name)
         while status_of(self._cluster.layout, node).commit_size < size:
             time.sleep(POLL_S)
@@ -138,7 +142,10 @@ def prepare(parent: Path, events: str, *, size: int) -> Path:
     """Return the directory of a log with ``size`` records. An interrupted preparation is resumed."""
     directory = parent / f"recovery-{events}-{size}"
     if not directory.exists():
-        layout = create(directory, ports=free_ports(NODES), settings={"limits": {"scrub_rate": 0}})
+        ports = free_ports(2 * NODES)
+        layout = create(
+            directory, ports=ports[:NODES], mutual_ports=ports[NODES:], settings={"limits": {"scrub_rate": 0}}
+        )
         with DevCluster(layout) as cluster:
             cluster.start()
     dataset.fill(directory, events, size=size, days=DAYS)

@@ -10,10 +10,14 @@ from replicad.admin.evidence import config_policy
 from replicad.config.file import load_config
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
+from replicad.errors import Unavailable
 from replicad.log.checkpoint import Consistency
 from replicad.process.logger import get_logger
 from replicad.services.repair import RepairClient
 from replicad.transport import tls
+
+_PATIENCE_S = 120.0
+_RETRY_S = 1.0
 
 
 def repair_client(config: Config) -> RepairClient:
@@ -29,11 +33,20 @@ def peer_config(config_file: Path) -> Config:
     return load_config(config_file, signs=False, unused=["PORT"])
 
 
-def cluster_checkpoint(config: Config, *, old_size: int = 0) -> Consistency:
+def cluster_checkpoint(config: Config, *, old_size: int = 0, patient: bool = False) -> Consistency:
     """Fetch the latest checkpoint and verify it against the configured keys. Raises ReplicadError.
 
-    The result includes an unverified consistency proof from ``old_size``.
+    The result includes an unverified consistency proof from ``old_size``. If ``patient``, a brief outage is waited out,
+    so that a restart or a failover does not discard hours of copying.
     """
-    consistency = asyncio.run(repair_client(config).checkpoint(old_size))
+    deadline = time.monotonic() + (_PATIENCE_S if patient else 0)
+    while True:
+        try:
+            consistency = asyncio.run(repair_client(config).checkpoint(old_size))
+            break
+        except Unavailable:
+            if time.monotonic() >= deadline:
+                raise
+            time.sleep(_RETRY_S)
     config_policy(config, consistency.checkpoint).verify(consistency.checkpoint)
     return consistency

@@ -37,7 +37,6 @@ def restore_node(
     newer_orders: Sequence[Order],
     unproved: bool,
     all_signatures: bool,
-    move: bool,
     progress: ReportProgress,
     warn: Callable[[str], None],
 ) -> VerificationReport:
@@ -52,7 +51,6 @@ def restore_node(
         newer_orders: Saved erasure orders that the backup may lack.
         unproved: Whether to also restore records that are not covered by a verified checkpoint.
         all_signatures: Whether to check every batch signature instead of a sample.
-        move: Whether to use the file itself instead of a copy.
         progress: Receives progress reports.
         warn: Receives problems that do not prevent the restore.
 
@@ -80,7 +78,6 @@ def restore_node(
         evidence=evidence,
         unproved=unproved,
         all_signatures=all_signatures,
-        move=move,
         progress=progress,
         warn=warn,
     )
@@ -94,7 +91,7 @@ class JoinPlan(NamedTuple):
     orders: list[Order]  # the other nodes' erasure orders, not verified
 
 
-def plan_join(config_file: Path, backup: Path, evidence: Evidence) -> JoinPlan:
+def plan_join(config_file: Path, backup: Path, evidence: Evidence, *, patient: bool = False) -> JoinPlan:
     """Check that the running cluster's log extends the backup, before spending hours on verifying it.
 
     Raises:
@@ -112,13 +109,13 @@ def plan_join(config_file: Path, backup: Path, evidence: Evidence) -> JoinPlan:
     if not claims.size:
         raise unusable("contains no records", ExitCode.CONFIG)
     try:
-        current = cluster_checkpoint(config, old_size=claims.size)
+        current = cluster_checkpoint(config, old_size=claims.size, patient=patient)
     except OffsetExpired as exc:
         raise unusable(f"is too old: the cluster's log now starts at offset {exc.offset}", ExitCode.DROPPED) from exc
     except Unavailable as exc:
         raise CommandRejected(
             f"Nothing was restored, because the cluster returned no checkpoint: {exc}",
-            remedy="--join needs a running majority whose configs list this node; check `replicad-cli status`",
+            remedy="seeding needs a running majority whose configs list this node; check `replicad-cli status`",
         ) from exc
     if not is_of_log(current.checkpoint, claims.log_id):
         reason = f"is a backup of log {claims.log_id:016x}, but the cluster has {current.checkpoint.origin}"

@@ -77,6 +77,7 @@ SECTIONS: dict[str, dict[str, Listed]] = {
         "verify": Listed("verify", "Verify a data directory or a backup offline."),
         "backup": Listed("backup", "Back up a running node's log to a file."),
         "restore": Listed("restore", "Restore a node's log from a backup."),
+        "seed": Listed("seed", "Copy a running node's log and search index to a new or wiped node."),
         "rebuild": Listed("rebuild", "Rebuild a corrupt log using records from other nodes."),
         "reset": Listed("reset", "Abandon this node's history and adopt another node's."),
         "quarantine": Listed("quarantine", "List, show and resubmit quarantined records."),

@@ -92,12 +92,6 @@ Examples:
     "--log-id", metavar="HEX", callback=_parse_log_id, help="The log ID printed when the first node was restored."
 )
 @click.option("--join", is_flag=True, help="Seed this node of a running cluster, so that it has less to catch up on.")
-@click.option(
-    "--move",
-    is_flag=True,
-    help="With --join, turn FILE itself into the node's log, so that no space for a copy is needed. FILE is deleted if "
-    "it fails verification.",
-)
 @evidence_options
 @all_signatures_option
 @click.option(
@@ -125,7 +119,6 @@ def command(
     config_file: Path,
     log_id: int | None,
     join: bool,
-    move: bool,
     policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
     all_signatures: bool,
@@ -145,7 +138,8 @@ def command(
     The backup must pass the same checks as in replicad-cli verify, and all of its records must be covered by
     checkpoints. The command never overwrites an existing log, so move any existing log to another directory first.
     """
-    _check_mode(join=join, move=move, log_id=log_id, unproved=unproved)
+    if join and (log_id is not None or unproved):
+        raise click.UsageError("--join keeps the cluster's log ID and needs its proof; omit --log-id and --unproved")
     output = Output(session)
     config = load_for_tool(config_file)
     evidence = evidence_of(config, policy_files, checkpoint_files)
@@ -158,8 +152,7 @@ def command(
     if not (yes or join):
         confirm(f"{_WARNING}\nRestore this node of cluster {config.cluster}?", config.cluster)
     is_first_node = log_id is None and not join
-    if log_id is None:
-        log_id = new_log_id()
+    log_id = log_id or new_log_id()
     peer_orders: list[Order] = []
     with closing(output.progress_line()) as progress:
         try:
@@ -173,7 +166,6 @@ def command(
                 newer_orders=[*orders, *peer_orders],
                 unproved=unproved,
                 all_signatures=all_signatures,
-                move=move,
                 progress=progress.show,
                 warn=output.warn,
             )
@@ -210,14 +202,6 @@ def command(
         lines.append(f"skipped {count_text(skipped_count, 'saved order')}, so erased content may have returned")
     counts = {"newer_orders": len(book.pending), "skipped_orders": skipped_count}
     output.show_completed("\n".join(lines), _fields(report, config, log_id) | counts)
-
-
-def _check_mode(*, join: bool, move: bool, log_id: int | None, unproved: bool) -> None:
-    """Raise click.UsageError if the options mix joining a cluster with restoring all of it."""
-    if move and not join:
-        raise click.UsageError("--move requires --join, because the backup may otherwise be the only copy of the log")
-    if join and (log_id is not None or unproved):
-        raise click.UsageError("--join keeps the cluster's log ID and needs its proof; omit --log-id and --unproved")
 
 
 def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:

@@ -64,7 +64,7 @@ Exit code 0: ok or warning; 12: critical (posts with the default write
 JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
-  damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
+  quarantined (records), scrubbed_ms, detail, note,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
   links_down, indexed (records in the search index), consumers (master only),
   begin, keep_ms, expired_size, overdue (records), retention_waits,

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from replicad.errors import CorruptionError, DataDirectoryError, OffsetExpired, Unavailable
 from replicad.files import sync_directory
@@ -112,17 +112,20 @@ def back_up(
         with _draft_of(target, cluster=cluster, node=node) as draft:
             file = database.database_path(draft)
             try:
-                SqliteStore(draft, cluster=cluster, node=node).close()
-                with translated(f"copy {path} to {file}"), copying_rows(path, file) as copy:
-                    snapshot = _copy_rows(reader, copy, keyring.order_book(), get_checkpoint, progress)
-                    copy.finish(file)
-                _clean_up(draft, snapshot, cluster=cluster, node=node, progress=progress)
+                checkpoint = _copy_log(
+                    reader,
+                    path,
+                    draft,
+                    cluster=cluster,
+                    keyring=keyring,
+                    get_checkpoint=get_checkpoint,
+                    progress=progress,
+                )
                 report = verify_directory(draft, cluster=cluster, keyring=keyring, progress=progress)
                 if report.fault:
                     raise CorruptionError(report.fault.reason, offset=report.fault.offset)
             except CorruptionError as exc:
                 raise _invalid_log_error(exc) from exc
-            checkpoint = snapshot.checkpoint
             if checkpoint and (checkpoint.size, checkpoint.root) != (report.records, report.root):
                 raise _invalid_log_error(_contradiction(checkpoint))
             _publish(file, target, note=checkpoint.note if checkpoint else "")
@@ -138,6 +141,57 @@ def back_up(
         checkpoint=checkpoint,
         begin=report.begin,
     )
+
+
+def log_bytes(data_dir: Path, *, temp_dir: Path, reserve_bytes: int) -> int:
+    """Return the size of the log. Raises DiskFullError unless a copy would leave ``reserve_bytes`` in ``temp_dir``."""
+    path = database.existing_database(data_dir)
+    remedy = "free some space or specify a different --temp-dir (replicad_backup_space in Ansible)"
+    check_free_space(path, temp_dir, remedy=remedy, reserve_bytes=reserve_bytes)
+    return path.stat().st_size
+
+
+def open_unverified_copy(
+    data_dir: Path,
+    *,
+    temp_dir: Path,
+    cluster: str,
+    keyring: Keyring,
+    get_checkpoint: Callable[[], Checkpoint],
+    progress: ReportProgress,
+) -> BinaryIO:
+    """Like :func:`back_up`, but return a nameless file, which the recipient must verify."""
+    path = database.existing_database(data_dir)
+    with open_log(data_dir) as reader:
+        node = reader.node_name(cluster)
+        with draft_directory(temp_dir / f"replicad-seed-{cluster}-{node}.unfinished") as draft:
+            checkpoint = _copy_log(
+                reader, path, draft, cluster=cluster, keyring=keyring, get_checkpoint=get_checkpoint, progress=progress
+            )
+            if checkpoint is None:
+                raise Unavailable(f"{node} is missing records covered by the cluster's checkpoint; use another node")
+            return database.database_path(draft).open("rb")
+
+
+def _copy_log(
+    reader: LogReader,
+    source: Path,
+    draft: Path,
+    *,
+    cluster: str,
+    keyring: Keyring,
+    get_checkpoint: Callable[[], Checkpoint | None],
+    progress: ReportProgress,
+) -> Checkpoint | None:
+    """Copy the log into the directory ``draft``, and return the checkpoint at which the copy ends."""
+    node = reader.node_name(cluster)
+    file = database.database_path(draft)
+    SqliteStore(draft, cluster=cluster, node=node).close()
+    with translated(f"copy {source} to {file}"), copying_rows(source, file) as copy:
+        snapshot = _copy_rows(reader, copy, keyring.order_book(), get_checkpoint, progress)
+        copy.finish(file)
+    _clean_up(draft, snapshot, cluster=cluster, node=node, progress=progress)
+    return snapshot.checkpoint
 
 
 def _copy_rows(

@@ -25,14 +25,14 @@ INDEX_ENTRY = re.compile(
 )
 
 
-def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
+def check_free_space(source: Path, directory: Path, *, remedy: str, reserve_bytes: int = 0) -> None:
     """Raise DiskFullError if ``directory`` has too little free space for a copy of the database ``source``."""
     with translated(f"check free space in {directory}"):
         try:
             free = shutil.disk_usage(directory).free
         except FileNotFoundError as exc:
             raise DataDirectoryError(f"{directory} does not exist; create it or use a different directory") from exc
-        needed = _copy_bytes(source)
+        needed = _copy_bytes(source) + reserve_bytes
     if free < needed:
         raise DiskFullError(
             f"{directory} has only {free >> 20} MiB free, but {needed >> 20} MiB may be needed; {remedy}"

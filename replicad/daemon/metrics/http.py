@@ -6,24 +6,19 @@ response if the event loop hangs.
 
 from __future__ import annotations
 
-import fcntl
 import io
-import os
 import socket
 import ssl
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from typing import Any
 
-from cryptography.hazmat.primitives.serialization import Encoding
-
 from replicad.address import join_address
-from replicad.security.certificates import Identity
 from replicad.security.guard import host_of
 
 CONNECTIONS = 64  # one thread each
@@ -183,33 +178,3 @@ def _read_head(connection: socket.socket, timeout_s: float) -> bytes:
             raise ConnectionAbortedError
         head += more
     return head
-
-
-def server_context(identity: Identity) -> ssl.SSLContext:
-    """Return a server TLS context that accepts optional client certificates from trusted CAs. Raises OSError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.verify_mode = ssl.CERT_OPTIONAL
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the bundle may hold an intermediate without its root
-    context.options |= ssl.OP_NO_TICKET  # session resumption would skip client certificate verification
-    context.num_tickets = 0
-    context.load_verify_locations(cadata=b"".join(ca.public_bytes(Encoding.DER) for ca in identity.cas))
-    with _as_file(identity.certificate_pem) as certificate, _as_file(identity.key_pem) as key:
-        context.load_cert_chain(certificate, key)
-    return context
-
-
-@contextmanager
-def _as_file(content: bytes) -> Iterator[str]:
-    """Yield the path of a pipe containing ``content``, which must not exceed 1 MiB.
-
-    This is needed because the ssl module can load keys only from a path. The original files cannot be used, because
-    they might be in the middle of being replaced.
-    """
-    reading, writing = os.pipe()
-    try:
-        with os.fdopen(writing, "wb") as pipe:
-            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, len(content))  # so that the write does not block
-            pipe.write(content)
-        yield f"/proc/self/fd/{reading}"
-    finally:
-        os.close(reading)

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from replicad.config.model import Metrics
 from replicad.config.role import Role
-from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
+from replicad.daemon.metrics.http import HttpServer, Request, Response
 from replicad.errors import (
     NotFound,
     ServiceError,
@@ -26,6 +26,7 @@ from replicad.net.listening import listening_socket
 from replicad.process import exposition
 from replicad.process.metric import Values
 from replicad.security.certificates import Identity
+from replicad.security.ssl_context import server_context
 from replicad.services.context import NodeContext
 from replicad.services.health import HealthService
 from replicad.services.service import Service

@@ -223,7 +223,7 @@ def test_a_seeded_node_catches_up_under_load_and_votes_only_afterward(
         submit(own, master, KEY.sign(order_for([client.get(secret["id"])]), "dev"))
     [later] = tool.objects("post", "acknowledged by the other two")
 
-    [joined] = cli.objects("restore", file, "--join", "--move", "--config", str(seeded.config_file))
+    [joined] = cli.objects("restore", file, "--join", "--config", str(seeded.config_file))
     assert (joined["size"], joined["root"], joined["proved"]) == (made["size"], made["root"], True)
     assert sorted(path.name for path in seeded.data_dir.iterdir()) == ["lock", "log.db"]
     assert b"a canary" not in stored_bytes(seeded.data_dir)
@@ -277,6 +277,5 @@ def test_seeding_rejects_a_foreign_forked_or_forged_backup(own: DevCluster, cli:
     assert "is a backup of log 0000000000000007" in rejection(3, change_log_id)
     assert "records that the cluster's log does not have" in rejection(10, fork)
     assert "root" in rejection(10, lambda file: edit_record(file, 100, payloads=b"forged"))
-    assert "--move requires --join" in cli.fails(2, "restore", str(good), "--move", *join[1:])["message"]
     own.stop()
     assert "returned no checkpoint" in rejection(ExitCode.TRY_AGAIN, lambda _: None)

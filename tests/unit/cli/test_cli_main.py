@@ -45,7 +45,7 @@ ALL = dict(commands())
 OFFLINE = (
     "bundle",
     "verify-receipt",
-    *("verify", "backup", "restore", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
+    *("verify", "backup", "restore", "seed", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
     *("doctor", "reset"),  # they take the addresses from the config
 )
 LEAVES = [name for name, command in ALL.items() if not isinstance(command, click.Group)]

@@ -502,14 +502,14 @@ def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None
     ]
 
 
-def joined(node: Node, file: Path, data_dir: Path, *, move: bool = False) -> VerificationReport:
+def joined(node: Node, file: Path, data_dir: Path) -> VerificationReport:
     """Seed a node, with the proof that a cluster with the same log would supply."""
     checkpoint = checkpoint_of(node.log)
     current = Consistency(checkpoint.size, (), checkpoint)
     policy = Mock(verify=lambda checkpoint: Cosigned(checkpoint, {}, 0))
     evidence = Evidence([lambda _: policy], current=current)
     return restore.restore(
-        file, data_dir, cluster=CLUSTER, node="n3", new_log=None, keyring=keyring(), evidence=evidence, move=move
+        file, data_dir, cluster=CLUSTER, node="n3", new_log=None, keyring=keyring(), evidence=evidence
     )
 
 
@@ -522,17 +522,3 @@ def test_a_seeded_node_is_recovering_and_inherits_no_promise(node: Node, outside
         assert store.stamps() == NO_STAMPS
     assert (state.membership, state.promised_epoch, state.promised_to) == (Membership(5, partial=True), 3, "")
     assert state.commit_size == state.size == node.log.size
-
-
-def test_move_consumes_only_a_plain_file_outside_a_log(node: Node, outside: Path, tmp_path: Path) -> None:
-    file = backup_of(node, outside / "log.db").file
-    outside.chmod(0o700)
-    with pytest.raises(DataDirectoryError, match="is not empty"):
-        joined(node, file, outside, move=True)
-    for link in (os.symlink, os.link):
-        link(file, tmp_path / "link")
-        with pytest.raises(DataDirectoryError, match="is a link"):
-            joined(node, tmp_path / "link", tmp_path / "new", move=True)
-        (tmp_path / "link").unlink()
-    assert joined(node, file, tmp_path / "new", move=True).ok
-    assert not file.exists()

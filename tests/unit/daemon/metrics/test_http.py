@@ -17,10 +17,11 @@ from replicad.address import join_address
 from replicad.config.model import Metrics
 from replicad.config.tuning import Tuning
 from replicad.daemon.metrics import http, port
-from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
+from replicad.daemon.metrics.http import HttpServer, Request, Response
 from replicad.net.listening import listening_socket
 from replicad.process.logger import get_logger
 from replicad.security import certificates
+from replicad.security.ssl_context import server_context
 from replicad.services.health import HealthService
 from tests.support.certificates import issue_node, new_ca
 from tests.support.ports import free_ports

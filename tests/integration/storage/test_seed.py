@@ -1,0 +1,170 @@
+"""Tests for ``replicad-cli seed``, on one cluster whose third node is wiped repeatedly."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from replicad.admin.peers import peer_config
+from replicad.admin.seed_link import SeedLink, open_link
+from replicad.client import Client
+from replicad.dev import DevCluster, DevNode
+from replicad.dev.status import status_of
+from replicad.errors import CommandRejected, ExitCode
+from tests.support.commandline import CommandLine
+from tests.support.erasure import erase_records, wait_finished
+from tests.support.nodes import running_cluster
+from tests.support.stored_blocks import edit_record, stored_bytes
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+RECORDS = 1000
+SPLIT = f"{0:020}-{64:020}-{'a' * 64}"
+CLI = CommandLine({})
+
+
+def client_of(cluster: DevCluster, node: DevNode) -> Client:
+    return Client(node.address, token=cluster.layout.token, ca=cluster.layout.ca_file or "", timeout_s=PATIENCE_S)
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
+    settings = {"failover": "manual", "tuning": {"index_split_records": 256}}
+    with running_cluster(tmp_path_factory.mktemp("cluster"), tls=True, settings=settings) as cluster:
+        with client_of(cluster, cluster.master) as client:
+            client.post("a canary", id="secret")
+            list(client.post_many({"number": number} for number in range(RECORDS)))
+        peer = cluster.nodes[1]
+        eventually_true(lambda: (status_of(cluster.layout, peer).indexed or 0) > RECORDS - 64, what="it is indexed")
+        yield cluster
+
+
+@pytest.fixture
+def wiped(shared: DevCluster) -> DevNode:
+    node = shared.nodes[2]
+    shared.stop(node.name)
+    shutil.rmtree(node.data_dir)
+    node.data_dir.mkdir(0o700)
+    return node
+
+
+@contextmanager
+def receiving(node: DevNode, *options: str) -> Iterator[subprocess.Popen[bytes]]:
+    with CLI.started("seed", "--from=node-2", f"--config={node.config_file}", "--output=json", *options) as receiver:
+        yield receiver
+
+
+def seed(cluster: DevCluster, temp_dir: Path, *options: str) -> int:
+    """Seed the third node from the second, and return the number of splits."""
+    _, peer, node = cluster.nodes
+    with receiving(node, *options) as receiver:
+        CLI.succeeds("seed", "--to=node-3", f"--config={peer.config_file}", f"--temp-dir={temp_dir}")
+        out, err = receiver.communicate()
+    assert (receiver.returncode, err) == (0, b"")
+    assert list(temp_dir.iterdir()) == []
+    return int(json.loads(out)["splits"])
+
+
+@contextmanager
+def scripted_sender(cluster: DevCluster) -> Iterator[SeedLink]:
+    config = peer_config(cluster.nodes[1].config_file)
+    with closing(open_link(config, "node-3", listen=False, timeout_s=PATIENCE_S)) as link:
+        link.send_header("dev", 1000)
+        link.receive_header()
+        yield link
+
+
+def files_of(node: DevNode) -> list[str]:
+    return sorted(path.name for path in node.data_dir.rglob("*") if path.is_file())
+
+
+def test_node_adopts_the_splits_except_those_of_a_later_erasure(
+    shared: DevCluster, wiped: DevNode, tmp_path: Path
+) -> None:
+    assert seed(shared, tmp_path) >= 3
+    oldest, second, *_ = sorted((wiped.data_dir / "search").iterdir())
+    with client_of(shared, shared.master) as client:
+        erase_records(shared, [client.get("secret")])
+
+    shared.start(wiped.name)
+    wait_finished(shared)
+    assert (oldest.exists(), second.exists()) == (False, True)
+    assert b"canary" not in stored_bytes(wiped.data_dir)
+    with client_of(shared, wiped) as client:
+        assert len(list(client.list(query="number:*"))) == RECORDS
+    assert not status_of(shared.layout, wiped).partial
+
+
+def test_killed_receiver_leaves_no_log_and_the_next_run_cleans_up(
+    shared: DevCluster, wiped: DevNode, tmp_path: Path
+) -> None:
+    with receiving(wiped) as receiver, scripted_sender(shared) as link:
+        link.send_header(SPLIT, 1)
+        link.send_header("terms", 0)
+        link.send_header("log", 1000)
+        eventually_true(lambda: "log.db.restoring" in files_of(wiped), what="it is receiving the log")
+        receiver.kill()
+        receiver.wait()
+    assert files_of(wiped) == ["lock", "log.db.restoring", "terms"]
+
+    assert seed(shared, tmp_path, "--no-index") == 0
+    assert files_of(wiped) == ["lock", "log.db"]
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        [(SPLIT, 1), ("terms", 0), ("log", 1000)],
+        [(SPLIT, 1), ("../../log.db", 0)],
+        [("..", 1)],
+    ],
+    ids=["truncated", "file-name", "split-name"],
+)
+def test_invalid_stream_leaves_nothing(shared: DevCluster, wiped: DevNode, headers: list[tuple[str, int]]) -> None:
+    with receiving(wiped) as receiver:
+        with scripted_sender(shared) as link:
+            for header in headers:
+                link.send_header(*header)
+        assert receiver.wait() == ExitCode.TRY_AGAIN
+    assert files_of(wiped) == ["lock"]
+
+
+def test_forged_log_is_discarded_with_its_splits(shared: DevCluster, wiped: DevNode, tmp_path: Path) -> None:
+    forged = tmp_path / "forged"
+    CLI.succeeds("backup", f"--config={shared.master.config_file}", f"--out={forged}")
+    edit_record(forged, 500, payloads=b"forged")
+    with receiving(wiped) as receiver, scripted_sender(shared) as link, forged.open("rb") as file:
+        link.send_header(SPLIT, 1)
+        link.send_header("terms", 0)
+        link.send_file("log", file, lambda _: None)
+        assert receiver.wait() == ExitCode.VERIFY_FAILED
+    assert files_of(wiped) == ["lock"]
+
+
+def test_both_sides_check_the_node_name_and_the_receiver_its_space(shared: DevCluster, wiped: DevNode) -> None:
+    stranger, sender = (peer_config(node.config_file) for node in shared.nodes[:2])
+    with receiving(wiped) as receiver:
+        link = open_link(stranger, "node-3", listen=False, timeout_s=PATIENCE_S)
+        with closing(link), pytest.raises(CommandRejected):
+            link.receive_header()
+        misdirected = replace(stranger, nodes=(replace(stranger.nodes[2], name="node-9"),))
+        with pytest.raises(CommandRejected, match="not for node node-9"):
+            open_link(misdirected, "node-9", listen=False, timeout_s=0)
+
+        with closing(open_link(sender, "node-3", listen=False, timeout_s=PATIENCE_S)) as link:
+            link.send_header("dev", 10**17)
+            _, err = receiver.communicate()
+    assert json.loads(err)["exit_code"] == ExitCode.STORAGE
+
+
+def test_running_node_is_never_seeded(shared: DevCluster) -> None:
+    config = f"--config={shared.master.config_file}"
+    CLI.fails(ExitCode.CONFIG, "seed", "--from=node-2", config)
+    CLI.fails(ExitCode.TRY_AGAIN, "seed", "--to=node-2", "--timeout=0.1s", config)
+    CLI.fails(ExitCode.USAGE, "seed", "--to=node-1", config)
