@@ -1,4 +1,4 @@
-"""Filters for the backup playbook, which select the source node and find backups to delete."""
+"""Filters that select the node to back up or to seed from, and find backups to delete."""
 
 from __future__ import annotations
 
@@ -7,7 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..module_utils.data_dir import log_id_of
+from ..module_utils.host import version_numbers
 from ..module_utils.shapes import Peer, StatusRow
+
+#: The extra tasks take about as long as catching up on and indexing this many records.
+MIN_SEED_RECORDS = 50_000
 
 
 def backup_source(peers: list[Peer], hosts: list[str], rows: list[StatusRow], node: str = "") -> Peer:
@@ -24,6 +28,25 @@ def backup_source(peers: list[Peer], hosts: list[str], rows: list[StatusRow], no
         possible, key=lambda peer: (peer["name"] not in sizes, peer["name"] in masters, -sizes.get(peer["name"], 0))
     )
     return order[0] if order else {}
+
+
+def seed_source(peers: list[Peer], rows: list[StatusRow], mode: str, unreachable: list[str]) -> Peer:
+    """Return the node from which to seed an empty one, or {} if it should simply catch up.
+
+    ``mode`` is the value of replicad_seed, and ``unreachable`` lists the hosts that Ansible cannot connect to.
+    """
+    min_records = 0 if mode == "always" else MIN_SEED_RECORDS
+    suitable = {
+        row["node"]
+        for row in rows
+        if row["reachable"]
+        and row["in_sync"]
+        and "damaged" not in row["problems"]
+        and version_numbers(row["version"]) >= [0, 7]
+        and row["size"] - row["begin"] >= min_records
+    }
+    hosts = [peer["host"] for peer in peers if peer["name"] in suitable and peer["host"] not in unreachable]
+    return backup_source(peers, hosts, rows)
 
 
 def old_backups(directory: str, cluster: str, nodes: list[str], keep: int, newest: str) -> list[str]:
@@ -44,4 +67,4 @@ class FilterModule:
     """Registers the filters with Ansible."""
 
     def filters(self) -> dict[str, Callable[..., object]]:
-        return {"backup_source": backup_source, "old_backups": old_backups}
+        return {"backup_source": backup_source, "old_backups": old_backups, "seed_source": seed_source}

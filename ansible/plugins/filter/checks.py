@@ -53,6 +53,8 @@ def _variable_problems(variables: Variables) -> Iterator[str]:
     fleet = PurePath(variables["fleet_dir"])
     if not fleet.is_absolute():
         yield f"replicad_fleet_dir ({fleet}) is relative. Set an absolute path, for example based on inventory_dir"
+    if variables["seed"] not in ("auto", "always", "never"):
+        yield f"replicad_seed ({variables['seed']}) is invalid. Use auto, always or never"
     # Ansible would parse the operator token as a host name.
     if str(fleet.parent) in variables["sources"] and not any(
         re.search(each, fleet.name) for each in variables["ignored"]

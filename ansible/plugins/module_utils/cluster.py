@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Container
 
 from .background import run_in_background
@@ -51,7 +52,7 @@ class Cluster:
     def __init__(
         self, host: Host, addresses: list[str], token: str, ca: str = CA, waiter: Waiter | None = None
     ) -> None:
-        self._waiter = waiter or Waiter(can_resume=False)
+        self._waiter = waiter or Waiter(slice_s=math.inf)
         self._host, self._addresses, self._token, self._ca = host, addresses, token, ca
 
     def call(

@@ -36,7 +36,9 @@ class StatusRow(TypedDict, total=False):
     version: str
     epoch: int
     log_id: str
+    begin: int
     size: int
+    problems: list[str]
     lag: int
     voter: bool
     in_sync: bool

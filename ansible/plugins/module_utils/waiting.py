@@ -34,7 +34,7 @@ class Waiter:
         self,
         resume: Json | None = None,
         *,
-        can_resume: bool = True,
+        slice_s: float | None = None,
         clock: Callable[[], float] = time.monotonic,
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
@@ -42,7 +42,7 @@ class Waiter:
         self._clock = clock  # the monotonic clock is system-wide, so its readings stay valid in the next run
         self._sleep = sleep
         self._poll_s = RESUMED_POLL_S if resume else POLL_S
-        self._slice_ends_at = clock() + SLICE_S if can_resume else float("inf")
+        self._slice_ends_at = clock() + (SLICE_S if slice_s is None else slice_s)
 
     def wait(self, name: str, poll: Callable[[], Pending | None], timeout_s: float) -> Pending | None:
         """Call ``poll`` until it returns None instead of a Pending. ``name`` identifies the wait across runs.

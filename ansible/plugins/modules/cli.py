@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from ..module_utils.cluster import Cluster
-from ..module_utils.host import CA, Host, run_module
+from ..module_utils.host import CA, Host, ModuleError, StillWaiting, run_module
 from ..module_utils.shapes import Json
 from ..module_utils.waiting import RESUME, Waiter
 
@@ -37,7 +38,11 @@ options:
     description: Detach a long command from the SSH session, and show its progress until it ends. Requires root.
     type: bool
     default: false
-  resume: {description: Set by the action plugin., type: dict}
+  wait:
+    description: With O(background), V(false) returns RV(job) at once. A later task passes that as O(resume) to wait.
+    type: bool
+    default: true
+  resume: {description: The state of a wait in progress. Normally set by the action plugin., type: dict}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -53,6 +58,7 @@ RETURN = r"""
 rc: {description: Exit code., type: int}
 objects: {description: The JSON objects that the command printed., type: list}
 error: {description: "The error object with code, name, message and remedy; empty on success.", type: dict}
+job: {description: Identifies the command if O(wait) is false., type: dict}
 notes: {description: The notes and warnings that the command printed., type: list}
 """
 OPTIONS = {
@@ -63,6 +69,7 @@ OPTIONS = {
     "read_only": {"type": "bool", "default": False},
     "success_codes": {"type": "list", "elements": "int", "default": [0, 12]},
     "background": {"type": "bool", "default": False},
+    "wait": {"type": "bool", "default": True},
     **RESUME,
 }
 
@@ -74,11 +81,17 @@ def cli(
     read_only: bool,
     success_codes: list[int],
     background: bool = False,
+    wait: bool = True,
     resume: Json | None = None,
     **access: Any,
 ) -> Json:
     if host.check_mode and not read_only:
         return {"changed": True, "rc": 0, "objects": [], "error": {}, "skipped": True, "msg": "not run in check mode"}
+    if background and not wait:
+        waiter = Waiter(slice_s=0)
+        with suppress(StillWaiting, ModuleError):  # the task that waits reports any error
+            Cluster(host, **access, waiter=waiter).call(*arguments, background=True)
+        return {"changed": not read_only, "job": waiter.state}
     cluster = Cluster(host, **access, waiter=Waiter(resume))
     return {"changed": not read_only, **cluster.call(*arguments, success_codes=success_codes, background=background)}
 

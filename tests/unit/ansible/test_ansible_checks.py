@@ -25,6 +25,7 @@ SHOP = {"name": "shop", "roles": ["writer"]}
 LIMITED = SHOP | {"certificate": "shop", "streams": ["billing"]}
 STREAM = "replicad_journal_stream"
 VARIABLES = {
+    "seed": "auto",
     **{"node": "n1", "failover": "automatic", "fleet_dir": "/srv/fleet", "port": 50052, "mutual_port": 50152},
     **{"tls_certificate": "", "tls_key": "", "tls_days": 365, "tls_renew_days": 30, "tokens": []},
     "tokens_by_host": [[], [], []],
@@ -55,6 +56,7 @@ def assert_problem(problems: list[str], expected: str) -> None:
     [
         ({}, {}, ""),
         ({"replicad_master": [], "replicad_workers": NAMES}, {}, ""),
+        ({}, {"seed": False}, "replicad_seed"),
         ({"replicad_master": [], "replicad_workers": NAMES}, {"failover": "manual"}, "one host, but it is empty"),
         ({"replicad_master": ["n1", "n2"], "replicad_workers": ["n3"]}, {}, "must contain one host, not n1, n2"),
         ({"replicad": [], "replicad_master": [], "replicad_workers": []}, {}, "Create hosts.yml"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 from collections.abc import Callable
 from functools import partial
@@ -100,10 +101,10 @@ def test_background_command_outlives_the_module(tmp_path: Path, monkeypatch: pyt
         with pytest.raises(hosts.StillWaiting, match="halfway"):
             run(waiting.Waiter(first.value.state))
         writer.write("result")
-    result = run(waiting.Waiter(first.value.state, can_resume=False))
+    result = run(waiting.Waiter(first.value.state, slice_s=math.inf))
     assert (result.returncode, result.stdout) == (3, "result")
     assert run(waiting.Waiter(first.value.state)).stdout == "result"  # as after a lost response
     job = Path(first.value.state["job"])
     os.utime(job / "exit_code", (0, 0))
-    run(waiting.Waiter(can_resume=False), argv=["true"])
+    run(waiting.Waiter(slice_s=math.inf), argv=["true"])
     assert not job.exists()

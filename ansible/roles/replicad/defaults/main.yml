@@ -92,6 +92,10 @@ replicad_backup_space: /var/tmp
 replicad_backup_keep: 0
 replicad_restore_unproved: false
 
+# Seeding.
+replicad_seed: auto
+replicad_seed_index: true
+
 # Decommissioning.
 replicad_decommission_purge: ""
 

@@ -374,10 +374,21 @@ argument_specs:
         type: path
       replicad_backup_space:
         description: >-
-          Directory on the host with enough free space for a copy of the log, used by replicad.cluster.backup and
-          replicad.cluster.restore.
+          Directory on the host with enough free space for a copy of the log, used to back up, to restore and to seed
+          another node.
         type: path
         default: /var/tmp
+      replicad_seed:
+        description: >-
+          Whether a node without a log receives a copy from a peer before it starts. With auto, logs of at least 50,000
+          records are copied, and the node catches up normally if that fails. With always, a failure stops the run.
+        type: str
+        choices: [auto, always, never]
+        default: auto
+      replicad_seed_index:
+        description: Whether seeding also copies the peer's search index. Disable this if a node may have been compromised.
+        type: bool
+        default: true
       replicad_backup_keep:
         description: Number of backups of this cluster to keep in replicad_backup_dir. 0 keeps all.
         type: int

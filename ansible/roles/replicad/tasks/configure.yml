@@ -19,6 +19,12 @@
          | replicad.cluster.with_erasure_settings(replicad_preflight.erasure_keys, replicad_host.order_files) }}
     reload: "{{ replicad_reloads | default(false) }}"
 
+- name: Remove the copy of the log that a crash during seeding has left
+  ansible.builtin.import_tasks: remove_seed_copy.yml
+  vars:
+    replicad_seed_sender: {host: "{{ inventory_hostname }}", name: "{{ replicad_node }}"}
+  when: replicad_host.has_log
+
 - name: Set up or remove the firewall
   ansible.builtin.include_tasks: firewall_{{ 'on' if replicad_firewall | bool else 'off' }}.yml
   when: (replicad_firewall | bool or replicad_host.has_firewall) and not replicad_lacks_packages

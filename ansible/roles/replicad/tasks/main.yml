@@ -15,6 +15,13 @@
 - name: Write the node's files
   ansible.builtin.import_tasks: configure.yml
 
+- name: Seed an empty node from a peer
+  ansible.builtin.include_tasks: seed.yml
+  when:
+    - not replicad_host.has_log and replicad_host.unit != 'active'
+    - not replicad_preflight.new_log and not ansible_check_mode
+    - replicad_seed != 'never'
+
 - name: Start the node
   ansible.builtin.import_tasks: start.yml
   vars:

@@ -17,20 +17,8 @@
         state: stopped
 
     # An interrupted run leaves replicad-cli running, with the log ID that is in the marker.
-    - name: Check for an earlier restore
-      ansible.builtin.command:
-        argv: [sh, -c, 'test ! -e "$0/lock" || flock --nonblock "$0/lock" test ! -e "$0/log.db"', "{{ replicad_data_dir }}"]
-      register: replicad_restore_earlier
-      changed_when: false
-      failed_when: false
-
-    - name: Check that no earlier restore is still running
-      ansible.builtin.assert:
-        that: replicad_restore_earlier.rc == 0
-        quiet: true
-        fail_msg: >-
-          An earlier restore is still running on {{ inventory_hostname }}, or has just finished. Wait until replicad-cli has
-          exited, then run the playbook again
+    - name: Check that no earlier run is still copying
+      ansible.builtin.import_tasks: check_no_copy.yml
 
     - name: Create a temporary directory for the backup
       ansible.builtin.tempfile:

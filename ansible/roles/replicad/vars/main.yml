@@ -27,6 +27,7 @@ replicad_token_problems: >-
 replicad_checked:
   node: "{{ replicad_node }}"
   failover: "{{ replicad_failover }}"
+  seed: "{{ replicad_seed }}"
   fleet_dir: "{{ replicad_fleet_dir }}"
   port: "{{ replicad_port }}"
   mutual_port: "{{ replicad_mutual_port }}"
@@ -141,6 +142,9 @@ replicad_restore_kept: "{{ replicad_checkpoint_dir }}/{{ backup | basename }}"
 replicad_restore_evidence: >-
   {{ replicad_checkpoint_kinds if (replicad_restore_kept ~ '.checkpoint') is file else [] }}
 replicad_restore_checksum: "{{ replicad_restore_file.stat.checksum }}"
+
+# The directory in which the node replicad_seed_sender keeps a temporary copy of its log.
+replicad_seed_space: "{{ hostvars[replicad_seed_sender.host].replicad_backup_space | default(replicad_backup_space) }}"
 
 # All current and former nodes.
 replicad_fleet_nodes: >-
