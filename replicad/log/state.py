@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from replicad.log.batch import Batch
 from replicad.log.tree import Tree
 
 
@@ -27,6 +28,25 @@ class Membership:
 
 #: The membership of a new data directory.
 NEW_MEMBER = Membership(partial=True)
+
+
+class StoredPromise(NamedTuple):
+    """A node's promise, and the membership that is stored with it."""
+
+    epoch: int
+    master: str
+    membership: Membership
+
+
+def seeded_promise(node: str, *, log_id: int, last_batch: Batch) -> StoredPromise:
+    """Return the initial promise of a node that is seeded from a backup that ends with ``last_batch``.
+
+    The node may have promised and acknowledged more on its old disk, so it is recovering, as if it had started empty.
+    """
+    # The batch's signer may still be the master of that epoch. With a promise to anyone else, the node would reject it
+    # and force it to step down. A promise to the node itself would make it start as the former master.
+    master = "" if last_batch.signer == node else last_batch.signer
+    return StoredPromise(last_batch.epoch, master, Membership(log_id, partial=True))
 
 
 @dataclass(frozen=True, slots=True)

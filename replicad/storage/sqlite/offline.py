@@ -8,10 +8,11 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from replicad.log.batch import Batch
 from replicad.log.erasure import Order
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
-from replicad.storage.sqlite.batches import log_end
+from replicad.storage.sqlite.batches import heads_from, last_batch_offset, log_end
 from replicad.storage.sqlite.orders import stored_orders, write_orders
 from replicad.storage.sqlite.state import StoredState, intact_state, stored_state, write_state
 
@@ -25,6 +26,11 @@ class OfflineLog:
     def state(self) -> StoredState:
         """Return the node's state. Raises PromiseLostError if it is corrupt."""
         return intact_state(self._connection)
+
+    def last_head(self) -> Batch:
+        """Return the last batch without its body. The log must not be empty."""
+        [head] = heads_from(self._connection, last_batch_offset(self._connection) or 0)
+        return head
 
     def set_state(self, state: StoredState) -> None:
         """Replace the node's state, bypassing the store's invariant checks."""

@@ -502,23 +502,24 @@ def test_backup_and_restore_report_each_phase(node: Node, outside: Path) -> None
     ]
 
 
-def joined(node: Node, file: Path, data_dir: Path) -> VerificationReport:
+def joined(node: Node, file: Path, data_dir: Path, *, name: str = "n3") -> VerificationReport:
     """Seed a node, with the proof that a cluster with the same log would supply."""
     checkpoint = checkpoint_of(node.log)
     current = Consistency(checkpoint.size, (), checkpoint)
     policy = Mock(verify=lambda checkpoint: Cosigned(checkpoint, {}, 0))
     evidence = Evidence([lambda _: policy], current=current)
     return restore.restore(
-        file, data_dir, cluster=CLUSTER, node="n3", new_log=None, keyring=keyring(), evidence=evidence
+        file, data_dir, cluster=CLUSTER, node=name, new_log=None, keyring=keyring(), evidence=evidence
     )
 
 
-def test_a_seeded_node_is_recovering_and_inherits_no_promise(node: Node, outside: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("name", "master"), [("n3", "n1"), ("n1", "")])
+def test_a_seeded_node_is_recovering_and_inherits_no_promise(node: Node, outside: Path, tmp_path: Path, name: str, master: str) -> None:
     node.store.set_promise(9, "n3", Membership(log_id=5))
     backup_of(node, outside / "one")
-    assert joined(node, outside / "one", tmp_path / "new").ok
-    with closing(open_store(tmp_path / "new", "n3")) as store:
+    assert joined(node, outside / "one", tmp_path / "new", name=name).ok
+    with closing(open_store(tmp_path / "new", name)) as store:
         state = store.load()
         assert store.stamps() == NO_STAMPS
-    assert (state.membership, state.promised_epoch, state.promised_to) == (Membership(5, partial=True), 3, "")
+    assert (state.membership, state.promised_epoch, state.promised_to) == (Membership(5, partial=True), 3, master)
     assert state.commit_size == state.size == node.log.size
