@@ -30,7 +30,9 @@ def main() -> int:
         help="set of faults or scripted drill to run (default: mixed)",
     )
     parser.add_argument("--retention", action="store_true", help="enable retention")
-    parser.add_argument("--no-rollbacks", dest="rollbacks", action="store_false", help="disable random disk rollbacks")
+    parser.add_argument(
+        "--no-rollbacks", dest="rollbacks", action="store_false", help="disable random disk rollbacks and seeding"
+    )
     parser.add_argument("--jobs", type=int, help="number of processes (default: one per CPU)")
     parser.add_argument(
         "--broken",

@@ -55,7 +55,7 @@ from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force, parse_lists
 from replicad.services.retention import expiry as retention
-from tests.simulation import disk
+from tests.simulation import backups, disk
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import TurnWrite
 from tests.simulation.node import Node
@@ -701,6 +701,19 @@ def the_next_machine_starts_although_the_rollback_found_no_space() -> list[Repla
 @breakage(within_seeds=20, fault_mix="resumed-master-writes-on")
 def the_longer_log_of_a_resumed_master_is_fetched() -> list[Replacement]:
     return [edited(Opening, "_collect_promises", "self._sources(counted)", "self._promises.values()")]
+
+
+# --- seeding ----------------------------------------------------------------------------------------------------
+
+
+@breakage(within_seeds=5, fault_mix="seeded-majority")
+def a_seeded_node_votes() -> list[Replacement]:
+    return [edited(backups, "seeded_promise", "partial=True", "partial=False")]
+
+
+@breakage(within_seeds=5, fault_mix="seeded-in-the-current-epoch")
+def a_seeded_node_rejects_the_current_master() -> list[Replacement]:
+    return [edited(backups, "seeded_promise", "last_batch.signer == node", "True")]
 
 
 # --- stepping down ----------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from replicad.core.effects import Promote, State
 from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
 from replicad.log.state import Membership, StoreState
+from tests.simulation.backups import Backups, seeded_store
 from tests.simulation.disk import StableStorage
 from tests.simulation.histories import Histories
 from tests.simulation.history import History
@@ -19,6 +20,7 @@ from tests.simulation.node import Node
 from tests.simulation.profile import Profile
 from tests.simulation.snapshots import Snapshot
 from tests.simulation.world import World
+from tests.support.memory_store import MemoryStore
 
 CLUSTER = "simulated"
 HEARTBEAT_S, FAILOVER_S, UNHEALTHY_S = 0.05, 0.25, 0.4
@@ -47,6 +49,7 @@ class Cluster:
         self.disk_s = {name: self._disk_s() for name in names}
         self.appointed = names[0]
         self.members = Members(self, names, profile.nodes)
+        self.backups = Backups(self)
         self.calm = False  # once set, the operator stops making random changes
         self._tended = 0  # promotions since the last repair
         self.posts_pause_until = 0.0
@@ -101,8 +104,11 @@ class Cluster:
             if self.members.knows(name):
                 node.start()
 
-    def lose_disk(self, node: Node) -> None:
-        """Restart a node with an empty disk, except during bootstrap, when that could legitimately start a new log."""
+    def lose_disk(self, node: Node, backup: MemoryStore | None = None) -> None:
+        """Restart a node with a new disk, except during bootstrap, when that could legitimately start a new log.
+
+        The disk is seeded from ``backup``. By default, it is either empty or seeded from a random backup.
+        """
         if any(each.storage.store.load().membership.bootstrap for each in self.nodes.values()):
             return
         if any(log.is_unaware for log in self.checker.logs.values()):  # peers must still detect that rollback
@@ -111,6 +117,11 @@ class Cluster:
         self._take_disk(node)
         node.storage = StableStorage()
         self.checker.lost_disk(node)
+        backup = backup or self.backups.choose()
+        if backup:
+            self.world.log("operator", "SEEDS", node.name, "from offset", backup.begin, "to", backup.load().size)
+            node.storage.store = seeded_store(backup, node.name)
+            self.checker.seeded(node)
         self.start(node.name)
 
     def restore(self, snapshot: Snapshot) -> None:

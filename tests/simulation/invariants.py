@@ -163,6 +163,16 @@ class Checker:
         self.moved = True
         self.logs[node.name] = DurableLog(ever=self.log_of(node).ever, owed=(self.fenced, self.committed.size))
 
+    def seeded(self, node: Node) -> None:
+        """Record that a node's new disk starts with a prefix of the committed log."""
+        log = self.log_of(node)
+        state = node.storage.store.load()
+        for batch in self.committed.batches:
+            if batch.end <= state.size:
+                log.add(batch, stored_at=float("-inf"))
+        log.promise = (state.promised_epoch, state.promised_to)
+        self.commit_on_disk(node, state.commit_size)
+
     def restored(self, node: Node, log: DurableLog) -> None:
         """Record that a node's disk was replaced with a snapshot that contains ``log``."""
         self.moved = True

@@ -49,7 +49,7 @@ class Profile:
     unstored_batches: int
     rotate_every_s: float = NEVER  # a node's key is rotated
     change_every_s: float = NEVER  # the node list or the set of voters changes
-    lose_every_s: float = NEVER  # a node returns with an empty disk
+    lose_every_s: float = NEVER  # a node returns with an empty or seeded disk
     degrade_every_s: float = NEVER  # a disk slows down, or a link is firewalled or passes only small frames
     has_rollbacks: bool = False  # nodes are restored from snapshots
     drill: str = ""  # the drill to run instead of random faults, or ANY_DRILL

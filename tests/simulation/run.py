@@ -25,6 +25,7 @@ from tests.simulation.profile import ANY_DRILL, MIXED, NEVER, Profile, draw
 from tests.simulation.retention import Retention
 from tests.simulation.retention_drills import RETENTION_DRILLS
 from tests.simulation.rollback_drills import BEYOND_THE_RULE, ROLLBACK_DRILLS
+from tests.simulation.seeding_drills import SEEDING_DRILLS
 from tests.simulation.world import World
 
 TEND_S = 2.0  # how often the operator checks that there is a master
@@ -35,7 +36,7 @@ CALM_POSTS = 3  # per client
 CALM_ACTIONS = 60_000  # a cluster that needs more steps than this is not converging
 ROLLBACK_SHARE = 0.3  # fraction of eligible runs that include rollbacks
 ROLLBACK_RUN_S = 2.5  # minimum length of the fault phase, because a rollback takes time to become detectable
-ALL_DRILLS = DRILLS | RETENTION_DRILLS | ROLLBACK_DRILLS | BEYOND_THE_RULE
+ALL_DRILLS = DRILLS | RETENTION_DRILLS | ROLLBACK_DRILLS | SEEDING_DRILLS | BEYOND_THE_RULE
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +47,7 @@ class Scenario:
     nodes: int | None = None
     fault_mix: str = MIXED
     retention: bool = False
-    rollbacks: bool = True  # allow random rollbacks; disabled for fixed seeds that were found without them
+    rollbacks: bool = True  # allow random rollbacks and seeding; disabled for fixed seeds that were found without them
 
     @property
     def command(self) -> str:
@@ -76,12 +77,14 @@ class Outcome:
 def simulate(scenario: Scenario) -> Outcome:
     """Run a scenario to completion or until an invariant is violated."""
     profile = draw(Random(f"profile {scenario.seed}"), nodes=scenario.nodes, fault_mix=scenario.fault_mix)
-    if scenario.retention or profile.drill in (*RETENTION_DRILLS, "restored-below-the-begin"):
+    if scenario.retention or profile.drill in (*RETENTION_DRILLS, "restored-below-the-begin", "seeded-below-the-begin"):
         profile = replace(profile, keep_s=Random(f"keep {scenario.seed}").choice(KEEP_S))
     if _has_rollbacks(scenario, profile):
         profile = replace(profile, has_rollbacks=True, duration_s=max(profile.duration_s, ROLLBACK_RUN_S))
     world = World(scenario.seed)
     cluster = Cluster(world, profile)
+    if scenario.rollbacks and (profile.drill or profile.lose_every_s != NEVER):
+        cluster.backups.take_regularly()
     report = ""
     try:
         _run(cluster)

@@ -18,6 +18,7 @@ from tests.simulation.profile import FAULT_MIXES
 from tests.simulation.retention_drills import RETENTION_DRILLS
 from tests.simulation.rollback_drills import BEYOND_THE_RULE, ROLLBACK_DRILLS
 from tests.simulation.run import Scenario, simulate
+from tests.simulation.seeding_drills import SEEDING_DRILLS
 from tests.simulation.world import World
 
 SEEDS_A_TEST = 50
@@ -55,7 +56,7 @@ def test_a_single_node_keeps_all_guarantees(lot: int) -> None:
     assert_guarantees_hold([Scenario(first + n, nodes=1) for n in range(SEEDS_A_TEST)])
 
 
-@pytest.mark.parametrize("drill", DRILLS | RETENTION_DRILLS | ROLLBACK_DRILLS)
+@pytest.mark.parametrize("drill", DRILLS | RETENTION_DRILLS | ROLLBACK_DRILLS | SEEDING_DRILLS)
 def test_three_and_five_nodes_pass_each_drill(drill: str) -> None:
     assert_guarantees_hold([Scenario(1, nodes, drill) for nodes in (3, 5)])
 

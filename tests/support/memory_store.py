@@ -194,6 +194,12 @@ class MemoryStore:
         self._promised_to = master
         self._membership = membership or self._membership
 
+    def forget_node(self) -> None:
+        """Discard the promise and the rollback counters, so that another node can use this copy."""
+        self._promised_epoch = 0
+        self._promised_to = ""
+        self._stamps = Stamps()
+
     def stamps(self) -> Stamps:
         return self._stamps
 
