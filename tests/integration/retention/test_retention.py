@@ -74,6 +74,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         post(client, "first", 10, w="all")
         (directory / "policy").write_text(policy := client.policy())
         (directory / "too-old").write_text(client.checkpoint().note)
+        cli.succeeds("backup", "--config", str(clocks.cluster.master.config_file), "--out", "expired.backup")
         clocks.cluster.kill("node-3")
         post(client, "old")
         receipt, _ = client.receipt("old-7", policy=policy)
@@ -215,6 +216,8 @@ def test_nodes_missing_deleted_records_can_join_lead_and_be_backed_up(story: Sto
     story.client.post("node-3 is back", write_concern="all")
     cluster.kill("node-2")
     shutil.rmtree((replaced := cluster.node("node-2")).data_dir)
+    story.cli.fails(15, "restore", "expired.backup", "--join", "--config", str(replaced.config_file))
+    assert not replaced.data_dir.exists()
     cluster.start("node-2", timeout_s=PATIENCE_S)
     story.client.post("node-2 is new", write_concern="all")
     assert [events(cluster.node(name)).count("base_stored") for name in ("node-2", "node-3")] == [1, 1]

@@ -92,13 +92,15 @@ def test_node_adopts_the_splits_except_those_of_a_later_erasure(
     with client_of(shared, shared.master) as client:
         erase_records(shared, [client.get("secret")])
 
+    epoch = status_of(shared.layout, shared.master).epoch
     shared.start(wiped.name)
     wait_finished(shared)
     assert (oldest.exists(), second.exists()) == (False, True)
     assert b"canary" not in stored_bytes(wiped.data_dir)
     with client_of(shared, wiped) as client:
         assert len(list(client.list(query="number:*"))) == RECORDS
-    assert not status_of(shared.layout, wiped).partial
+    eventually_true(lambda: not status_of(shared.layout, wiped).partial, what="it has recovered")
+    assert status_of(shared.layout, wiped).epoch == epoch
 
 
 def test_killed_receiver_leaves_no_log_and_the_next_run_cleans_up(

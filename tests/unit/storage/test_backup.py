@@ -514,7 +514,9 @@ def joined(node: Node, file: Path, data_dir: Path, *, name: str = "n3") -> Verif
 
 
 @pytest.mark.parametrize(("name", "master"), [("n3", "n1"), ("n1", "")])
-def test_a_seeded_node_is_recovering_and_inherits_no_promise(node: Node, outside: Path, tmp_path: Path, name: str, master: str) -> None:
+def test_a_seeded_node_is_recovering_and_inherits_no_promise(
+    node: Node, outside: Path, tmp_path: Path, name: str, master: str
+) -> None:
     node.store.set_promise(9, "n3", Membership(log_id=5))
     backup_of(node, outside / "one")
     assert joined(node, outside / "one", tmp_path / "new", name=name).ok
@@ -523,3 +525,41 @@ def test_a_seeded_node_is_recovering_and_inherits_no_promise(node: Node, outside
         assert store.stamps() == NO_STAMPS
     assert (state.membership, state.promised_epoch, state.promised_to) == (Membership(5, partial=True), 3, master)
     assert state.commit_size == state.size == node.log.size
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("step", "is_installed"), [("seeded_promise", False), ("sync_directory", True)])
+def test_a_killed_join_leaves_an_empty_or_fully_seeded_node_without_a_vote(
+    node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch, *, step: str, is_installed: bool
+) -> None:
+    node.store.set_promise(9, "n3", Membership(log_id=5))
+    file = backup_of(node, outside / "one").file
+    directory = outside / "new"
+    child = os.fork()
+    if not child:
+        monkeypatch.setattr(restore, step, lambda *_, **__: os.kill(os.getpid(), signal.SIGKILL))
+        with suppress(BaseException):
+            joined(node, file, directory)
+        os._exit(1)
+    assert os.WTERMSIG(os.waitpid(child, 0)[1]) == signal.SIGKILL
+    with closing(open_store(directory, "n3")) as store:
+        state = store.load()
+    assert state.membership.partial
+    assert (state.size, state.promised_epoch) == ((node.log.size, 3) if is_installed else (0, 0))
+    assert names(directory) == ["lock", "log.db"]
+    assert file.exists()
+
+
+def test_a_disk_that_fills_during_a_join_leaves_no_log(
+    node: Node, small_disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def verify_and_fill(draft: Path, **options: Any) -> VerificationReport:
+        report = verify_directory(draft, **options)
+        (small_disk / "ballast").write_bytes(bytes(shutil.disk_usage(small_disk).free))
+        return report
+
+    file = backup_of(node, small_disk / "one").file
+    monkeypatch.setattr(restore, "verify_directory", verify_and_fill)
+    with pytest.raises(DiskFullError):
+        joined(node, file, small_disk / "new")
+    assert names(small_disk) == ["ballast", "one"]
