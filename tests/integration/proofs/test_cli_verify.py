@@ -66,7 +66,7 @@ def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevClu
         "intact but not verified: the copy may be incomplete or rewritten; no checkpoint is embedded\n"
     )
     assert f"\nnode node-2 of cluster dev: {3 * LINES + 1} records in " in out
-    assert out.endswith("batch signatures: node-1 in epoch 1\n")
+    assert out.endswith("batch signatures (sampled): node-1 in epoch 1\n")
 
 
 def flip_a_block(directory: Path) -> int:

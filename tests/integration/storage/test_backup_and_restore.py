@@ -215,7 +215,7 @@ def test_a_seeded_node_catches_up_under_load_and_votes_only_afterward(
     own.stop(seeded.name)
     shutil.rmtree(seeded.data_dir)
     seeded.data_dir.mkdir(0o700)
-    file = str(seeded.data_dir / "seed")
+    file = str(tmp_path / "seed")
     [made] = cli.objects("backup", "--config", str(peer.config_file), "--out", file)
     edit_config(seeded, erasure_keys=[KEY.public])
     reconfigure(own, [master, peer], erasure_keys=[KEY.public])

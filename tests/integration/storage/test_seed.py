@@ -99,7 +99,7 @@ def test_node_adopts_the_splits_except_those_of_a_later_erasure(
     assert b"canary" not in stored_bytes(wiped.data_dir)
     with client_of(shared, wiped) as client:
         assert len(list(client.list(query="number:*"))) == RECORDS
-    eventually_true(lambda: not status_of(shared.layout, wiped).partial, what="it has recovered")
+    CommandLine.of(shared).succeeds("post", "-w", "all", "the node counts again")
     assert status_of(shared.layout, wiped).epoch == epoch
 
 
