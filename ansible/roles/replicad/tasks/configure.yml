@@ -23,7 +23,6 @@
   ansible.builtin.import_tasks: remove_seed_copy.yml
   vars:
     replicad_seed_sender: {host: "{{ inventory_hostname }}", name: "{{ replicad_node }}"}
-  when: replicad_host.has_log
 
 - name: Set up or remove the firewall
   ansible.builtin.include_tasks: firewall_{{ 'on' if replicad_firewall | bool else 'off' }}.yml
