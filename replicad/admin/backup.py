@@ -55,6 +55,7 @@ def back_up_node(config: Config, config_file: Path, target: Path, progress: Repo
         cluster=config.cluster,
         keyring=keyring_of(config),
         get_checkpoint=get_checkpoint,
+        reserve_bytes=config.limits.disk_reserve,
         progress=progress,
     )
     return BackupResult(backup, "" if backup.checkpoint else why_none)

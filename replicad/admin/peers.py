@@ -43,10 +43,10 @@ def cluster_checkpoint(config: Config, *, old_size: int = 0, patient: bool = Fal
     while True:
         try:
             consistency = asyncio.run(repair_client(config).checkpoint(old_size))
-            break
         except Unavailable:
             if time.monotonic() >= deadline:
                 raise
             time.sleep(_RETRY_S)
-    config_policy(config, consistency.checkpoint).verify(consistency.checkpoint)
-    return consistency
+        else:
+            config_policy(config, consistency.checkpoint).verify(consistency.checkpoint)
+            return consistency

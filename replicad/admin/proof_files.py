@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import errno
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from replicad.errors import KeyFileError, VerificationError
+from replicad.files import is_file
 from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy, parse_policy
 
@@ -31,6 +33,8 @@ def read_file(path: Path, at_most: int = MAX_TEXT_BYTES) -> bytes:
 def write_file(path: Path, content: bytes) -> None:
     """Write and fsync a file. Any OSError raised includes the file name."""
     try:
+        if _is_database(path):
+            raise OSError(errno.EEXIST, "it is a backup or a log, so it was not overwritten; use another file name")
         with path.open("wb") as file:
             file.write(content)
             file.flush()
@@ -38,6 +42,14 @@ def write_file(path: Path, content: bytes) -> None:
     except OSError as exc:
         if exc.errno != errno.EINVAL:  # EINVAL is expected for pipes and terminals, which cannot be synced
             raise OSError(exc.errno, exc.strerror, str(path)) from exc
+
+
+def _is_database(path: Path) -> bool:
+    with suppress(OSError):
+        if is_file(path):  # reading a pipe or a terminal would block
+            with path.open("rb") as file:
+                return file.read(16) == b"SQLite format 3\0"
+    return False
 
 
 def read_policy(path: Path) -> PolicyFile:

@@ -33,7 +33,7 @@ from replicad.storage.backup import log_bytes, open_unverified_copy
 from replicad.storage.draft import INDEX_ENTRY, INDEX_NAME
 from replicad.storage.errors import translated
 from replicad.storage.lock import as_owner_of
-from replicad.storage.restore import apply_orders, install, restoring
+from replicad.storage.restore import install, restoring
 from replicad.storage.verify import VerificationReport
 
 _LOG = "log"
@@ -129,7 +129,9 @@ def receive_seed(
             with translated(f"write to {data_dir}"), as_owner_of(data_dir):
                 splits = _receive_files(link, config, draft, with_index=with_index, progress=progress)
         try:
-            report = _verify_and_install(config_file, draft, all_signatures=all_signatures, progress=progress)
+            report = _verify_and_install(
+                config_file, draft, all_signatures=all_signatures, progress=progress, warn=warn
+            )
         except CorruptionError as exc:
             remedies = [key.remedy for key in missing_keys(config, draft)]
             raise CommandRejected(
@@ -138,7 +140,6 @@ def receive_seed(
                 exit_code=ExitCode.VERIFY_FAILED,
             ) from exc
         on_failure.pop_all()
-    apply_orders(data_dir, report, node=config.node, progress=progress, warn=warn)
     return Seeded(report, splits)
 
 
@@ -176,7 +177,7 @@ def _receive_files(link: SeedLink, config: Config, draft: Path, *, with_index: b
 
 
 def _verify_and_install(
-    config_file: Path, draft: Path, *, all_signatures: bool, progress: ReportProgress
+    config_file: Path, draft: Path, *, all_signatures: bool, progress: ReportProgress, warn: Callable[[str], None]
 ) -> VerificationReport:
     config = peer_config(config_file)  # keys may have been added during the transfer
     plan = plan_join(config_file, draft, gather_evidence(config, (), ()), patient=True)
@@ -190,6 +191,7 @@ def _verify_and_install(
         newer_orders=plan.orders,
         all_signatures=all_signatures,
         progress=progress,
+        warn=warn,
     )
     if report.fault:
         raise CorruptionError(report.fault.reason)

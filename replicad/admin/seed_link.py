@@ -11,13 +11,15 @@ import os
 import re
 import socket
 import ssl
+import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from queue import SimpleQueue
 from typing import BinaryIO
 
-from replicad.address import split_address
+from replicad.address import HostPort, split_address
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode
 from replicad.net.listening import listening_socket
@@ -31,6 +33,7 @@ _HEADER = re.compile(rb"([\w.-]{1,128}) ([0-9]{1,18})\n")  # without slashes, be
 _HEADER_BYTES = 256
 _CHUNK_BYTES = 1 << 20
 _HANDSHAKE_S = 5.0
+_MAX_HANDSHAKES = 512  # each needs a thread and a file descriptor
 _RETRY_S = 0.1
 _KEEPALIVE_S = 30  # the connection is idle while the sender copies its log
 
@@ -86,7 +89,7 @@ class SeedLink:
     def failure(self, reason: str) -> CommandRejected:
         return CommandRejected(
             f"the transfer with {self._peer} failed: {reason}",
-            remedy=f"check the output of `replicad-cli seed` on {self._peer}, then run both commands again",
+            remedy=f"check the arguments and output of `replicad-cli seed` on {self._peer}, then rerun both commands",
         )
 
     @contextmanager
@@ -104,7 +107,7 @@ def open_link(config: Config, peer: str, *, listen: bool, timeout_s: float) -> S
         remedy = "specify another node that is listed under `nodes`"
         raise CommandRejected(f"{peer} is not a peer of {config.node}", remedy=remedy, exit_code=ExitCode.USAGE)
     identity = tls.load(config, now_s=time.time())
-    address = config.tls and split_address(config.tls.mutual_listen if listen else entry.mutual_address)
+    address = split_address(config.tls.mutual_listen if listen else entry.mutual_address) if config.tls else None
     if identity is None or address is None:
         remedy = "use `replicad-cli backup` and `replicad-cli restore --join` instead"
         raise CommandRejected("seeding over the network requires TLS", remedy=remedy, exit_code=ExitCode.CONFIG)
@@ -114,25 +117,47 @@ def open_link(config: Config, peer: str, *, listen: bool, timeout_s: float) -> S
     context.set_alpn_protocols([PROTOCOL])
 
     deadline = time.monotonic() + timeout_s
-    with ExitStack() as stack:
-        listener = stack.enter_context(listening_socket(*address, key="tls.mutual_listen")) if listen else None
-        while True:
-            try:
-                with _accept(listener) if listener else socket.create_connection(address, _HANDSHAKE_S) as connection:
-                    return _authenticate(context.wrap_socket(connection, server_side=listen), peer)
-            except OSError as exc:
-                if time.monotonic() >= deadline:
-                    text = f"{peer} did not connect" if listen else f"cannot connect to {entry.mutual_address}: {exc}"
-                    option = "--to" if listen else "--from"
-                    remedy = f"run `replicad-cli seed {option} {config.node}` on {peer} at the same time"
-                    raise CommandRejected(text, remedy=remedy) from exc
-                time.sleep(_RETRY_S)
+    try:
+        return (_accept if listen else _connect)(address, context, peer, deadline)
+    except OSError as exc:
+        text = f"{peer} did not connect" if listen else f"cannot connect to {peer} at {entry.mutual_address}"
+        option = "--to" if listen else "--from"
+        remedy = f"run `replicad-cli seed {option} {config.node}` on {peer} at the same time"
+        raise CommandRejected(f"{text}: {exc}", remedy=remedy) from exc
 
 
-def _accept(listener: socket.socket) -> socket.socket:
-    connection, _ = listener.accept()  # does not block
-    connection.settimeout(_HANDSHAKE_S)
-    return connection
+def _connect(address: HostPort, context: ssl.SSLContext, peer: str, deadline: float) -> SeedLink:
+    while True:
+        try:
+            with socket.create_connection(address, _HANDSHAKE_S) as connection:
+                return _authenticate(context.wrap_socket(connection), peer)
+        except OSError:
+            if time.monotonic() >= deadline:
+                raise
+            time.sleep(_RETRY_S)
+
+
+def _accept(address: HostPort, context: ssl.SSLContext, peer: str, deadline: float) -> SeedLink:
+    """Run the handshakes concurrently, so that idle connections do not keep the peer out."""
+    links: SimpleQueue[SeedLink] = SimpleQueue()
+    slots = threading.Semaphore(_MAX_HANDSHAKES)
+
+    def handshake(connection: socket.socket) -> None:
+        with suppress(OSError), connection:
+            connection.settimeout(_HANDSHAKE_S)
+            links.put(_authenticate(context.wrap_socket(connection, server_side=True), peer))
+        slots.release()
+
+    with listening_socket(*address, key="tls.mutual_listen") as listener:
+        listener.settimeout(_RETRY_S)
+        while links.empty():
+            if time.monotonic() >= deadline:
+                raise TimeoutError("timed out")
+            with suppress(TimeoutError, ConnectionError):
+                connection, _ = listener.accept()
+                slots.acquire()
+                threading.Thread(target=handshake, args=(connection,), daemon=True).start()
+    return links.get()
 
 
 def _authenticate(connection: ssl.SSLSocket, peer: str) -> SeedLink:

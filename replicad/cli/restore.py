@@ -43,7 +43,7 @@ Restore only if all nodes have been lost. Every node must be stopped and restore
 Records newer than the backup will be lost.
 To replace a single node in a running cluster, pass --join instead."""
 _NO_ORDERS = (
-    "no --orders were given, so content that was erased after the backup has returned; start the nodes and run "
+    "no --orders were given, so anything that was erased after the backup has returned; start the nodes and run "
     "`replicad-cli erase --orders FILE` with the saved orders"
 )
 _HOW_TO_PROVE = (

@@ -81,6 +81,7 @@ def back_up(
     cluster: str,
     keyring: Keyring,
     get_checkpoint: Callable[[], Checkpoint | None] = lambda: None,
+    reserve_bytes: int = 0,
     progress: ReportProgress = ignore_progress,
 ) -> Backup:
     """Copy the log in ``data_dir`` to a new file, whether or not the daemon is running.
@@ -94,6 +95,7 @@ def back_up(
         keyring: The public keys used to verify batches, and the erasure keys.
         get_checkpoint: Returns the cluster's current, verified checkpoint. It is called when the copy is nearly
             complete, and its result is omitted if the node does not catch up to it within CATCH_UP_S.
+        reserve_bytes: The space to leave free for the node, if ``target`` is on its file system.
         progress: Receives progress reports.
 
     Raises:
@@ -108,7 +110,9 @@ def back_up(
     check_missing(target)
     with open_log(data_dir) as reader:
         node = reader.node_name(cluster)
-        check_free_space(path, target.parent, remedy="free some space or specify a different --out")
+        check_free_space(
+            path, target.parent, remedy="free some space or specify a different --out", reserve_bytes=reserve_bytes
+        )
         with _draft_of(target, cluster=cluster, node=node) as draft:
             file = database.database_path(draft)
             try:
@@ -144,7 +148,7 @@ def back_up(
 
 
 def log_bytes(data_dir: Path, *, temp_dir: Path, reserve_bytes: int) -> int:
-    """Return the size of the log. Raises DiskFullError unless a copy would leave ``reserve_bytes`` in ``temp_dir``."""
+    """Return the size of the log. Raises DiskFullError unless ``temp_dir`` has room for a copy."""
     path = database.existing_database(data_dir)
     remedy = "free some space or specify a different --temp-dir (replicad_backup_space in Ansible)"
     check_free_space(path, temp_dir, remedy=remedy, reserve_bytes=reserve_bytes)

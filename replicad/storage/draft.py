@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from replicad.errors import DataDirectoryError, DiskFullError
+from replicad.process.termination import unwinding_on_termination
 from replicad.storage.errors import translated
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
@@ -26,13 +27,18 @@ INDEX_ENTRY = re.compile(
 
 
 def check_free_space(source: Path, directory: Path, *, remedy: str, reserve_bytes: int = 0) -> None:
-    """Raise DiskFullError if ``directory`` has too little free space for a copy of the database ``source``."""
+    """Raise DiskFullError if ``directory`` has too little free space for a copy of the database ``source``.
+
+    If both are on one file system, the copy must also leave ``reserve_bytes`` free, so that posts can continue.
+    """
     with translated(f"check free space in {directory}"):
         try:
             free = shutil.disk_usage(directory).free
         except FileNotFoundError as exc:
             raise DataDirectoryError(f"{directory} does not exist; create it or use a different directory") from exc
-        needed = _copy_bytes(source) + reserve_bytes
+        needed = _copy_bytes(source)
+        if source.stat().st_dev == directory.stat().st_dev:
+            needed += reserve_bytes
     if free < needed:
         raise DiskFullError(
             f"{directory} has only {free >> 20} MiB free, but {needed >> 20} MiB may be needed; {remedy}"
@@ -89,7 +95,7 @@ def draft_directory(directory: Path) -> Iterator[Path]:
     except OSError as exc:
         raise DataDirectoryError(f"{directory.parent} is not writable ({exc.strerror}); use another directory") from exc
     # A store holds the usual lock only while it is open, so a second lock covers the steps in between.
-    with closing(DirectoryLock(directory, name=_DRAFT_LOCK_NAME)):
+    with unwinding_on_termination(), closing(DirectoryLock(directory, name=_DRAFT_LOCK_NAME)):
         DirectoryLock(directory).close()  # fails if an older release is using the directory
         _delete_files(directory)
         try:

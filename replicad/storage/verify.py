@@ -117,7 +117,7 @@ def verify_directory(
     signatures = Signatures(cluster, keyring.accepting_erased(), all_signatures)
     verify = partial(_verify_file, path, signatures, keyring.order_book(), evidence, progress=progress)
     if path == data_dir:  # a backup, which no daemon can be using
-        database.check_backup(path)
+        database.check_backup(path, may_have_wal=path.resolve().name == database.DATABASE_NAME)
         return verify()
     with closing(DirectoryLock(data_dir, shared=True)):
         return verify()

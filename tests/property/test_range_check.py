@@ -87,7 +87,7 @@ class Mutations:
         [record] = decoded_blocks(self._db, self._offset, self._offset + 1)
         [arrival] = record.arrivals
         field = self._rng.choice(arrival._fields)
-        value = 3 - arrival.version if field == "version" else self._flipped(getattr(arrival, field))
+        value: Any = 3 - arrival.version if field == "version" else self._flipped(getattr(arrival, field))
         edit_record(self._file, self._offset, arrivals=arrival._replace(**{field: value}))
 
     def edit_salt(self) -> None:

@@ -31,7 +31,7 @@ from replicad.wire.v1 import log_pb2 as pb
 SHOWN_COPIES = 5
 RECHECK_S = 60.0  # between searches for records that only an untrusted order explains
 #: Files in the data directory that hold records outside the log. They may be evidence, so only operators delete them.
-_COPIES = ("log.db.*", "quarantine/*")
+_COPIES = ("log.db.*", "quarantine/*", "*.backup", "*.unfinished")
 _ADD_OR_SIGN = (
     "if a key is missing, add it to erasure_keys and reload the node; otherwise review the orders and sign them with "
     "`replicad-cli erase --orders FILE --signing-key KEY`"

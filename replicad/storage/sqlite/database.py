@@ -20,7 +20,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
-from replicad.errors import DataDirectoryError, DiskFullError, PromiseLostError
+from replicad.errors import CorruptionError, DataDirectoryError, DiskFullError, PromiseLostError
 from replicad.files import exists, is_file, sync_directory
 from replicad.storage.errors import from_sqlite, is_corruption, opening, translated
 from replicad.storage.sqlite.schema import (
@@ -42,6 +42,7 @@ APPLICATION_ID = 0x72706C64  # "rpld", for `file log.db`
 
 # The SQLite file header; see https://www.sqlite.org/fileformat.html#the_database_header
 _MAGIC = b"SQLite format 3\0"
+_WRITE_VERSION_AT = 18
 _APPLICATION_ID_AT = 68
 _HEADER_BYTES = 100
 
@@ -389,11 +390,11 @@ def sync_closed(database: Path) -> None:
         sync_file(database)
 
 
-def check_backup(path: Path) -> None:
-    """Check that a file's header identifies it as a replicad backup.
+def check_backup(path: Path, *, may_have_wal: bool = False) -> None:
+    """Check that a file is a complete replicad backup, without reading its records.
 
     Without this check, SQLite would report an unrelated file as a corrupt database. Raises DataDirectoryError with a
-    suggested fix, or DiskFailedError.
+    suggested fix, or StorageError.
     """
     with translated(f"read {path}"):
         try:
@@ -407,3 +408,14 @@ def check_backup(path: Path) -> None:
             f"{path} is not a replicad backup{'' if header else ' (it is empty)'}; "
             "use a file created by `replicad-cli backup`"
         )
+    if path.absolute().parent.suffix == ".unfinished":
+        raise DataDirectoryError(f"{path} was left by an interrupted command; delete its directory")
+    if wal_bytes(path) and not may_have_wal:  # SQLite would read the WAL too, although a copy of the file would lack it
+        raise DataDirectoryError(
+            f"{path} is part of a data directory (found {wal_path(path).name} next to it); use a backup created by "
+            "`replicad-cli backup`"
+        )
+    if path.stat().st_size % PAGE_BYTES:  # SQLite would pad it with zeros
+        raise CorruptionError(f"{path} ends in the middle of a page")
+    if header[_WRITE_VERSION_AT] > 2:  # SQLite could read the file, but not write it
+        raise CorruptionError(f"{path} has an invalid header")

@@ -151,7 +151,7 @@ def check_schema(connection: sqlite3.Connection) -> None:
     rows = connection.execute("SELECT sql FROM main.sqlite_schema WHERE sql IS NOT NULL")
     actual = {_without_spaces(str(sql)) for (sql,) in rows} - {ORDERS_TABLE}
     if actual != expected:
-        differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
+        differing = sorted({sql.split("(")[0].strip() for sql in actual ^ expected})
         raise CorruptionError(
             f"the schema does not match version {SCHEMA_VERSION}: these definitions differ: {', '.join(differing)}"
         )

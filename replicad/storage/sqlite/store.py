@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -89,7 +89,9 @@ class SqliteStore(LogReader):
         written_ms: The Unix time of the last write before the log was opened, or 0 for a new log.
     """
 
-    def __init__(self, data_dir: Path, *, cluster: str, node: str, reserve_bytes: int = 0) -> None:
+    def __init__(
+        self, data_dir: Path, *, cluster: str, node: str, reserve_bytes: int = 0, draft: Path | None = None
+    ) -> None:
         """Open the log, creating it if necessary.
 
         Args:
@@ -97,20 +99,23 @@ class SqliteStore(LogReader):
             cluster: The expected cluster name.
             node: The expected node name.
             reserve_bytes: The free disk space below which appends fail. Other writes are still allowed.
+            draft: A file to open instead of the directory's log. The caller must hold the directory's lock.
 
         Raises:
             DataDirectoryError: The directory is in use or writable by other users, or the log's cluster, node or
                 schema version does not match.
             StorageError: The log is corrupt, or the disk is full or has failed.
         """
-        super().__init__(database.database_path(data_dir))
+        super().__init__(draft or database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
         self.memory_limit_bytes = 0
         self.order_book = OrderBook()
         self.applied_orders = NO_ORDERS
         with creating_files(data_dir):
             prepare_directory(data_dir)
-            self._lock = DirectoryLock(data_dir)
+            self._lock = ExitStack()
+            if draft is None:
+                self._lock.callback(DirectoryLock(data_dir).close)
             try:
                 self._writer = Writer(self._path, cluster=cluster, node=node)
             except BaseException:

@@ -170,6 +170,13 @@ def test_a_killed_backup_leaves_no_file_and_the_next_one_cleans_up(
     assert [each.name for each in out.iterdir()] == ["one"]
 
 
+def test_checkpoint_never_overwrites_a_backup(cluster: DevCluster, cli: CommandLine) -> None:
+    config = f"--config={cluster.master.config_file}"
+    result = cli.run("backup", config, "--out=same", "--checkpoint-out=same")
+    assert (result.code != 0, "was not overwritten" in result.err) == (True, True), result
+    cli.succeeds("verify", "same", config)
+
+
 def test_restore_needs_confirmation_and_rejects_while_the_cluster_runs(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -163,6 +164,23 @@ def test_both_sides_check_the_node_name_and_the_receiver_its_space(shared: DevCl
             link.send_header("dev", 10**17)
             _, err = receiver.communicate()
     assert json.loads(err)["exit_code"] == ExitCode.STORAGE
+
+
+def test_receiver_ignores_idle_connections_and_cleans_up_on_sigterm(shared: DevCluster, wiped: DevNode) -> None:
+    host, port = wiped.mutual_address.split(":")
+    with receiving(wiped) as receiver, ExitStack() as stack:
+
+        def connect() -> bool:
+            return stack.enter_context(socket.socket()).connect_ex((host, int(port))) == 0
+
+        for _ in range(50):
+            eventually_true(connect, what="it is listening")
+        with scripted_sender(shared) as link:
+            link.send_header("log", 1000)
+            eventually_true(lambda: "log.db.restoring" in files_of(wiped), what="it is receiving the log")
+            receiver.terminate()
+            assert receiver.wait() == 143
+    assert files_of(wiped) == ["lock"]
 
 
 def test_running_node_is_never_seeded(shared: DevCluster) -> None:

@@ -528,7 +528,9 @@ def test_a_seeded_node_is_recovering_and_inherits_no_promise(
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("step", "is_installed"), [("seeded_promise", False), ("sync_directory", True)])
+@pytest.mark.parametrize(
+    ("step", "is_installed"), [("seeded_promise", False), ("_apply_orders", False), ("sync_directory", True)]
+)
 def test_a_killed_join_leaves_an_empty_or_fully_seeded_node_without_a_vote(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch, *, step: str, is_installed: bool
 ) -> None:
@@ -563,3 +565,29 @@ def test_a_disk_that_fills_during_a_join_leaves_no_log(
     with pytest.raises(DiskFullError):
         joined(node, file, small_disk / "new")
     assert names(small_disk) == ["ballast", "one"]
+
+
+def test_sigterm_removes_the_draft(node: Node, outside: Path) -> None:
+    with pytest.raises(SystemExit, match="143"):
+        backup_of(node, outside / "one", get_checkpoint=lambda: signal.raise_signal(signal.SIGTERM))
+    assert names(outside) == []
+
+
+def test_backup_leaves_the_reserve_of_a_shared_disk_free(node: Node, outside: Path) -> None:
+    with pytest.raises(DiskFullError):
+        backup_of(node, outside / "one", reserve_bytes=1 << 60)
+
+
+def test_verify_rejects_files_that_sqlite_would_accept(node: Node, outside: Path) -> None:
+    content = backup_of(node, outside / "one").file.read_bytes()
+    (outside / "draft.unfinished").mkdir()
+    (outside / "paired-wal").write_bytes(b"frames")
+    for name, changed, error in [
+        ("truncated", content[:-1], CorruptionError),
+        ("read-only", content[:18] + b"\3" + content[19:], CorruptionError),
+        ("paired", content, DataDirectoryError),
+        ("draft.unfinished/log.db", content, DataDirectoryError),
+    ]:
+        (outside / name).write_bytes(changed)
+        with pytest.raises(error):
+            verify_directory(outside / name, cluster=CLUSTER, keyring=keyring())
