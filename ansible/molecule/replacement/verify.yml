@@ -1,8 +1,6 @@
 ---
-- name: Check the running cluster
-  ansible.builtin.import_playbook: ../shared/verify.yml
-
-- name: Verify the logs with old and new keys
+# shared/verify.yml is omitted, because it would pass every record through Ansible.
+- name: Verify the logs
   hosts: replicad
   gather_facts: false
   tasks:
