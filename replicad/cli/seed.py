@@ -27,8 +27,8 @@ from replicad.text.human import count_text
     epilog=epilog(
         """\
 JSON fields: splits; with --from, also begin, size and root.
-Exit code 7: the transfer failed; 10: the log failed verification; 3: the data
-  directory is in use or not empty; 11: disk error or full disk.""",
+Exit code 7: the transfer failed; 10: the log failed verification; 3: the
+  data directory is in use or not empty; 11: disk error or full disk.""",
         """\
 Examples:
   # On the new node, node-4, before you start it
