@@ -211,6 +211,14 @@ metrics:
   # Default: none.
   #wait_for: [archive]
 
+# Have an RFC 3161 authority timestamp the log every five minutes, so that `replicad-cli verify-period` can detect a
+# later rewrite. Disabled if this section is omitted. See docs/operate/timestamps.md.
+#timestamps:
+  # The authorities' URLs, which are tried in order.
+  #urls: [http://tsa.example.org, http://tsa.example.net]
+  # PEM file with the authorities' root certificates. It is read for each request.
+  #ca_file: /etc/replicad/tsa.pem
+
 # The search index, stored in the search subdirectory of data_dir.
 search:
   # Whether to index the words in payloads. Disabling this makes the index smaller, but a text search must then read

@@ -25,6 +25,7 @@ from replicad.admin.status import (
     rows_of,
     statuses_of,
     survey,
+    timestamp_text,
     verdict_of,
 )
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
@@ -68,6 +69,7 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
   links_down, indexed (records in the search index), consumers (master only),
   begin, keep_ms, expired_size, overdue (records), retention_waits,
+  timestamp_ms, timestamp_authority, timestamp_error (master only),
   successor, problems (reasons), condition, in_sync, can_restart, can_remove,
   progress (work, done, total, unit, remaining_ms); null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
@@ -210,6 +212,7 @@ def _show_cluster(rows: Sequence[Row], output: Output) -> None:
     if retention := retention_text(rows):
         output.write(f"retention: {escape_text(retention)}\n")
     output.write(_erasures_text(rows))
+    output.write(f"outside timestamp: {escape_text(timestamp_text(rows))}\n")
     output.write(_verdict_text(verdict_of(rows), output))
     output.write(f"failover: {escape_text(failover_text(rows))}\n")
 

@@ -856,7 +856,7 @@ class AsyncClient:
             waits: See :meth:`tail_batches`.
             explained: See :meth:`list`.
             **filters: See :meth:`list`, except that ``include_system`` defaults to true. The position also advances
-                past non-matching records. Position records never match.
+                past non-matching records. Position records and timestamp records never match.
 
         Returns:
             A subscription that yields lists of records. The errors below are raised by the subscription, not by this

@@ -24,6 +24,7 @@ from replicad.errors import BadRequest, NotMaster, RateLimited, ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import malformed
 from replicad.log.position import POSITION_PREFIX
+from replicad.log.record import TIMESTAMP_PREFIX
 from replicad.log.streams import STREAM_VARIABLE
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
@@ -33,6 +34,7 @@ from replicad.wire.filters import Filter
 COMMIT_S = 5.0  # minimum interval between position writes
 CHECK_S = 60.0  # check interval for an idle consumer, which may be reading past the end of the log after a restore
 MAX_RECORDS = 1000  # default maximum length of the lists that a subscription yields
+_NEVER_DELIVERED = (POSITION_PREFIX, TIMESTAMP_PREFIX)  # these appear even if nothing happens
 
 #: Maps each request type that modifies a consumer to its RPC.
 _CHANGES: dict[type, rpcs.Rpc[Any, Any]] = {
@@ -248,7 +250,7 @@ class AsyncSubscription:
         try:
             async for page in pages:
                 await explainer.after_response(page)
-                records = [record for record in page if not record.id.startswith(POSITION_PREFIX)]
+                records = [record for record in page if not record.id.startswith(_NEVER_DELIVERED)]
                 for start in range(0, len(records), self._max_records):
                     part = records[start : start + self._max_records]
                     self._returned = part[-1].offset + 1

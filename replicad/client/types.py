@@ -215,3 +215,6 @@ class Status(NamedTuple):
     progress: tuple[Progress, ...] = ()  # running long operations
     id_filter_capacity: int = 0  # retained records that the node's memory suffices to deduplicate quickly; 0 if unknown
     erasure_keys: tuple[str, ...] = ()  # the public keys whose erasure orders the node obeys
+    timestamp_ms: int | None = None  # master only: time of the newest outside timestamp, or 0; None if not configured
+    timestamp_authority: str = ""  # the subject of the certificate that signed it
+    timestamp_error: str = ""  # why the master's last attempt to obtain one failed

@@ -53,6 +53,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "timeouts": [timeouts.heartbeat_s, timeouts.failover_s],
         "limits.payload": config.limits.payload_bytes,
         "erasure_keys": config.erasure_keys,
+        "timestamps": config.timestamps is not None,  # a failover must not end them; the authorities may differ
         "id_key_fingerprint": config.id_key_fingerprint,
         "audit.events": sorted(set(config.audit.events)),  # readers could otherwise pick an unaudited node
         EVENT_TIME_GROUP: config.search.event_time,

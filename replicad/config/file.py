@@ -164,8 +164,12 @@ def _with_absolute_paths(config: Config, directory: Path) -> Config:
             key_file=str(directory / tls.key_file),
             ca=str(directory / tls.ca),
         )
+    timestamps = config.timestamps
+    if timestamps is not None:
+        timestamps = replace(timestamps, ca_file=str(directory / timestamps.ca_file))
     return replace(
         config,
+        timestamps=timestamps,
         data_dir=str(directory / config.data_dir),
         key_file=str(directory / config.key_file),
         tls=tls,

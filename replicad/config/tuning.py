@@ -79,6 +79,16 @@ class Tuning:
     #: Maximum age at which a checkpoint is considered current. It attests to the log size as of its timestamp.
     checkpoint_fresh_s: float = 1.0
 
+    # --- outside timestamps ---
+    #: Interval between tokens. Auditors accept three times as much by default.
+    timestamp_every_s: float = 300.0
+    #: Retry delay after all authorities have failed. Some authorities ask for 15 s between requests.
+    timestamp_retry_s: float = 30.0
+    #: Total timeout for one request.
+    timestamp_request_s: float = 10.0
+    #: Age of the newest token at which the master warns, which leaves five minutes to prevent a gap.
+    timestamp_overdue_s: float = 600.0
+
     # --- consumers ---
     #: Delay per commit, so that a consumer's owner, who needs only the reader role, cannot fill the disk.
     consumer_pace_s: float = 0.1

@@ -16,6 +16,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
+from urllib.parse import urlsplit
 
 from replicad.address import split_address
 from replicad.errors import KeyFileError
@@ -134,6 +135,36 @@ class FieldNames(Names):
 
     def form(self) -> str:
         return "a list of fields"
+
+
+class HttpUrls(Names):
+    """An ordered list of URLs. Messages omit their paths, which may contain an account key."""
+
+    def read(self, value: object) -> tuple[str, ...]:
+        if not isinstance(value, list | tuple) or not value:
+            raise BadValue("must be a list of at least one URL", "put the URLs in brackets: [http://tsa.example.org]")
+        urls = tuple(Text(doc="").read(item) for item in value)
+        for number, url in enumerate(urls, start=1):
+            if not _is_http_url(url):
+                remedy = "use http://HOST[:PORT][/PATH] or https://, in ASCII and without a username or password"
+                raise BadValue(f"URL number {number} is not valid", remedy)
+        return urls
+
+    def show(self, value: Any) -> str:
+        return super().show([urlsplit(url).netloc for url in value])
+
+    def form(self) -> str:
+        return "a list of http or https URLs"
+
+
+def _is_http_url(text: str) -> bool:
+    if not re.fullmatch(r"https?://[!-~]+", text):
+        return False
+    try:
+        url = urlsplit(text)
+        return bool(url.hostname) and url.port != 0 and url.username is None
+    except ValueError:  # an invalid port or IPv6 address
+        return False
 
 
 class Fingerprint(Text):

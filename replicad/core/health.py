@@ -56,6 +56,7 @@ class Reason(StrEnum):
     QUARANTINED = "quarantined"
     NOT_LISTED = "not_listed"
     CHECKPOINT_BLOCKED = "checkpoint_blocked"
+    TIMESTAMP_OVERDUE = "timestamp_overdue"
     CERTIFICATE_EXPIRY = "certificate_expiry"
     NEEDS_RESTART = "needs_restart"
     ERASURE_UNTRUSTED = "erasure_untrusted"

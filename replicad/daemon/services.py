@@ -24,6 +24,7 @@ from replicad.services.keys import KeyService
 from replicad.services.outcome import OutcomeService
 from replicad.services.post.service import PostService
 from replicad.services.proofs.service import ProofService
+from replicad.services.proofs.timestamps import TimestampService
 from replicad.services.reading.service import ReadingService
 from replicad.services.repair import RepairClient, RepairService
 from replicad.services.replication import ReplicationService
@@ -78,6 +79,7 @@ class Services:
             ConsumerService(node, gate.access, post.rate_limits, retention),
             ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),
+            TimestampService(node),
             ReadingService(node),
             RepairService(node, store, corruption, fetch=same_log_fetcher(node.config, node.tls, store)),
             ReplicationService(node, peers),

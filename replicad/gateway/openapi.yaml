@@ -1012,6 +1012,7 @@ components:
         accepts_posts: {type: boolean, description: True if a post with the default write concern can commit.}
         failover: {type: string, description: A human-readable statement of whether another node can take over.}
         retention: {type: string, description: A human-readable summary of the start offset and what retention is waiting for.}
+        timestamp: {type: string, description: A human-readable description of the newest outside timestamp.}
         erasures: {type: integer, description: The highest number of committed erasure orders that any node reports.}
         begin: {type: integer, format: int64, description: The node's start offset.}
         spare:

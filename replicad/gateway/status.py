@@ -20,6 +20,7 @@ from replicad.admin.status import (
     open_master,
     retention_text,
     rows_of,
+    timestamp_text,
     verdict_of,
 )
 from replicad.client.types import Status
@@ -72,6 +73,7 @@ def status_fields(responses: Mapping[str, StatusResult], id_key: IdKeyFile) -> d
         "accepts_posts": verdict.accepts_posts,
         "failover": failover_text(rows),
         "retention": retention_text(rows),
+        "timestamp": timestamp_text(rows),
         "erasures": max(response.erasures for response in responses.values() if isinstance(response, Status)),
         "spare": fault_tolerance_of(rows),
         **{name: getattr(first, name) for name in _FIRST_NODE_FIELDS},

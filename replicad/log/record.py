@@ -50,6 +50,7 @@ NO_HEADERS_DIGEST = sha256(NO_HEADERS).digest()
 RESERVED_ID_PREFIX = f"{SYSTEM_STREAM}:"
 EPOCH_PREFIX = f"{RESERVED_ID_PREFIX}epoch:"
 READ_PREFIX = f"{RESERVED_ID_PREFIX}read:"  # audit records of reads
+TIMESTAMP_PREFIX = f"{RESERVED_ID_PREFIX}timestamp:"  # outside timestamps
 
 
 def epoch_record_id(epoch: int) -> str:

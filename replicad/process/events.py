@@ -130,6 +130,12 @@ EVENTS: dict[str, EventKind] = {
     "erasure_copies": EventKind(
         "144e5ae9cc5d485e82273a2855b96052", "The data directory holds copies of records that erasure does not modify."
     ),
+    "timestamp_failed": EventKind(
+        "0d66917036af4b7a822e92ab94f957de", "A timestamp authority did not provide a valid token."
+    ),
+    "timestamp_overdue": EventKind(
+        "bb320ab9f6d343359049cef94a40c372", "The master has not obtained an outside timestamp for ten minutes."
+    ),
     "search_failed": EventKind(
         "6da1252c57a340c1bfbce9786776e7cb", "A search process crashed, hung or could not be started."
     ),

@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 
-from replicad.log.record import PART_HEADER
+from replicad.log.record import PART_HEADER, TIMESTAMP_PREFIX
 from replicad.query.formats.json_objects import JSON, element_fields, parse_json
 from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Layer, extracted_fields, parse_layers
 from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, TEXT, Fields, ObjectArray, Values
@@ -219,6 +219,8 @@ class Event:
 
     def _readable_payload(self) -> bytes:
         record = self.record
+        if record.id.startswith(TIMESTAMP_PREFIX):  # kilobytes of base64, in which short words would match by chance
+            return b""
         return b"" if record.encrypted and not record.decrypted else record.payload
 
     def _parse(self) -> Fields:

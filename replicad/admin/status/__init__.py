@@ -12,6 +12,7 @@ from replicad.admin.status.fields import node_fields
 from replicad.admin.status.retention import retention_text
 from replicad.admin.status.rows import NORMAL_STATES, UNKNOWN_NAME, Condition, Row, open_master, rows_of, statuses_of
 from replicad.admin.status.survey import StatusFetcher, StatusResult, fetch_statuses, reaches_size, survey
+from replicad.admin.status.timestamps import timestamp_text
 from replicad.admin.status.verdict import Verdict
 
 __all__ = [
@@ -32,5 +33,6 @@ __all__ = [
     "rows_of",
     "statuses_of",
     "survey",
+    "timestamp_text",
     "verdict_of",
 ]

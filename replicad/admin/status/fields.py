@@ -32,6 +32,9 @@ _COPIED = (
     "erasures",
     "erasures_digest",
     "erasures_finished",
+    "timestamp_ms",
+    "timestamp_authority",
+    "timestamp_error",
 )
 
 #: Status fields for which 0 or "" means unset.

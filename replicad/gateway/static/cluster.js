@@ -27,6 +27,7 @@ export function showStatus(status) {
   $("facts").classList.remove("stale");
   setText($("as-of"), "");
   showFigures(status);
+  setText($("timestamp"), status.timestamp && `Outside timestamp: ${visible(status.timestamp)}.`);
   setText($("retention"), status.retention && `Retention: ${visible(status.retention)}.`);
   setText($("erasures"), status.erasures ? `Erasures: ${numberText(status.erasures)}.` : "");
   const list = $("nodes");

@@ -48,7 +48,7 @@ class Cosigner:
         if (size_on_disk := await runtime.visible_size("committed")) < size:
             raise Unavailable(f"cannot cosign yet: only {size_on_disk} of {size} records are committed on disk")
         async with self._in_order:
-            root = await runtime.read(lambda: _root_at(runtime.store, size))
+            root = await runtime.read(lambda: checked_root_at(runtime.store, size))
             self._check_may_sign(request)  # nothing is awaited after this check, so it remains valid
             self._greatest_signed_size = size
             return self._signed(Checkpoint(origin_at(runtime.machine), size, root), as_master=as_master)
@@ -90,7 +90,7 @@ class Cosigner:
             )
 
 
-def _root_at(store: Store, size: int) -> bytes:
+def checked_root_at(store: Store, size: int) -> bytes:
     """Return the Merkle root of the first ``size`` records.
 
     Raises BadRequest unless ``size`` is a batch boundary, and CorruptionError if the stored tree does not match the
