@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
 import threading
@@ -286,7 +287,9 @@ def test_tampering_is_repaired_instead_of_being_made_permanent(shared: DevCluste
 
     edit_record(node.data_dir / "log.db", forged.record.offset, payloads=b"forged")
     erase_records(shared, [forged.record])
-    assert events(node).count("repaired") == 2
+    # The number of repairs varies: a read that began before a repair reports the fault again, which repeats the repair.
+    repairs = re.findall(r"offsets (\d+) to (\d+) were repaired", node.log_file.read_text())
+    assert any(int(first) <= forged.record.offset <= int(last) for first, last in repairs)
     assert_erased(shared, forged)
 
 
