@@ -61,6 +61,7 @@ class ExitCode(IntEnum):
     POLICY_OUTDATED = 14  # the proof is consistent, but was signed by keys that are not in the policy
     DROPPED = 15  # an auditor found deleted records but has no retention period to check them against
     ERASED = 16  # an auditor found a new erasure, or an archive still contains erased content
+    NOT_PROVED = 17  # nothing contradicts the log, but a period or an exported proof cannot be verified
 
 
 class ReplicadError(Exception):

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Iterator
 from contextlib import suppress
+from io import BytesIO
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from replicad.errors import KeyFileError, VerificationError
 from replicad.files import is_file
 from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy, parse_policy
+from replicad.wire.evidence import MAX_LINE_BYTES
 
 
 class PolicyFile(NamedTuple):
@@ -28,6 +31,13 @@ def read_file(path: Path, at_most: int = MAX_TEXT_BYTES) -> bytes:
     """
     with path.open("rb") as file:
         return file.read(at_most + 1)
+
+
+def evidence_lines(start: bytes, file: BinaryIO) -> Iterator[bytes]:
+    """Yield the lines of an evidence file from which ``start`` has already been read."""
+    yield from BytesIO(start + file.readline(MAX_LINE_BYTES + 1))
+    while line := file.readline(MAX_LINE_BYTES + 1):
+        yield line
 
 
 def write_file(path: Path, content: bytes) -> None:

@@ -17,6 +17,7 @@ import click
 
 from replicad import __version__
 from replicad.admin.evidence import config_policy, fixed_policy
+from replicad.admin.period import report as period_report
 from replicad.admin.proof_files import read_checkpoint, read_policy
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
@@ -39,6 +40,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
+from replicad.cli.verify_period import period_check, period_options
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import ExitCode, KeyFileError
@@ -198,14 +200,10 @@ def run(
     """
     target = _open_target(url, timeout_s, lock_s)
     from replicad.archive.service import ArchiveService
-    from replicad.cli.connect import node_addresses
+    from replicad.cli.connect import make_sync_client
     from replicad.cli.consumers import consumer_remedies
-    from replicad.client import Client
 
-    addresses = node_addresses(session)
-    client = Client(
-        addresses, stream=False, timeout_s=timeout_s, ca=session.ca, certificate=session.certificate, key=session.key
-    )
+    client = make_sync_client(session, timeout_s=timeout_s)
     with client, consumer_remedies(consumer):
         # Exiting is safe at any point. SIGTERM is a normal stop for a service, but leaves a --once run incomplete.
         exit_code = TERMINATED if once else ExitCode.OK
@@ -233,14 +231,18 @@ JSON fields, one object per log: log, cluster, first, size, root, files,
 Exit code 10: a file is modified, missing, unknown or not verified by the
   specified keys; 7: the only problem is that files cannot be read; 14: the
   newest file was signed with keys that --config lists as retired; 16: queries
-  still return content that an erasure order covers.""",
+  still return content that an erasure order covers.
+--since adds the JSON object and the exit codes of replicad-cli verify-period.""",
         """\
 Examples:
   # Verify the archive with the cluster's public keys
   replicad-archive verify /srv/archive --policy policy
 
   # Also check that it covers a checkpoint that you saved earlier
-  replicad-archive verify s3://audit/archive --policy policy --checkpoint kept""",
+  replicad-archive verify s3://audit/archive --policy policy --checkpoint kept
+
+  # Verify a year against its outside timestamps
+  replicad-archive verify /srv/archive --tsa-ca tsa.pem --since 2026-01-01 --until 2027-01-01""",
     )
 )
 @_target_options
@@ -271,6 +273,7 @@ Examples:
     metavar="N",
     help="Allow records below offset N to be missing or in cold storage.",
 )
+@period_options
 @output_option
 @click.pass_obj
 def verify(
@@ -287,11 +290,17 @@ def verify(
     cluster: str | None,
     consumer: str,
     from_offset: int,
+    **period_arguments: Any,
 ) -> None:
-    """Verify all files in TARGET without contacting the cluster."""
+    """Verify all files in TARGET without contacting the cluster.
+
+    With --tsa-ca and --since, also check the newest history as `replicad-cli verify-period` does. That needs no policy.
+    """
+    check = period_check(**period_arguments) if any(period_arguments.values()) else None
     target = _open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive import reading
+    from replicad.archive.period import check_archive
 
     config = load_for_tool(config_file, as_node=False) if config_file else None
     if all_signatures and not config:
@@ -314,8 +323,19 @@ def verify(
     with closing(output.progress_line()) as progress:
         result = reading.verify(target, options, progress.show)
     report.show(result, target, options, output)
-    if result.problems:
-        raise _verification_failure(target, result.problems)
+    # An unfinished erasure exits with code 16, which also means that the period was verified, so it must not skip that.
+    problems = result.problems
+    if check and all(problem.check == UNERASED for problem in problems):
+        archives = [archive for archive in result.archives.values() if archive.histories]
+        if len(archives) != 1:
+            raise click.UsageError("A period can be verified for only one cluster at a time; specify --cluster.")
+        with closing(output.progress_line()) as progress:
+            checked = check_archive(target, archives[0], check, progress.show)
+        period_report.show(checked, output)
+    elif check:
+        problems = [problem for problem in problems if problem.check != UNERASED]
+    if problems:
+        raise _verification_failure(target, problems)
 
 
 def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) -> Failure:

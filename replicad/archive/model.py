@@ -314,6 +314,12 @@ class Archive:
                 reached |= histories[-1].points
         return histories
 
+    @property
+    def newest_history(self) -> History:
+        """The history whose last record is the newest, preferring verified ones. There must be at least one."""
+        verified = [history for history in self.histories if self.proofs.is_verified(history.last)]
+        return max(verified or self.histories, key=lambda history: history.time_ms)
+
     def _rank_as_last(self, file: ArchiveFile) -> tuple[bool, int, _Rank]:
         """Return a sort key for choosing a history's last file: prefer verified files, then higher end offsets."""
         return self.proofs.is_verified(file), file.end.size, self.proofs.rank(file)

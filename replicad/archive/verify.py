@@ -276,8 +276,7 @@ def _against_checkpoint(archive: Archive | None, name: str, kept: Checkpoint) ->
     if archive is None or not archive.histories:
         yield ArchiveProblem("size", "", f"records are missing: no files were verified for the cluster in {name}")
         return
-    proved = [history for history in archive.histories if archive.proofs.is_verified(history.last)]
-    newest = max(proved or archive.histories, key=lambda history: history.time_ms)
+    newest = archive.newest_history
     if point in newest.points:
         return
     with_point = [history for history in archive.histories if point in history.points]

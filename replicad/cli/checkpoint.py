@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from replicad.admin.auditor import AuditAlarm, Auditor, AuditResult, Removals
+from replicad.admin.exported import compare_with_cluster, read_exported
 from replicad.admin.proof_files import read_policy
 from replicad.admin.status import fetch_statuses
-from replicad.cli.connect import DEFAULT_TIMEOUT, node_addresses, run_with_client
+from replicad.cli.connect import DEFAULT_TIMEOUT, make_sync_client, node_addresses, run_with_client
 from replicad.cli.errors import Failure, verification_failure
 from replicad.cli.options import OutputPath, Session, common_options, epilog, period, timeout_option
 from replicad.cli.output import Output
-from replicad.cli.proofs import cosigners_option, policy_option
+from replicad.cli.proofs import cosigners_option, policy_option, proof_option
 from replicad.client import AsyncClient, Checkpoint, Status
 from replicad.errors import ExitCode
-from replicad.text.human import count_text
+from replicad.text.human import count_text, escape_text
 from replicad.text.units import DAY_S
 
 _STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after the first response
@@ -32,7 +34,9 @@ JSON fields: origin, size, root, checkpoint. --state adds begin (the start
 Exit code 10: the log is inconsistent with the saved checkpoint, consistency
   cannot be verified, or records were deleted early; 14: the policy is
   outdated; 15: records were deleted and --keep was not specified; 16: there
-  are more erasures than --erased accepts.""",
+  are more erasures than --erased accepts.
+With --proof, 10: it comes from another history; 17: retention has made the
+  comparison impossible.""",
         """\
 Examples:
   # Print the latest checkpoint
@@ -65,6 +69,7 @@ Examples:
     metavar="N",
     help="With --state, accept the first N erasures.  [default: REPLICAD_ERASED, else 0]",
 )
+@proof_option
 @cosigners_option("Number of nodes that must cosign.  [default: as many as --policy requires, else a majority]")
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the cosignatures.")
 @common_options
@@ -76,6 +81,7 @@ def command(
     state: Path | None,
     keep_s: float | None,
     erased: int | None,
+    proof_files: Sequence[Path],
     cosigners: int | None,
     timeout_s: float,
 ) -> None:
@@ -90,6 +96,8 @@ def command(
     """
     if state is not None and policy_file is None:
         raise click.UsageError("--state requires --policy; create a policy file with `replicad-cli policy`")
+    if proof_files and policy_file is None:
+        raise click.UsageError("--proof requires --policy, and should be combined with your --state")
     if keep_s is not None and (state is None or keep_s < DAY_S):
         raise click.UsageError("--keep requires --state and must be at least 1d (m means minutes, not months)")
     if keep_s is None and state is not None:
@@ -101,11 +109,23 @@ def command(
     trusted = read_policy(policy_file) if policy_file else None
     cluster = _Cluster(session, trusted.text if trusted else None, cosigners=cosigners, timeout_s=timeout_s)
     output = Output(session)
+    proofs = list(map(read_exported, proof_files))
+
+    def compare_proofs(checkpoint: Checkpoint) -> None:
+        if proofs:
+            with make_sync_client(session, timeout_s=timeout_s) as client:
+                compare_with_cluster(client, checkpoint, proofs)
+        for proof in proofs:
+            output.note(f"the records in {escape_text(proof.name)} belong to this history")
+
     if state is None or trusted is None:
         checkpoint = cluster.checkpoint(since=None)
+        compare_proofs(checkpoint)
         output.document(checkpoint.note, _fields(checkpoint))
     else:
-        _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s), output, accepted_erasures=erased or 0)
+        result = _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s))
+        compare_proofs(result.checkpoint)
+        _show_audit(result, output, accepted_erasures=erased or 0)
 
 
 def _keep_from_environment() -> float | None:
@@ -163,13 +183,10 @@ class _Cluster:
         return run_with_client(self._session, fetch, timeout_s=self._timeout_s)
 
 
-def _audit(auditor: Auditor, output: Output, *, accepted_erasures: int) -> None:
-    """Run the audit and print the result.
-
-    Raises Failure if the auditor raises an alarm, or if records were deleted or erased without the user's consent.
-    """
+def _audit(auditor: Auditor) -> AuditResult:
+    """Run the audit. Raises Failure if the auditor raises an alarm."""
     try:
-        result = auditor.check()
+        return auditor.check()
     except AuditAlarm as alarm:
         remedy = (
             f"keep {auditor.state_file}, {auditor.observations_file}, {auditor.evidence_file} and the policy as "
@@ -179,6 +196,10 @@ def _audit(auditor: Auditor, output: Output, *, accepted_erasures: int) -> None:
             "to start over, move the three files away"
         )
         raise verification_failure(alarm, remedy=remedy) from alarm
+
+
+def _show_audit(result: AuditResult, output: Output, *, accepted_erasures: int) -> None:
+    """Print the result. Raises Failure if records were deleted or erased without the user's consent."""
     observations = result.observations
     _check_erasures(observations.erasures, accepted=accepted_erasures)
     if observations.drops:

@@ -15,7 +15,7 @@ import click
 from replicad.address import DEFAULT_ADDRESS
 from replicad.cli.errors import TERMINATED, Interrupted
 from replicad.cli.options import Session
-from replicad.client import AsyncClient, Encryption, Status
+from replicad.client import AsyncClient, Client, Encryption, Status
 from replicad.client.settings import ADDRESS_VARIABLE, CA_VARIABLE, CERTIFICATE_VARIABLE, checked_address, make_settings
 from replicad.errors import ConfigError, Unavailable
 from replicad.files import DEFAULT_CONFIG
@@ -120,6 +120,14 @@ def make_client(session: Session, *, timeout_s: float, encryption: Encryption | 
         certificate=session.certificate,
         key=session.key,
         encryption=encryption,
+    )
+
+
+def make_sync_client(session: Session, *, timeout_s: float) -> Client:
+    """Like :func:`make_client`, but for blocking code that reads all streams."""
+    addresses = node_addresses(session)  # first, because it may also set the CA
+    return Client(
+        addresses, stream=False, timeout_s=timeout_s, ca=session.ca, certificate=session.certificate, key=session.key
     )
 
 

@@ -72,6 +72,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.POLICY_OUTDATED: "keys or voters have changed, so a different policy is needed",
     Exit.DROPPED: "records were deleted; use --keep or a newer --checkpoint",
     Exit.ERASED: "record content was erased; auditors accept an erasure with --erased",
+    Exit.NOT_PROVED: "a period or a --proof is neither verified nor contradicted",
     INTERRUPTED: "interrupted by Ctrl-C",
     CLOSED_OUTPUT: "standard output was closed by its reader (no message)",
     TERMINATED: "terminated by SIGTERM",

@@ -61,6 +61,7 @@ SECTIONS: dict[str, dict[str, Listed]] = {
     "Proofs": {
         "receipt": Listed("receipt", "Print a receipt proving that a record is in the log."),
         "verify-receipt": Listed("verify_receipt", "Verify a receipt or an evidence file offline."),
+        "verify-period": Listed("verify_period", "Check a period of the log against its outside timestamps."),
         "policy": Listed("policy", "Print the public keys that verify receipts and checkpoints."),
         "checkpoint": Listed("checkpoint", "Print a signed checkpoint, or check the log against a saved one."),
     },

@@ -84,3 +84,13 @@ def show_receipt(output: Output, text: str, record: Record, payload_out: Path | 
     headers = None if bare or record.erased else dict(record.headers)
     fields = {"id": record.id, "offset": record.offset, "headers": headers, "erased": record.erased, "receipt": text}
     output.document(text, fields)
+
+
+proof_option = click.option(
+    "--proof",
+    "proof_files",
+    type=FilePath(),
+    multiple=True,
+    metavar="FILE",
+    help="Also check that this receipt or evidence file comes from the verified history; can be repeated.",
+)

@@ -5,14 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import partial
-from io import BytesIO
-from itertools import chain
 from pathlib import Path
 
 import click
 
-from replicad.admin.proof_files import read_file, read_policy
+from replicad.admin.proof_files import evidence_lines, read_file, read_policy
 from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
 from replicad.cli.output import Output, OutputClosed, headers_text, payload_text
 from replicad.cli.proofs import policy_option
@@ -23,11 +20,12 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.text.human import cosigners_fields, cosigners_text, count_text, escape_text, second_text
 from replicad.text.json_text import time_text
-from replicad.wire.evidence import MAX_LINE_BYTES, Evidence, is_evidence, verify_evidence
+from replicad.wire.evidence import Evidence, is_evidence, verify_evidence
 from replicad.wire.hints import hint_json
 from replicad.wire.records import Record
 
 _TITLES = ("OFFSET", "ARRIVED", "AUTHOR", "ID", "HEADERS", "PAYLOAD")
+_HISTORY = "history: not compared with the real log, so this could come from a forked copy; see `verify-period --proof`"
 _MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every character is escaped
 
 
@@ -87,9 +85,7 @@ def command(
         if is_evidence(start):
             if payload_file or headers or headers_file:
                 raise click.UsageError("an evidence file includes its payloads and headers; pass only --policy")
-            first_lines = BytesIO(start + file.readline(MAX_LINE_BYTES + 1))
-            rest = iter(partial(file.readline, MAX_LINE_BYTES + 1), b"")
-            _show_evidence(Output(session), verify_evidence(chain(first_lines, rest), policy))
+            _show_evidence(Output(session), verify_evidence(evidence_lines(start, file), policy))
             return
     payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
     # A payload or headers value of None means that the user supplied nothing to compare against.
@@ -124,6 +120,7 @@ def _show_evidence(output: Output, evidence: Evidence) -> None:
         f"query (NOT VERIFIED): {shortened(escape_text(evidence.query))}",
         *(hints or ["the file contains no hints about missing records, which does not prove that it is complete"]),
         "deliberate omissions cannot be detected, so other records may also match the query",
+        _HISTORY,
     )
     fields = {
         "origin": evidence.origin,
@@ -190,5 +187,6 @@ def _text(verified: Verified, *, has_headers: bool) -> str:
         f"payload: {'verified' if verified.payload_checked else 'NOT CHECKED; pass --payload FILE'}",
         f"headers: {headers}",
         f"according to the master: posted by {escape_text(verified.author)} at {time_text(verified.time_ms)}",
+        _HISTORY,
     )
     return "\n".join(lines)

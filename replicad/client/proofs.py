@@ -207,6 +207,15 @@ async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second:
     return None
 
 
+async def check_prefix(nodes: Nodes, trusted: Checkpoint, *, size: int, root: bytes) -> None:
+    """Verify that the first ``size`` records covered by a trusted checkpoint have this root.
+
+    Raises VerificationError, or ServiceError, such as OffsetExpired if retention has deleted the hashes for the proof.
+    """
+    prefix = Checkpoint(trusted.origin, size, root)
+    trusted.check_extends(prefix, await _proof_between(nodes, prefix, trusted) if size < trusted.size else [])
+
+
 def _is_cosigned_before(first: Checkpoint, second: Checkpoint, policy: Policy | None) -> bool:
     """Return whether ``first`` was cosigned before ``second``.
 

@@ -299,14 +299,17 @@ class Erasure(NamedTuple):
 
 def erasures_in(append: Append) -> Iterator[Erasure]:
     """Yield a batch's erasure records. Malformed ones are skipped, because they authorize nothing."""
-    batch = append.batch
-    for index, record_id in enumerate(append.ids):
+    return _erasures_among(append.records, append.ids, append.batch.first_offset)
+
+
+def _erasures_among(records: Records, ids: Sequence[str], first_offset: int) -> Iterator[Erasure]:
+    for index, record_id in enumerate(ids):
         if record_id.startswith(ERASURE_PREFIX):
             with suppress(ValueError):
                 number = int(record_id.removeprefix(ERASURE_PREFIX))
-                record = append.records.at(index, offset=batch.first_offset + index)
+                record = records.at(index, offset=first_offset + index)
                 order = order_in_record(record.payload, record.headers)
-                yield Erasure(number, record.offset, batch.time_ms, order)
+                yield Erasure(number, record.offset, record.time_ms, order)
 
 
 class ErasureAudit:
@@ -329,8 +332,12 @@ class ErasureAudit:
 
     def add(self, append: Append) -> None:
         """Note the erased records and the erasure records in a verified batch."""
-        self.erasures += erasures_in(append)
-        for leaf in erased_leaves(append.records):
+        self.add_records(append.records, append.ids, first_offset=append.batch.first_offset)
+
+    def add_records(self, records: Records, ids: Sequence[str], *, first_offset: int) -> None:
+        """Like :meth:`add`, for the records of any number of batches."""
+        self.erasures += _erasures_among(records, ids, first_offset)
+        for leaf in erased_leaves(records):
             self._offsets.append(leaf.offset)
             self._times_ms.append(leaf.time_ms)
             if not is_erasable(leaf.id):
@@ -344,9 +351,13 @@ class ErasureAudit:
         if later._system_offset is not None:
             self._system_offset = later._system_offset
 
+    def erased(self) -> Iterator[tuple[int, int]]:
+        """Yield the offset and time_ms of each erased record."""
+        return zip(self._offsets, self._times_ms, strict=True)
+
     def uncovered(self, orders: Orders) -> int | None:
         """Return the offset of an erased record that these orders do not cover, or None."""
-        for offset, time_ms in zip(self._offsets, self._times_ms, strict=True):
+        for offset, time_ms in self.erased():
             if not orders.covers("", offset=offset, time_ms=time_ms):
                 return offset
         return self._system_offset

@@ -25,7 +25,7 @@ from replicad.log.block import Block
 from replicad.log.body import encode_records
 from replicad.log.check import check_batch, check_erased, voter_lists
 from replicad.log.keyring import Keyring
-from replicad.log.record import ERASED_SALT, SALT_BYTES, Records
+from replicad.log.record import Records
 from replicad.log.tree import Tree, leaf_hashes
 
 #: The most records between two anchors, unless a single batch has more.
@@ -69,13 +69,6 @@ class CheckedRange:
             records = self.block.cut(head.first_offset, head.end).records()
             ids = self.ids[head.first_offset - self.before.size : head.end - self.before.size]
             yield Append(replace(head, body=encode_records(records)), list(ids), [], records)
-
-    def erased_offsets(self) -> list[int]:
-        """Return the offsets of the records that have the salt of an erased record."""
-        salts = self.block.salts
-        if ERASED_SALT not in salts:
-            return []
-        return [at for index, at in enumerate(self.offsets) if salts.startswith(ERASED_SALT, index * SALT_BYTES)]
 
 
 def runs_in(heads: Sequence[Batch]) -> list[list[Batch]]:

@@ -15,8 +15,8 @@ worker fails for any reason, this process checks it again. Faults are therefore 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, closing
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from pathlib import Path
@@ -33,9 +33,9 @@ from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.errors import translated
 from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.sqlite import database
+from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.ids.repair import bucket_ranges
-from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, inspecting
+from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, Visit, inspecting
 from replicad.storage.sqlite.steps import Signatures
 from replicad.storage.store import Corruption
 
@@ -92,6 +92,7 @@ def verify_directory(
     evidence: Evidence = NO_EVIDENCE,
     all_signatures: bool = False,
     progress: ReportProgress = ignore_progress,
+    visit: Visit | None = None,
 ) -> VerificationReport:
     """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
 
@@ -104,6 +105,7 @@ def verify_directory(
         evidence: The operator's policy and checkpoints.
         all_signatures: Check the root and signature of every batch instead of a sample, which is much slower.
         progress: Receives progress reports.
+        visit: Receives all records in order, which confines their check to one core. May raise VerificationError.
 
     Returns:
         A report, even if the log is invalid.
@@ -113,22 +115,40 @@ def verify_directory(
             or has an unsupported schema version.
         CorruptionError: The database is completely unreadable.
     """
-    path = database.existing_database(data_dir)
     signatures = Signatures(cluster, keyring.accepting_erased(), all_signatures)
-    verify = partial(_verify_file, path, signatures, keyring.order_book(), evidence, progress=progress)
+    with _locked_database(data_dir) as path:
+        return _verify_file(path, signatures, keyring.order_book(), evidence, progress=progress, visit=visit)
+
+
+def stored_cluster(data_dir: Path) -> str:
+    """Return the cluster name that a copy of the log states. Raises the errors of :func:`verify_directory`."""
+    with _locked_database(data_dir) as path, database.open_read_only(path) as connection:
+        return schema.read_meta(connection, path).get("cluster", "")
+
+
+@contextmanager
+def _locked_database(data_dir: Path) -> Iterator[Path]:
+    path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
         database.check_backup(path, may_have_wal=path.resolve().name == database.DATABASE_NAME)
-        return verify()
-    with closing(DirectoryLock(data_dir, shared=True)):
-        return verify()
+        yield path
+    else:
+        with closing(DirectoryLock(data_dir, shared=True)):
+            yield path
 
 
 def _verify_file(
-    path: Path, signatures: Signatures, order_book: OrderBook, evidence: Evidence, *, progress: ReportProgress
+    path: Path,
+    signatures: Signatures,
+    order_book: OrderBook,
+    evidence: Evidence,
+    *,
+    progress: ReportProgress,
+    visit: Visit | None,
 ) -> VerificationReport:
     """Verify a database file, recording the first error as the report's fault."""
     with inspecting(path, cluster=signatures.cluster) as stored:
-        verification = _Verification(path, stored, signatures, order_book)
+        verification = _Verification(path, stored, signatures, order_book, visit)
         try:
             with translated(f"read {path}"):
                 verification.check_intact(progress)
@@ -168,7 +188,10 @@ def _run_in_worker(path: Path, cluster: str, check: Callable[[Inspection], T]) -
 class _Verification:
     """One pass over the log. Its attributes describe the records that have been verified so far."""
 
-    def __init__(self, path: Path, stored: Inspection, signatures: Signatures, order_book: OrderBook) -> None:
+    def __init__(
+        self, path: Path, stored: Inspection, signatures: Signatures, order_book: OrderBook, visit: Visit | None
+    ) -> None:
+        self._visit = visit
         self._path = path
         self._stored = stored
         self._signatures = signatures
@@ -195,7 +218,9 @@ class _Verification:
 
             structure = start(Inspection.check_structure)  # first, because it cannot be divided
             check_part = partial(Inspection.check_part, signatures=self._signatures)
-            part_results = {offsets: start(partial(check_part, offsets=offsets)) for offsets in parts}
+            part_results: dict[range, Callable[[], Part | None]] = dict.fromkeys(parts, lambda: None)
+            if self._visit is None:
+                part_results = {offsets: start(partial(check_part, offsets=offsets)) for offsets in parts}
             bucket_results = {
                 numbers: start(partial(Inspection.check_buckets, numbers=numbers)) for numbers in bucket_ranges()
             }
@@ -216,7 +241,7 @@ class _Verification:
                 if part and (part.root_before, part.epoch_before) == (verified.tree.root(), verified.last_epoch):
                     verified.extend(part.verified)
                 else:
-                    stored.check_batches(verified, until=offsets.stop, signatures=self._signatures)
+                    stored.check_batches(verified, until=offsets.stop, signatures=self._signatures, visit=self._visit)
                 progress(Progress("verifying", self.size - stored.begin, end - stored.begin))
             stored.check_surplus_tiles(verified)
         except InvalidLogError:

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from types import MappingProxyType
 from typing import Any
 
@@ -25,7 +25,7 @@ from replicad.errors import VerificationError
 from replicad.log.checkpoint import from_base64, to_base64
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.policy import Policy, parse_policy
-from replicad.log.receipt import parse_receipt
+from replicad.log.receipt import RecordProof, parse_receipt
 from replicad.log.record import ENCRYPTION_HEADER, decode_headers, erased_headers
 from replicad.text.json_text import time_text, to_json
 from replicad.wire.hints import Hint, HintCode
@@ -117,14 +117,14 @@ class Evidence:
             anyone can mark an entry as erased.
     """
 
-    def __init__(self, lines: Iterable[bytes | str], policy: Policy) -> None:
+    def __init__(self, lines: Iterable[bytes | str], authenticate: Callable[[RecordProof], object]) -> None:
         """Internal. Use :func:`verify_evidence` instead."""
         self.query = ""
         self.hints: tuple[Hint, ...] = ()
         self.origin = ""
         self.count = 0
         self.erased = 0
-        self._policy = policy
+        self._authenticate = authenticate
         self._first_offset = 0
         self._last_offset = 0
         self._is_complete = False
@@ -196,7 +196,7 @@ class Evidence:
         receipt = _string(fields.get("receipt"))
         payload, headers = (None, None) if "erased" in fields else _content_in(fields)
         proof = parse_receipt(receipt)
-        self._policy.verify(proof.checkpoint)
+        self._authenticate(proof)
         leaf = proof.check(payload=payload, headers=headers)
         if headers is None:
             headers = decode_headers(erased_headers(proof.leaf))
@@ -259,7 +259,8 @@ def verify_evidence(lines: Iterable[bytes | str], policy: str | bytes | Policy) 
         >>> [record.text for record in verify_evidence(lines, await client.policy())]
         ['contract signed']
     """
-    return Evidence(lines, policy if isinstance(policy, Policy) else parse_policy(policy))
+    trusted = policy if isinstance(policy, Policy) else parse_policy(policy)
+    return Evidence(lines, lambda proof: trusted.verify(proof.checkpoint))
 
 
 def _content_in(fields: dict[str, Any]) -> tuple[bytes, dict[str, str]]:

@@ -8,7 +8,7 @@ ignored because they may not have been swept yet.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -20,7 +20,7 @@ from replicad.errors import CorruptionError, IdIndexCorruptionError, PeerError
 from replicad.log.base import Base, parse_retention_record, retention_record_id, tree_of
 from replicad.log.batch import Tile
 from replicad.log.block import BLOCK_RECORDS, next_border
-from replicad.log.erasure import ERASURE_PREFIX, ErasureAudit, Order
+from replicad.log.erasure import ErasureAudit, Order
 from replicad.log.limits import MAX_INT64
 from replicad.log.range_check import CheckedRange, runs_in
 from replicad.log.record import RESERVED_ID_PREFIX
@@ -56,6 +56,8 @@ _SURPLUS_BLOCK = "SELECT first_offset FROM blocks WHERE first_offset < 0 OR firs
 
 _COUNT_EXPIRED_TILES = 'SELECT count(*) FROM tiles WHERE level = ? AND "index" >= 0 AND "index" < ?'
 _COUNT_KEPT_BATCHES = "SELECT count(*) FROM batches WHERE first_offset NOT BETWEEN 0 AND ? - 1"
+
+Visit = Callable[[CheckedRange], None]
 
 
 class InvalidLogError(Exception):
@@ -191,7 +193,9 @@ class Inspection:
         self.check_batches(verified, until=offsets.stop, signatures=signatures)
         return part
 
-    def check_batches(self, verified: Verified, *, until: int, signatures: Signatures) -> None:
+    def check_batches(
+        self, verified: Verified, *, until: int, signatures: Signatures, visit: Visit | None = None
+    ) -> None:
         """Verify the batches that follow ``verified`` and start below ``until``, and add them to it."""
         while True:
             ranges, error = check_step(
@@ -205,6 +209,8 @@ class Inspection:
             for checked in ranges:
                 self._check_ids(checked)
                 self._add(checked, verified)
+                if visit:
+                    visit(checked)
             if isinstance(error, PeerError):
                 unknown_key = error.reason in ("signer", "signature")
                 raise InvalidLogError(verified.tree.size, f"{error.reason}: {error}", unknown_key=unknown_key)
@@ -227,9 +233,7 @@ class Inspection:
         first = checked.offsets.start
         system = reserved.reserved_among(checked.ids, first)
         verified.reserved_ids += sum(offset >= self._ids_from for offset in system.values())
-        erasure_records = [offset for name, offset in system.items() if name.startswith(ERASURE_PREFIX)]
-        for append in checked.appends_with([*erasure_records, *checked.erased_offsets()]):
-            verified.erasure_audit.add(append)
+        verified.erasure_audit.add_records(checked.records, checked.ids, first_offset=first)
         if self.base and (offset := system.get(retention_record_id(self.begin))) is not None:
             with suppress(ValueError):  # an invalid retention record authorizes nothing
                 if parse_retention_record(checked.block.payloads[offset - first]) == self.base.retain:

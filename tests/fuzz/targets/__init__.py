@@ -15,6 +15,8 @@ EXEMPT = {
     "admin.proof_files.read_file": "returns bytes, which its callers parse",
     "admin.proof_files.read_policy": "reads a file by log.policy.parse_policy",
     "admin.proof_files.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
+    "admin.exported.read_exported": "reads a file by log.receipt.parse_receipt or wire.evidence.Evidence",
+    "security.rfc3161.read_roots": "reads the user's own file with cryptography",
     "client.connection.read_response": "returns bytes, which its callers parse",
     "client.post.messages.split": "cuts what the caller of the library posts",
     "config.file.load_for_tool": "reads a config by config.file.load_config",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from io import BytesIO
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from replicad.log.erasure import Orders, decode_order, make_order, parse_order_f
 from replicad.log.policy import parse_policy
 from replicad.log.position import Position, parse_position, position_id
 from replicad.log.receipt import parse_receipt, verify_receipt
+from replicad.log.timestamp import TimestampRecord, parse_timestamp_record
+from replicad.security import rfc3161
 from replicad.wire.evidence import verify_evidence
 from tests.fuzz.registry import Target
 from tests.support.erasure import KEY
@@ -48,6 +51,26 @@ def _evidence_files() -> list[bytes]:
 def evidence(data: bytes) -> None:
     for record in verify_evidence(BytesIO(data), POLICY):
         assert (record.offset, record.payload, record.headers) == (Claim().offset, Claim().payload, Claim().headers)
+
+
+@cache
+def _timestamp_roots() -> rfc3161.Roots:
+    return rfc3161.read_roots(Path(__file__).parents[2] / "vectors" / "timestamp-root.crt")
+
+
+def timestamp_response(data: bytes) -> None:
+    """Check that a modified response is either rejected or states the original facts."""
+    token = rfc3161.verify_token(rfc3161.token_in(data), _timestamp_roots())
+    assert token == rfc3161.verify_token(rfc3161.token_in(_vector("timestamp.tsr")), _timestamp_roots())
+
+
+def _timestamp_payloads(record: TimestampRecord) -> list[bytes]:
+    return list(record.message(time_ms=0, authority="").payloads)
+
+
+def timestamp_record(data: bytes) -> None:
+    record = parse_timestamp_record(data)
+    assert parse_timestamp_record(*_timestamp_payloads(record)) == record
 
 
 def orders(data: bytes) -> None:
@@ -105,6 +128,14 @@ TARGETS = (
         (VerificationError,),
         ("log.checkpoint.parse_consistency",),
         _seeds("add-checkpoint"),
+    ),
+    Target("proofs.timestamp_response", timestamp_response, (VerificationError,), (), _seeds("timestamp.tsr")),
+    Target(
+        "proofs.timestamp_record",
+        timestamp_record,
+        (VerificationError,),
+        ("log.timestamp.parse_timestamp_record",),
+        lambda: _timestamp_payloads(TimestampRecord(f"replicad/test/{0:016}-{0:016}", 7, b"token")),
     ),
     Target("proofs.evidence", evidence, (VerificationError,), (), _evidence_files),
     Target(

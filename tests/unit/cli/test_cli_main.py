@@ -45,6 +45,7 @@ ALL = dict(commands())
 OFFLINE = (
     "bundle",
     "verify-receipt",
+    "verify-period",
     *("verify", "backup", "restore", "seed", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
     *("doctor", "reset"),  # they take the addresses from the config
 )

@@ -1,0 +1,54 @@
+"""Verify a period of an archive's newest history against its outside timestamps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from replicad.admin.period.check import Period, PeriodCheck, PeriodReport
+from replicad.archive import parquet
+from replicad.archive.layout import day_of
+from replicad.archive.model import Archive, ArchiveFile
+from replicad.archive.target import Target, sha256_of
+from replicad.errors import Unavailable
+from replicad.log.tree import tree_from_edge
+from replicad.progress import Progress, ReportProgress
+
+
+def check_archive(target: Target, archive: Archive, check: PeriodCheck, progress: ReportProgress) -> PeriodReport:
+    """Check an archive that has passed verification. Raises VerificationError, UnreadableFileError or Unavailable."""
+    history = archive.newest_history
+    begin = history.unbroken_from
+    stops = {file: stop for file, stop, _ in history.links if file.name.first >= begin}
+    first = next(iter(stops))
+    with target.open(first.name.path, first.version) as content:
+        edge = parquet.FileReader(content, first.name).footer.edge
+    check.start(first.name.cluster, tree_from_edge(begin, edge))
+    for file, stop in stops.items():
+        progress(Progress("checking timestamps", check.size - begin, history.size - begin))
+        for batch in _batches(target, file):
+            if batch.head.end <= stop:
+                check.add([batch.head], batch.records, batch.ids)
+    report = check.finish(archive.proofs.orders)
+
+    # Auditors go on to query the archive, and queries read every file. Neither signatures nor manifest entries can
+    # vouch for a file here, because an administrator can create both.
+    for file in archive.files:
+        if file.flaw:
+            report.inconclusive.append(f"{file.name.path}: query engines may read other rows: {file.flaw}")
+        elif _has_records_in(check.period, target, file, from_offset=stops.get(file, 0)):
+            text = "queries also return records of this period that are not in the newest history"
+            report.inconclusive.append(f"{file.name.path}: {text}; a restore abandoned them, or they are forged")
+    return report
+
+
+def _has_records_in(period: Period, target: Target, file: ArchiveFile, *, from_offset: int) -> bool:
+    if from_offset >= file.end.size or not day_of(period.since_ms) <= file.name.day <= day_of(period.until_ms):
+        return False
+    return any(head.end > from_offset and period.contains(head.time_ms) for head, _, _ in _batches(target, file))
+
+
+def _batches(target: Target, file: ArchiveFile) -> Iterator[parquet.ArchivedBatch]:
+    with target.open(file.name.path, file.version) as content:
+        if sha256_of(content) != file.sha256:
+            raise Unavailable(f"{file.name.path} changed while it was being verified; try again")
+        yield from parquet.FileReader(content, file.name).batches()

@@ -1,0 +1,265 @@
+"""Test outside timestamps with real nodes and an ``openssl ts`` authority."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+import time
+from collections.abc import Iterator
+from functools import partial
+from itertools import chain, repeat
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+pytest.importorskip("pyarrow", reason="requires the `archive` extra")
+
+from replicad.client import Client
+from replicad.dev import DevCluster, DevNode
+from replicad.log.timestamp import TIME_HEADER
+from replicad.security import signing_key
+from replicad.security.rfc3161 import make_request
+from replicad.text.json_text import time_text
+from tests.integration.proofs.forging import rewrite
+from tests.support.archives import archive_program, client_of, restore_all_nodes
+from tests.support.authority import Authority, running_authority
+from tests.support.commandline import CommandLine
+from tests.support.erasure import KEY, erase_records, reconfigure
+from tests.support.nodes import edit_config, running_cluster
+from tests.support.scraping import get, samples_in
+from tests.support.waiting import eventually_true
+
+QUICK = {"timestamp_every_s": 2.0, "timestamp_retry_s": 0.1}
+QUICK_RETENTION = {
+    "retention_ms_per_s": 2000 / 86_400,
+    "retention_mark_s": 1.0,
+    "retention_propose_s": 1.0,
+    "retention_settle_s": 0.0,
+}
+TIMESTAMPS = {"replicad:type": "timestamp"}
+
+
+@pytest.fixture
+def authority(tmp_path: Path) -> Iterator[Authority]:
+    with running_authority(tmp_path / "authority") as running:
+        yield running
+
+
+def next_timestamp(client: Client) -> str:
+    """Wait for a token that covers all records so far, and return the present time, which precedes it."""
+    now_ms = time.time_ns() // 1_000_000
+    size = client.post("marker").offset + 1
+
+    def is_covered() -> bool:
+        records = client.list(size, headers=TIMESTAMPS, min_offset=size - 1)
+        return any(int(record.id[-20:]) >= size and int(record.headers[TIME_HEADER]) >= now_ms for record in records)
+
+    eventually_true(is_covered, what="a new timestamp is committed")
+    return time_text(now_ms)
+
+
+def protected_since(client: Client) -> str:
+    next_timestamp(client)
+    return time_text(time.time_ns() // 1_000_000)
+
+
+def rotate_key(cluster: DevCluster, stopped: DevNode, *, until: int) -> None:
+    entries = yaml.safe_load(stopped.config_file.read_text())["nodes"]
+    entry = entries[cluster.nodes.index(stopped)]
+    (stopped.directory / "key").unlink()
+    entry["former_keys"] = [{"public_key": entry["public_key"], "until": until}]
+    entry["public_key"] = signing_key.generate(stopped.name, stopped.directory / "key")
+    for node in cluster.nodes:
+        edit_config(node, nodes=entries)
+    reconfigure(cluster)
+
+
+def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Authority, tmp_path: Path) -> None:
+    settings = {
+        "timestamps": authority.settings,
+        "erasure_keys": [KEY.public],
+        "retention": {"keep": "1d", "wait_for": ["gate"]},
+        "tuning": QUICK | QUICK_RETENTION,
+    }
+    with (
+        running_cluster(tmp_path / "cluster", settings=settings, rolled_back=["node-1"]) as cluster,
+        client_of(cluster) as client,
+    ):
+        first = cluster.nodes[0]
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        archiver = archive_program(cluster, tmp_path, {"REPLICAD_ERASURE_KEYS": KEY.public})
+        client.add_consumer("gate", "start", plain=True)
+        client.add_consumer("archive", "start")
+        early = protected_since(client)
+        (tmp_path / "expired").write_text(client.receipt(client.post("expires").id).text)
+        expired_size = client.checkpoint().size
+        archiver.succeeds("run", "--once", "archive")
+        next_timestamp(client)
+        archiver.succeeds("run", "--once", "archive")
+        archived_size = client.consumer("archive").position
+
+        since = protected_since(client)
+        (tmp_path / "kept").write_text(client.receipt(client.post("kept").id).text)
+        secret = client.receipt(client.post("secret").id).record
+        cluster.kill(first.name)
+        next_timestamp(client)
+        rotate_key(cluster, first, until=client.checkpoint().size)
+        shutil.rmtree(first.data_dir)
+        cluster.start(first.name)
+        eventually_true(lambda: cli.run("switchover", f"--to={first.name}").code == 0, what="the new node is master")
+        client.reset_consumer("gate", archived_size)
+        addresses = [node.address for node in cluster.nodes]
+        eventually_true(lambda: min(client.status(at).begin for at in addresses) > expired_size, what="records expire")
+        erase_records(cluster, [secret])
+
+        def results(backup: str, *options: str) -> list[tuple[int, dict[str, Any]]]:
+            if not (tmp_path / backup).exists():
+                assert cli.run("backup", f"--config={first.config_file}", f"--out={backup}").code == 0
+                assert archiver.run("run", "--once", "archive").code == 0
+            options = (f"--tsa-ca={authority.root_file}", "--output=json", *options)
+            runs = [
+                cli.run("verify-period", *options),
+                cli.run("verify-period", backup, *options),
+                archiver.run("verify", "archive", *options),
+            ]
+            assert all(run.out for run in runs), runs
+            return [(run.code, run.objects[-1]) for run in runs]
+
+        until = f"--until={next_timestamp(client)}"
+        for code, report in results("first.backup", f"--since={since}", until, "--proof=kept"):
+            assert (code, report["period_proved"], report["proofs"]) == (16, True, ["kept"])
+            assert report["erasures"] == [{"records": 1, "by": "test", "reason": "case 17"}]
+        # Only the archive still reaches back this far.
+        older = results("first.backup", f"--since={early}", until, "--proof=expired")
+        assert [(code, len(report["inconclusive"])) for code, report in older] == [(17, 1), (17, 1), (16, 0)]
+        (tmp_path / "policy").write_text(client.policy())
+        assert cli.run("checkpoint", "--policy=policy", "--proof=kept").code == 0
+        cli.fails(17, "checkpoint", "--policy=policy", "--proof=expired")
+
+        stopped_at = time.time()
+        cluster.kill()
+        reconfigure(cluster, retention=None)
+        restore_all_nodes(cluster, tmp_path / "first.backup")
+        until = f"--until={next_timestamp(client)}"
+        for code, report in results("second.backup", f"--since={since}", until, "--max-gap=1s"):
+            assert (code, len(report["origins"])) == (17, 2)
+            assert any(gap["since"] < time_text(int(stopped_at * 1000)) < gap["until"] for gap in report["unprotected"])
+
+
+def test_rewrite_with_all_keys_and_evidence_from_a_fork_are_detected(authority: Authority, tmp_path: Path) -> None:
+    settings = {"timestamps": authority.settings, "tuning": QUICK}
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster, client_of(cluster) as client:
+        [node] = cluster.nodes
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        since = protected_since(client)
+        payment = client.post("pay 100 EUR")
+        client.post("incriminating", id="victim")
+        (tmp_path / "policy").write_text(client.policy())
+        (tmp_path / "genuine").write_text("".join(client.evidence(id=payment.id)))
+
+        cluster.stop()
+        shutil.copytree(node.data_dir, tmp_path / "real")
+        cluster.start()
+        invented = client.post("invented")
+        (tmp_path / "forked").write_text("".join(client.evidence(id=invented.id)))
+        fork_size = client.checkpoint().size
+        cluster.stop()
+        shutil.rmtree(node.data_dir)
+        (tmp_path / "real").rename(node.data_dir)
+        cluster.start()
+        audit = ("checkpoint", "--policy=policy", "--state=state")
+        assert "forked copy" in cli.succeeds("verify-receipt", "forked", "--policy=policy").out
+        assert cli.fails(10, *audit, "--proof=forked")["check"] == "history"
+        list(client.post_many(["real"] * fork_size))
+        assert cli.fails(10, *audit, "--proof=forked")["check"] == "history"
+        assert cli.run(*audit, "--proof=genuine").code == 0  # a forged file raises no lasting alarm
+
+        period = (f"--since={since}", f"--until={next_timestamp(client)}")
+        verify = ("verify-period", f"--tsa-ca={authority.root_file}", *period)
+        cli.succeeds(*verify, "--proof=genuine")
+        assert cli.fails(10, *verify, "--proof=forked")["check"] == "history"
+
+        cluster.stop()
+        rewrite(node.data_dir / "log.db", forger=node, start=payment.offset, without="victim")
+        assert cli.fails(10, *verify, str(node.data_dir))["check"] == "timestamp"
+        cluster.start()
+        assert cli.fails(10, *verify)["check"] == "timestamp"
+
+
+def test_hostile_authority_causes_only_a_warning(authority: Authority, tmp_path: Path) -> None:
+    has_ended = threading.Event()
+
+    def drip(_query: bytes) -> Iterator[bytes]:
+        yield b"HTTP/1.0 200 OK\r\nX: "
+        while not has_ended.wait(0.2):
+            yield b"x"
+
+    tuning = QUICK | {"timestamp_request_s": 3.0, "timestamp_overdue_s": 0.0}
+    with (
+        running_authority(tmp_path / "hostile") as hostile,
+        running_cluster(tmp_path / "cluster", nodes=1, metrics=True, settings={"tuning": tuning}) as cluster,
+        client_of(cluster) as client,
+    ):
+        cli = CommandLine.of(cluster)
+        assert "outside timestamp: not configured" in cli.succeeds("status").out
+
+        def posts_and_reports(text: str) -> bool:
+            client.post("unaffected")
+            return text in client.status().timestamp_error
+
+        reconfigure(cluster, timestamps={"urls": [f"{hostile.url}/secret-account"], "ca_file": "missing.pem"})
+        eventually_true(partial(posts_and_reports, "cannot read timestamps.ca_file"), what="the file is reported")
+        shutil.copy(authority.root_file, cluster.master.directory / "missing.pem")
+        redirect = f"HTTP/1.0 302 Found\r\nLocation: {authority.url}\r\n\r\n".encode()
+        behaviors: dict[str, Any] = {
+            "does not chain": hostile.respond_honestly,
+            "no complete response": drip,
+            "not an RFC 3161 response": lambda _: chain([b"HTTP/1.0 200 OK\r\n\r\n"], repeat(bytes(65536), 1000)),
+            "not valid HTTP": lambda _: [b"\x1b[2J\r\n"],
+            "HTTP status 302": lambda _: [redirect],
+            # The digest follows the bytes 04 20. This is an old response for the same root, so only the nonce differs.
+            "another request": lambda query: authority.respond(make_request(query.partition(b"\x04\x20")[2][:32], 1)),
+        }
+        for text, respond in behaviors.items():
+            hostile.respond = respond
+            eventually_true(partial(posts_and_reports, text), what=f"the master reports {text!r}")
+        has_ended.set()
+        [row] = cli.objects("status")
+        assert (row["verdict"]["condition"], row["problems"]) == ("warning", ["timestamp_overdue"])
+        assert "secret-account" not in str(row) + cluster.master.log_file.read_text()
+        assert client.count(headers=TIMESTAMPS).total == 0
+
+        reconfigure(cluster, timestamps={"urls": [hostile.url, authority.url]})
+        eventually_true(lambda: client.status().timestamp_ms, what="the second authority is used")
+        assert " ago, by CN=Test TSA\n" in cli.succeeds("status").out
+        assert samples_in(get(cluster.master.metrics_address, "/metrics")[1])["outside_timestamp_seconds"] > 1e9
+
+        # After a restart, the master finds the newest timestamp in the log.
+        reconfigure(cluster, timestamps={"urls": [hostile.url]})
+        cluster.restart(cluster.master.name)
+        eventually_true(lambda: client.status().timestamp_authority == "CN=Test TSA", what="the status is recovered")
+
+
+def test_idle_cluster_adds_only_timestamps_and_positions(authority: Authority, tmp_path: Path) -> None:
+    tuning = QUICK | {"audit_reads_s": 0.1, "audit_known_reads_s": 0.1}
+    settings = {"timestamps": authority.settings, "audit": {"events": ["reads"]}, "tuning": tuning}
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster, client_of(cluster) as client:
+        client.add_consumer("archive", "start")
+        client.add_consumer("alerts", "start")
+        with archive_program(cluster, tmp_path).started("run", "--every=1s", "archive"):
+            eventually_true(lambda: client.consumer("archive").position, what="the archiver is running")
+            start = client.status().commit_size
+            end_ms = time.time() * 1000 + 6000
+            eventually_true(lambda: (client.status().timestamp_ms or 0) > end_ms, what="several more tokens")
+        records = list(client.list(start, include_system=True))
+        tokens = [record for record in records if TIMESTAMPS.items() <= record.headers.items()]
+        assert len(records) <= 2 * len(tokens) + 4, [record.id for record in records]
+
+        assert list(client.list()) == []
+        assert client.count(text="token", headers=TIMESTAMPS).total == 0
+        with client.consume("alerts", follow=False) as subscription:
+            delivered = {record.id.split(":")[1] for records in subscription for record in records}
+        assert "epoch" in delivered
+        assert "timestamp" not in delivered
