@@ -89,8 +89,8 @@ def _now_ms() -> int:
 JSON fields: period_proved, since, until, max_gap_ms, longest_interval_ms,
   first and end (offsets), origins, authorities, ignored, unprotected (kind,
   since, until, first, end), misdated, erasures, proofs, inconclusive.
-Exit code 10: the records contradict a timestamp or a --proof, are corrupt, or
-  were erased without an order; 17: not proved, for the reasons shown;
+Exit code 10: the records contradict a timestamp or a --proof, are corrupt,
+  or were erased without an order; 17: not proved, for the reasons shown;
   16: verified, but records of the period were erased.""",
         """\
 Examples:

@@ -45,7 +45,6 @@ ALL = dict(commands())
 OFFLINE = (
     "bundle",
     "verify-receipt",
-    "verify-period",
     *("verify", "backup", "restore", "seed", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
     *("doctor", "reset"),  # they take the addresses from the config
 )
@@ -115,7 +114,7 @@ def test_help_documents_the_environment_and_every_exit_code(capsys: pytest.Captu
     text = help_of("", capsys)
     for word in ("REPLICAD_ADDRESS", "AUTH_TOKEN", "NO_COLOR", *COMMANDS):
         assert word in text
-    assert [int(code) for code in re.findall(r"^ +(\d+)  ", text, re.MULTILINE)] == [*range(17), 130, 141, 143]
+    assert [int(code) for code in re.findall(r"^ +(\d+)  ", text, re.MULTILINE)] == [*range(18), 130, 141, 143]
 
 
 def test_no_option_takes_a_token() -> None:

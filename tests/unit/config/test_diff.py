@@ -76,7 +76,7 @@ def values() -> dict[str, Any]:
         ".".join(map(str, path)): key
         for path, key in walk_keys(Config)
         if not isinstance(key.kind, Section | Sections) and path[0] not in ("nodes", "former_nodes", "node", "tls")
-        if path[0] not in ("metrics", "retention")
+        if path[0] not in ("metrics", "retention", "timestamps")
     }
 
 
@@ -239,6 +239,20 @@ def test_a_reloaded_config_can_be_compared_again() -> None:
     again = plan(first, config(limits={"window": "256MiB"}))
     assert [change.runs_with for change in again.taken] == ["128MiB"]
     assert dataclasses.replace(again.config.limits, window_bytes=8 << 20) == config().limits
+
+
+def test_a_reload_changes_timestamp_urls_without_showing_their_paths() -> None:
+    old, new = (config(timestamps={"urls": [f"http://{host}/key"], "ca_file": "tsa.pem"}) for host in "ab")
+    assert plan(config(), old).config == old
+    assert [(change.runs_with, change.in_file) for change in plan(old, new).taken] == [("[a]", "[b]")]
+
+
+@pytest.mark.parametrize(
+    "urls", [[], "http://a", ["a"], ["file:///a"], ["http://u:p@a"], ["http://a:x"], ["http://[a"]]
+)
+def test_timestamp_urls_must_be_http(urls: object) -> None:
+    with pytest.raises(ConfigError, match=r"timestamps\.urls"):
+        config(timestamps={"urls": urls, "ca_file": "tsa.pem"})
 
 
 def test_a_reload_turns_retention_on_changes_it_and_turns_it_off() -> None:
