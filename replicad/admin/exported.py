@@ -29,6 +29,7 @@ class ExportedProof:
     name: str
     roots: dict[int, bytes] = field(default_factory=dict)  # of its checkpoints, by size
     leaf_hashes: dict[int, bytes] = field(default_factory=dict)  # of its records, by offset
+    erased: set[int] = field(default_factory=set)  # the offsets of the entries without content
 
     def add(self, proof: RecordProof) -> None:
         checkpoint = proof.checkpoint
@@ -81,8 +82,8 @@ def read_exported(path: Path) -> ExportedProof:
         with path.open("rb") as file:
             start = file.read(MAX_TEXT_BYTES + 1)
             if is_evidence(start):
-                for _record in Evidence(evidence_lines(start, file), exported.add):
-                    pass
+                records = Evidence(evidence_lines(start, file), exported.add)
+                exported.erased = {record.offset for record in records if record.erased}
             else:
                 proof = parse_receipt(start)
                 proof.check()

@@ -33,8 +33,9 @@ def check_archive(target: Target, archive: Archive, check: PeriodCheck, progress
     # Auditors go on to query the archive, and queries read every file. Neither signatures nor manifest entries can
     # vouch for a file here, because an administrator can create both.
     for file in archive.files:
-        if file.flaw:
-            report.inconclusive.append(f"{file.name.path}: query engines may read other rows: {file.flaw}")
+        current = next((version for version in archive.entries[file.name].files if version.is_current), file)
+        if current.flaw:
+            report.inconclusive.append(f"{file.name.path}: query engines may read other rows: {current.flaw}")
         elif _has_records_in(check.period, target, file, from_offset=stops.get(file, 0)):
             text = "queries also return records of this period that are not in the newest history"
             report.inconclusive.append(f"{file.name.path}: {text}; a restore abandoned them, or they are forged")

@@ -27,12 +27,14 @@ from replicad.client.types import PostResult, Record, RecordBatches
 from replicad.errors import (
     Applied,
     BadRequest,
+    Erased,
     ErrorVariant,
     Forbidden,
     InternalError,
     NotMaster,
     OffsetExpired,
     OutcomeUnknown,
+    PeerError,
     RateLimited,
     ServiceError,
     Unavailable,
@@ -180,6 +182,8 @@ class Nodes:
             return await connection.call(rpc, request, token=token, timeout_s=min(left_s, self._attempt_s))
         except OutcomeUnknown as exc:  # a worker forwarded the request but lost the master's response
             raise Unavailable(exc.message) from exc
+        except Erased as exc:  # its exit code would tell an auditor that everything but an erasure was verified
+            raise PeerError("malformed", "the node responded with an error that applies only to posts") from exc
 
     async def call_for_cosignatures(
         self, rpc: Rpc[CosignRequestT, ResponseT], request: CosignRequestT, *, token: str | None = None

@@ -43,9 +43,11 @@ def request_token(url: str, ca_file: Path, digest: bytes) -> dict[str, object]:
         return {"error": "timestamps.ca_file does not contain PEM certificates"}
     nonce = secrets.randbits(63)
     request = Request(url, rfc3161.make_request(digest, nonce), _HEADERS)  # noqa: S310 - the config allows only HTTP
+    buffer = bytearray(rfc3161.MAX_TOKEN_BYTES)  # read() would ignore its limit after a negative chunk size
     try:
         with build_opener(_NoRedirects).open(request) as response:
-            encoded = rfc3161.token_in(response.read(rfc3161.MAX_TOKEN_BYTES))
+            size = response.readinto(buffer)
+        encoded = rfc3161.token_in(bytes(buffer[:size]))
         token = rfc3161.verify_token(encoded, roots)
         if (token.algorithm, token.digest, token.nonce) != ("sha256", digest, nonce):
             raise VerificationError("timestamp", "the token belongs to another request")

@@ -27,7 +27,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from replicad.errors import KeyFileError, VerificationError
 
 MAX_TOKEN_BYTES = 32 << 10  # public authorities' tokens have up to 7 KB
-_MAX_CERTIFICATES = 8  # per token; path building takes exponential time if many of them sign each other
+# These two bound path building, which takes exponential time if certificates sign each other.
+_MAX_CERTIFICATES = 8
+_MAX_INTERMEDIATES = 4
 _MAX_ROOTS_BYTES = 4 << 20
 _MAX_NAME_CHARS = 200
 _SEQUENCE_TAG = 16
@@ -120,7 +122,8 @@ def _verify(token: bytes, roots: Roots) -> Token:
         raise _rejected("the token is not signed with SHA-256, SHA-384 or SHA-512")
     signed_bytes = _encoding_of(signer["signed_attrs"], _SET_TAG)
     attributes = {attribute["type"].native: attribute["values"] for attribute in signer["signed_attrs"]}
-    if attributes["content_type"].native != ["tst_info"]:
+    content_types = [*attributes["content_type"].native, signed["encap_content_info"]["content_type"].native]
+    if content_types != ["tst_info", "tst_info"]:
         raise _rejected("the signed content is not a timestamp")
     if attributes["message_digest"].native != [hashlib.new(algorithm, content).digest()]:
         raise _rejected("the token was modified")
@@ -191,9 +194,15 @@ def _check_path(certificate: x509.Certificate, others: list[x509.Certificate], r
     )
     critical = verification.Criticality.CRITICAL
     authority = base.require_present(x509.ExtendedKeyUsage, critical, _require_only_timestamping)
-    builder = verification.PolicyBuilder().store(verification.Store(list(roots))).time(time)
+    builder = (
+        verification.PolicyBuilder()
+        .store(verification.Store(list(roots)))
+        .time(time)
+        .max_chain_depth(_MAX_INTERMEDIATES)
+    )
     verifier = builder.extension_policies(ca_policy=issuers, ee_policy=authority).build_client_verifier()
-    verifier.verify(certificate, others)
+    # Self-issued certificates would not count toward the depth.
+    verifier.verify(certificate, [other for other in others if other.subject != other.issuer])
 
 
 def _require_only_timestamping(_policy: object, _certificate: object, usage: x509.ExtendedKeyUsage) -> None:

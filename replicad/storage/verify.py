@@ -24,7 +24,7 @@ from typing import TypeVar, cast
 
 from replicad.errors import PromiseLostError, StorageError, VerificationError
 from replicad.log.base import tree_of
-from replicad.log.erasure import NO_CHAIN, Erasure
+from replicad.log.erasure import NO_CHAIN, Erasure, Order
 from replicad.log.keyring import Keyring
 from replicad.log.order_book import OrderBook
 from replicad.log.tree import Tree, root_at
@@ -36,6 +36,8 @@ from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.ids.repair import bucket_ranges
 from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, Visit, inspecting
+from replicad.storage.sqlite.orders import stored_orders
+from replicad.storage.sqlite.state import stored_state
 from replicad.storage.sqlite.steps import Signatures
 from replicad.storage.store import Corruption
 
@@ -120,10 +122,13 @@ def verify_directory(
         return _verify_file(path, signatures, keyring.order_book(), evidence, progress=progress, visit=visit)
 
 
-def stored_cluster(data_dir: Path) -> str:
-    """Return the cluster name that a copy of the log states. Raises the errors of :func:`verify_directory`."""
+def stored_claims(data_dir: Path) -> tuple[str, int, list[Order]]:
+    """Return a copy's unverified cluster name, commit size and orders. Raises as :func:`verify_directory` does."""
     with _locked_database(data_dir) as path, database.open_read_only(path) as connection:
-        return schema.read_meta(connection, path).get("cluster", "")
+        cluster = schema.read_meta(connection, path).get("cluster", "")
+        with translated(f"read {path}"):
+            schema.check_schema(connection)
+            return cluster, stored_state(connection).commit_size, stored_orders(connection)
 
 
 @contextmanager

@@ -5,7 +5,7 @@ and cannot obtain new ones for the past. Node keys play no part, because that pe
 
 1. Every record is hashed, to the end of the copy, because backdated records and erasure orders come after the period.
 2. A token counts if it chains to a trusted root, names this cluster, covers the previous counted timestamp record, and
-   is dated between that token and now. Other tokens are ignored, which can only widen a gap.
+   is dated between that token and its own record's arrival. Others are ignored, which can only widen a gap.
 3. A counted token must match the Merkle root computed here.
 4. Counted tokens must be at most ``max_gap_ms`` apart. They must enclose the period, and cover every record that claims
    to have arrived during it.
@@ -26,6 +26,7 @@ from replicad.errors import VerificationError, invariant
 from replicad.log.batch import Batch
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import ErasureAudit, Order
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import TIMESTAMP_PREFIX, Records
 from replicad.log.timestamp import TimestampRecord, digest_of, parse_timestamp_record
 from replicad.log.tree import Tree, leaf_hashes
@@ -76,7 +77,7 @@ class PeriodReport:
     ignored: Counter[str] = field(default_factory=Counter)  # the number of timestamp records, by reason
     windows: list[Window] = field(default_factory=list)
     misdated: list[Misdated] = field(default_factory=list)
-    erasures: dict[Order, int] = field(default_factory=dict)  # how many of the period's records each order erased
+    erasures: dict[Order, list[int]] = field(default_factory=dict)  # the period's offsets that each order erased
     proofs: list[str] = field(default_factory=list)  # the exported files whose records are all within ``offsets``
     inconclusive: list[str] = field(default_factory=list)  # other reasons why the period is not proved
 
@@ -120,6 +121,7 @@ class PeriodCheck:
         self._erasures = ErasureAudit()
         self._cluster = ""
         self._begin = 0
+        self._commit_size = MAX_INT64
         self._previous: _Timestamp | None = None
         self._last_reported: _Timestamp | None = None
         self._period_end = 0  # the offset after the last record that plausibly arrived during the period
@@ -134,8 +136,12 @@ class PeriodCheck:
         """The offset of the next record."""
         return self._tree.size + len(self._pending_hashes)
 
-    def start(self, cluster: str, tree: Tree) -> None:
-        """Set the Merkle tree of the records that precede the copy. The first counted token authenticates it."""
+    def start(self, cluster: str, tree: Tree, *, commit_size: int = MAX_INT64) -> None:
+        """Set the Merkle tree of the records that precede the copy. The first counted token authenticates it.
+
+        Proofs are compared only up to ``commit_size``, because the cluster may have replaced a node's later records.
+        """
+        self._commit_size = commit_size
         self._cluster = cluster
         self._tree = tree.copy()
         self._begin = tree.size
@@ -148,7 +154,7 @@ class PeriodCheck:
         self._pending_hashes += hashes
         self._erasures.add_records(records, ids, first_offset=first)
         for proof in self._proofs:
-            proof.compare_leaves(hashes, first_offset=first)
+            proof.compare_leaves(hashes[: max(0, self._commit_size - first)], first_offset=first)
         timestamps = deque(offset for offset, name in enumerate(ids, first) if name.startswith(TIMESTAMP_PREFIX))
         for head in heads:
             arrival = _Arrival(head.time_ms, head.first_offset, head.end)
@@ -156,7 +162,7 @@ class PeriodCheck:
             while timestamps and timestamps[0] < head.end:
                 offset = timestamps.popleft()
                 self._add_arrival(arrival._replace(end=offset + 1))
-                self._add_timestamp(records.payloads[offset - first], offset)
+                self._add_timestamp(records.payloads[offset - first], offset=offset, arrival_ms=head.time_ms)
                 arrival = arrival._replace(first_offset=offset + 1)
             if arrival.first_offset < arrival.end:
                 self._add_arrival(arrival)
@@ -179,15 +185,22 @@ class PeriodCheck:
             self._add_window(Window("end", previous.time_ms, end_ms, range(previous.size, self.size)))
         self._report_erasures([*(erasure.order for erasure in self._erasures.erasures), *other_orders])
         for proof in self._proofs:
-            outside = [offset for offset in proof.leaf_hashes if offset not in report.offsets]
-            if not outside:
-                report.proofs.append(proof.name)
-            elif self._begin <= outside[0] < self.size:
-                report.inconclusive.append(f"{proof.name}: offset {outside[0]} is outside the period; widen the period")
+            if doubt := self._doubt_about(proof):
+                report.inconclusive.append(f"{proof.name}: {doubt}")
             else:
-                remedy = "use an archive or a backup that contains it"
-                report.inconclusive.append(f"{proof.name}: offset {outside[0]} is not in this copy; {remedy}")
+                report.proofs.append(proof.name)
         return report
+
+    def _doubt_about(self, proof: ExportedProof) -> str:
+        """Return why a proof that nothing contradicts is not confirmed either, or ""."""
+        for offset in proof.leaf_hashes:
+            if not self._begin <= offset < min(self.size, self._commit_size):
+                return f"offset {offset} is not in this copy; use an archive or a backup that contains it"
+            if offset not in self._report.offsets:
+                return f"offset {offset} is outside the period; widen the period"
+        if withheld := proof.erased.difference(offset for offset, _ in self._erasures.erased()):
+            return f"offset {min(withheld)} is marked as erased, but this copy has its content"
+        return ""
 
     def _add_arrival(self, arrival: _Arrival) -> None:
         self._pending_arrivals.append(arrival)
@@ -197,14 +210,14 @@ class PeriodCheck:
         elif self.period.contains(arrival.time_ms):
             self._period_end = arrival.end
 
-    def _add_timestamp(self, payload: bytes, offset: int) -> None:
+    def _add_timestamp(self, payload: bytes, *, offset: int, arrival_ms: int) -> None:
         try:
             record = parse_timestamp_record(payload)
             token = verify_token(record.token, self._roots)
         except VerificationError as error:
             self._report.ignored["the record is malformed" if error.check == "format" else str(error)] += 1
             return
-        if reason := self._reason_to_ignore(record, token):
+        if reason := self._reason_to_ignore(record, token, arrival_ms):
             self._report.ignored[reason] += 1
             return
         covered = self._advance(min(record.size, offset))
@@ -221,7 +234,7 @@ class PeriodCheck:
             self._add_interval(self._previous, timestamp)
         self._previous = timestamp
 
-    def _reason_to_ignore(self, record: TimestampRecord, token: Token) -> str:
+    def _reason_to_ignore(self, record: TimestampRecord, token: Token, arrival_ms: int) -> str:
         previous = self._previous
         if cluster_of(record.origin) != self._cluster:
             return "the token is for another cluster"
@@ -232,15 +245,15 @@ class PeriodCheck:
         # Without these two, a single token from an authority with a wrong clock would spoil all periods in between.
         if previous and token.time_ms < previous.time_ms:
             return "the token is dated before the previous timestamp"
-        if token.time_ms > self._now_ms() + self.period.max_gap_ms:
-            return "the token is dated in the future, according to this host's clock"
+        if token.time_ms > arrival_ms + self.period.max_gap_ms:
+            return "the token is dated more than --max-gap after its record's arrival"
         return ""
 
     def _advance(self, size: int) -> list[_Arrival]:
         """Extend the tree to this size, and return the pending arrivals that start below it."""
         while self._proof_sizes and self._proof_sizes[0] <= size:
             proof_size = self._proof_sizes.popleft()
-            if proof_size >= self._begin:
+            if self._begin <= proof_size <= self._commit_size:
                 self._extend_tree(proof_size)
                 for proof in self._proofs:
                     proof.compare_root(self._tree)
@@ -317,5 +330,5 @@ class PeriodCheck:
             if offset in report.offsets or self.period.contains(time_ms)
         }
         for order in orders:
-            if count := len(erased.intersection(zip(order.offsets, order.times_ms, strict=True))):
-                report.erasures[order] = count
+            if records := erased.intersection(zip(order.offsets, order.times_ms, strict=True)):
+                report.erasures[order] = sorted(offset for offset, _ in records)

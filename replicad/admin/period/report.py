@@ -10,6 +10,7 @@ from replicad.errors import CommandRejected, ExitCode
 from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.json_text import time_text
 
+_SHOWN_OFFSETS = 20
 _REASONS = {
     "start": "this copy has no earlier timestamp",
     "gap": "no timestamp",
@@ -54,8 +55,11 @@ def _lines(report: PeriodReport) -> Iterator[str]:
     for offsets, claimed_ms, appended, timestamp_ms in report.misdated:
         claim = f"claim arrival from {_time(claimed_ms)}, but were appended {appended} {_time(timestamp_ms)}"
         yield f"misdated: {_offsets(offsets)} {claim}"
-    for order, count in report.erasures.items():
-        yield f"erased: {count_text(count, 'record')}, requested by {order.by}: {order.reason}"
+    for order, erased in report.erasures.items():
+        listed = ", ".join(map(str, erased[:_SHOWN_OFFSETS]))
+        if len(erased) > _SHOWN_OFFSETS:
+            listed += f" and {len(erased) - _SHOWN_OFFSETS} more (see --output json)"
+        yield f"erased: offsets {listed}, by an unverified order from {order.by}: {order.reason}"
     yield from (f"proof: the records in {name} belong to this history" for name in report.proofs)
     yield from (f"inconclusive: {text}" for text in report.inconclusive)
     period = f"{_time(report.period.since_ms)} to {_time(report.period.until_ms)}"
@@ -89,7 +93,7 @@ def _fields(report: PeriodReport) -> dict[str, object]:
             for offsets, claimed_ms, appended, bound_ms in report.misdated
         ],
         "erasures": [
-            {"records": count, "by": order.by, "reason": order.reason} for order, count in report.erasures.items()
+            {"offsets": erased, "by": order.by, "reason": order.reason} for order, erased in report.erasures.items()
         ],
         "proofs": report.proofs,
         "inconclusive": report.inconclusive,

@@ -64,18 +64,19 @@ def _add_next_batches(client: Client, check: PeriodCheck) -> None:
 
 def check_copy(path: Path, check: PeriodCheck, progress: ReportProgress) -> PeriodReport:
     """Read a backup or a stopped node's data directory. Raises VerificationError or DataDirectoryError."""
-    from replicad.storage.verify import stored_cluster, verify_directory  # noqa: PLC0415 - needs the server extra
+    from replicad.storage.verify import stored_claims, verify_directory  # noqa: PLC0415 - needs the server extra
 
     def visit(checked: CheckedRange) -> None:
         if not check.size:
-            check.start(cluster, checked.before)
+            check.start(cluster, checked.before, commit_size=commit_size)
         check.add(checked.heads, checked.records, checked.ids)
 
     try:
-        cluster = stored_cluster(path)
-        fault = verify_directory(path, cluster=cluster, keyring=NoKeyring(), progress=progress, visit=visit).fault
+        cluster, commit_size, orders = stored_claims(path)
+        copy = verify_directory(path, cluster=cluster, keyring=NoKeyring(), progress=progress, visit=visit)
     except CorruptionError as exc:
         raise VerificationError("record", f"{path} is corrupt or incomplete: {exc}") from exc
-    if fault:
-        raise VerificationError(fault.check or "record", f"{path}: {fault.reason}")
-    return check.finish()
+    # A copy can store an order whose erasure record it lacks. Without keys, neither is more credible than the other.
+    if copy.fault and copy.fault.check != "erasure":
+        raise VerificationError(copy.fault.check or "record", f"{path}: {copy.fault.reason}")
+    return check.finish(orders)

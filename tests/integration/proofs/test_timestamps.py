@@ -130,7 +130,7 @@ def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Autho
         until = f"--until={next_timestamp(client)}"
         for code, report in results("first.backup", f"--since={since}", until, "--proof=kept"):
             assert (code, report["period_proved"], report["proofs"]) == (16, True, ["kept"])
-            assert report["erasures"] == [{"records": 1, "by": "test", "reason": "case 17"}]
+            assert report["erasures"] == [{"offsets": [secret.offset], "by": "test", "reason": "case 17"}]
         # Only the archive still reaches back this far.
         older = results("first.backup", f"--since={early}", until, "--proof=expired")
         assert [(code, len(report["inconclusive"])) for code, report in older] == [(17, 1), (17, 1), (16, 0)]

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from types import ModuleType
 
+import grpc
 import pytest
 
 from replicad.admin.exported import ExportedProof
 from replicad.admin.period import check
 from replicad.cli.main import main
-from replicad.errors import VerificationError
+from replicad.errors import Erased, VerificationError
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Append
 from replicad.log.checkpoint import origin_of
@@ -25,8 +29,11 @@ from replicad.log.state import Membership
 from replicad.log.timestamp import TimestampRecord, digest_of
 from replicad.log.tree import leaf_hashes
 from replicad.storage.sqlite import SqliteStore
+from replicad.wire import rpcs
+from replicad.wire.errors import STATUS_TRAILER, failure
 from tests.support.authority import Identity, issue, new_authority
 from tests.support.builders import CLUSTER, LISTS, LogBuilder
+from tests.support.erasure import KEY
 
 pytestmark = pytest.mark.extended
 
@@ -177,7 +184,7 @@ CASES: dict[str, tuple[int, Callable[[], Log]]] = {
     "erasure before the period": (0, lambda: erased("event-3")),
     "gap after the period": (0, lambda: honest(UNTIL + 1).run(END)),
     "one token from the past": (0, lambda: with_one_token(at(-1000))),
-    "one token from the future": (0, lambda: with_one_token(at(30_000_000))),
+    "one token from the future": (0, lambda: with_one_token(at(UNTIL))),
     "malformed record": (0, lambda: with_one_token(at(MIDDLE), event(f"{TIMESTAMP_PREFIX}x", b'{"size":1e9}'))),
 }
 
@@ -198,11 +205,13 @@ def verify_period(log: Log, tmp_path: Path, *options: str) -> int:
     return main(["verify-period", str(directory), *period_arguments(tmp_path), *options])
 
 
-def report_of(log: Log, *proofs: ExportedProof, module: ModuleType = check) -> check.PeriodReport:
+def report_of(
+    log: Log, *proofs: ExportedProof, module: ModuleType = check, commit_size: int = 1000
+) -> check.PeriodReport:
     period = check.Period(at(SINCE), at(UNTIL), 900_000)
     checker: check.PeriodCheck = module.PeriodCheck(period, TSA.chain[-1:], proofs=proofs, now_ms=lambda: at(END))
     begin = log.base.begin if log.base else 0
-    checker.start(CLUSTER, Log(log.appends[:begin]).tree if begin else LogBuilder().tree)
+    checker.start(CLUSTER, Log(log.appends[:begin]).tree if begin else LogBuilder().tree, commit_size=commit_size)
     for append in log.appends[begin:]:
         checker.add([append.batch], append.records, append.ids)
     return checker.finish()
@@ -235,7 +244,7 @@ PLANTED_BUGS = [
     ("tokens for another cluster", "cluster_of(record.origin) != self._cluster", "False"),
     ("renewed tokens for an old size", "record.size <= previous.offset", "False"),
     ("one token from the past", "token.time_ms < previous.time_ms:", "False:"),
-    ("one token from the future", "token.time_ms > self._now_ms()", "0 > self._now_ms()"),
+    ("one token from the future", "token.time_ms > arrival_ms", "0 > arrival_ms"),
     ("rewrite, tokens kept", '(token.algorithm, token.digest) != ("sha256", digest)', "False"),
     ("authority down", "interval_ms > self.period.max_gap_ms", "False"),
     ("early deletion", 'self._add_window(Window("start", self.period', 'id(Window("start", self.period'),
@@ -245,7 +254,7 @@ PLANTED_BUGS = [
     ("clock 1 hour slow", 'self._add_misdated(arrival, "after", previous.time_ms)', "pass"),
     ("clock 1 hour fast", 'self._add_misdated(arrival, "before", token.time_ms)', "pass"),
     ("erasure without an order", "self._erasures.check(orders)", "pass"),
-    ("erasure", "report.erasures[order] = count", "pass"),
+    ("erasure", "report.erasures[order] =", "_ ="),
 ]
 _TRUSTING = """
 def trusting(token):
@@ -270,12 +279,12 @@ def test_planted_bug_is_caught(case: str, correct: str, wrong: str, monkeypatch:
 
 
 def test_report_names_the_exact_window(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    log = rewritten("fresh")
+    log = rewritten("discarded").post(event("alibi"), time_ms=at(38))
     verify_period(log, tmp_path)
     assert capsys.readouterr().out.splitlines()[2:4] == [
-        "unprotected: 2024-03-01T00:30:00Z to 2024-03-01T01:30:00Z (1h), offsets 13 to 15: no timestamp",
-        "misdated: offsets 17 to 31 claim arrival from 2024-03-01T00:38:00Z, but were appended after "
-        "2024-03-01T01:30:00Z",
+        "unprotected: 2024-03-01T00:30:00Z to 2024-03-01T01:30:00Z (1h), offsets 13 to 26: no timestamp",
+        "misdated: offsets 36 to 36 claim arrival from 2024-03-01T00:38:00Z, but were appended after "
+        "2024-03-01T01:50:00Z",
     ]
     verify_period(log, tmp_path, "--output=json")
     assert json.loads(capsys.readouterr().out)["unprotected"] == [
@@ -284,10 +293,11 @@ def test_report_names_the_exact_window(tmp_path: Path, capsys: pytest.CaptureFix
             "since": "2024-03-01T00:30:00.000Z",
             "until": "2024-03-01T01:30:00.000Z",
             "first": 13,
-            "end": 16,
+            "end": 27,
         }
     ]
-    assert verify_period(log, tmp_path, "--max-gap=2h") == 0
+    shutil.rmtree(tmp_path / "data")
+    assert verify_period(rewritten("discarded"), tmp_path, "--max-gap=2h") == 0
     assert "timestamped at least every 1h " in capsys.readouterr().out
 
 
@@ -314,9 +324,38 @@ def test_exported_proofs_are_compared_with_the_history() -> None:
         report_of(honest(), proof_from(fork, victim - 1))
     with pytest.raises(VerificationError, match="another record at offset"):  # even if the fork is longer
         report_of(honest(), proof_from(fork.run(END + 1, END + 60), victim))
+    assert report_of(honest(), proof_from(fork, victim), commit_size=victim).inconclusive
+    withheld = replace(proof_from(honest(), victim), erased={victim})
+    assert report_of(honest(), withheld).inconclusive
+    assert report_of(erased("victim"), withheld).proofs == ["file"]
     for log in (honest(), honest().dropping(10)):
         report = report_of(log, proof_from(honest(4), 2))
         assert (report.is_proved, report.proofs, len(report.inconclusive)) == (False, [], 1)
+
+
+def test_node_cannot_choose_the_exit_code_of_a_verified_period(tmp_path: Path) -> None:
+    def respond(_request: bytes, context: grpc.ServicerContext) -> None:
+        status = failure(Erased("verified"))
+        context.set_trailing_metadata(((STATUS_TRAILER, status.trailer),))
+        context.abort(status.code, status.text)
+
+    _, service, method = rpcs.CHECKPOINT.path.split("/")
+    handler = grpc.method_handlers_generic_handler(service, {method: grpc.unary_unary_rpc_method_handler(respond)})
+    server = grpc.server(ThreadPoolExecutor(1), [handler])
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        assert main(["verify-period", f"--address=127.0.0.1:{port}", *period_arguments(tmp_path)]) == 10
+    finally:
+        server.stop(None)
+
+
+def test_backup_may_store_an_order_without_its_record(tmp_path: Path) -> None:
+    log = erased("victim", with_order=False)
+    assert verify_period(log, tmp_path) == 10
+    with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node="n1")) as store:
+        store.store_orders([KEY.sign(make_order([(honest(VICTIM).size, at(VICTIM))], by="a", reason="b"), CLUSTER)])
+    assert verify_period(log, tmp_path) == 16
 
 
 def test_archive_with_a_second_history_for_the_period_is_not_proved(tmp_path: Path) -> None:
