@@ -7,7 +7,7 @@ examines all of these readings:
 2. The payload with only JSON escapes decoded. It need not be valid JSON, since it may be a fragment of a large entry.
 3. Up to ESCAPE_LEVELS further readings, each of which decodes one more level of all escape types.
 
-A reading is never longer than the payload. If you change the decoding, increment FORMAT in services/search/splits.py.
+A reading is never longer than the payload. If you change the decoding, increment FORMAT in search/index/splits.py.
 """
 
 from __future__ import annotations

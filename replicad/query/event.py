@@ -5,7 +5,7 @@ payload that is a JSON object are its *own* fields; those found in text or in an
 
 Built-in fields start with "@" and are set by the node. Payloads and headers cannot override them.
 
-If you change these rules, increment FORMAT in services/search/splits.py, because the search index stores the values.
+If you change these rules, increment FORMAT in search/index/splits.py, because the search index stores the values.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A timestamp without a time zone is taken as UTC. Ambiguous formats are not recognized: dates such as ``01/02/2026``, and
 times with only a zone abbreviation such as ``CST``. Only :func:`yearless_time` accepts dates without a year.
 
-The search index stores the results, so increment FORMAT in services/search/splits.py if you change them.
+The search index stores the results, so increment FORMAT in services/search/index/splits.py if you change them.
 """
 
 from __future__ import annotations

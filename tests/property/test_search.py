@@ -29,9 +29,9 @@ from replicad.query.values import Equals
 from replicad.query.words import words_in
 from replicad.security.roles import ANONYMOUS
 from replicad.services.retention.expiry import base_for
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.prefilter import BlockBytes, sieve_of
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
+from replicad.services.search.index.splits import IndexLimits
 from replicad.wire.filters import Filter
 from replicad.wire.records import block_records
 from tests.support.query_model import (
@@ -283,6 +283,6 @@ def test_the_prefilter_passes_every_match(block_rows: list[tuple[str, dict[str, 
     indexes = range(len(events))
     for key, event in zip(row_keys, events, strict=True):
         for condition in conditions_for(event, key):
-            passed = list(sieve_of(condition)(block_bytes, indexes))
+            passed = list(prefilter_of(condition)(block_bytes, indexes))
             assert passed == sorted(set(passed))
             assert {index for index in indexes if condition.matches(events[index])} <= set(passed), condition

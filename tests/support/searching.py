@@ -24,14 +24,15 @@ from replicad.log.tree import Tree
 from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader
-from replicad.services.search import execution, lookup, writer
-from replicad.services.search.answers import Answers
-from replicad.services.search.builder import IndexBuilder
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.index import SearchIndex
-from replicad.services.search.prefilter import BlockBytes
-from replicad.services.search.process import ProcessPool
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.engine import execution, lookup
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.engine.prefilter import BlockBytes
+from replicad.services.search.index import writer
+from replicad.services.search.index.builder import IndexBuilder
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.splits import IndexLimits
+from replicad.services.search.process.pool import ProcessPool
+from replicad.services.search.queries.responder import SearchResponder
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -86,7 +87,7 @@ class SearchedLog:
         self.records = list[Record]()
         self.tuning = Tuning()
         self.corruption_errors = list[CorruptionError]()  # reported by searches
-        self._answers: dict[object, Answers] = {}
+        self._answers: dict[object, SearchResponder] = {}
         self._tree = Tree()
         self._sealer = Sealer("test", "n1", lambda _: bytes(64), bytes)
 
@@ -176,7 +177,7 @@ class SearchedLog:
         pages: list[tuple[ResponseT, int]] = []
 
         async def fetch_pages(remaining: range) -> None:
-            question = await answers.question(request, self.principal, Quota(1).share("reader"))
+            question = await answers.parse(request, self.principal, Quota(1).share("reader"))
             while remaining:
                 response = kind()
                 before = remaining
@@ -188,11 +189,11 @@ class SearchedLog:
         return pages
 
     @property
-    def answers(self) -> Answers:
+    def answers(self) -> SearchResponder:
         """The search executor. It is reused, and so keeps its caches, until the index, limits or tuning is replaced."""
         live = SimpleNamespace(config=SimpleNamespace(retention=None, nodes=["n1"]), tuning=self.tuning)
         node = NodeContext(cast(Any, live), cast(Any, self), None, cast(Any, None))
-        answers = Answers(node.runtime, LogReader(node), self.index, self.query_pool, self.limits)
+        answers = SearchResponder(node.runtime, LogReader(node), self.index, self.query_pool, self.limits)
         key = (self.index, self.limits, id(self.tuning))
         return self._answers.setdefault(key, answers)
 

@@ -19,12 +19,12 @@ from replicad.progress import Progress
 from replicad.query.words import check_texts
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
-from replicad.services.search.answers import Answers
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.index import SearchIndex
-from replicad.services.search.indexer import Indexer
-from replicad.services.search.process import ProcessFailed, ProcessPool
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.indexer import Indexer
+from replicad.services.search.index.splits import IndexLimits
+from replicad.services.search.process.pool import ProcessFailed, ProcessPool
+from replicad.services.search.queries.responder import SearchResponder
 from replicad.services.service import Service, run_together
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
@@ -63,7 +63,7 @@ class SearchService(Service):
         self._query_pool = ProcessPool(hang_s=hang_s, on_failure=self._record_failure)
         indexing_pool = ProcessPool(hang_s=INDEXING_PATIENCE * hang_s, on_failure=self._record_failure)
         self._indexer = Indexer(node.live, node.runtime, self._index, indexing_pool, log=node.logger)
-        self._answers = Answers(node.runtime, self._reader, self._index, self._query_pool, SearchLimits())
+        self._responder = SearchResponder(node.runtime, self._reader, self._index, self._query_pool, SearchLimits())
         self._knows_orders = asyncio.Event()
 
     def methods(self) -> Methods:
@@ -80,7 +80,7 @@ class SearchService(Service):
         """Stop using splits and cached hints that may reveal what these orders have erased."""
         if orders != self._index.orders:
             self._index.set_orders(orders)
-            self._answers.clear_caches()
+            self._responder.clear_caches()
         self._knows_orders.set()
 
     def has_deleted(self, orders: Orders) -> bool:
@@ -133,19 +133,19 @@ class SearchService(Service):
         status.indexed = self._index.records
 
     async def _list(self, call: Call) -> bytes:
-        return await self._answer(call, public.decode_list(call.request), pb.ListResponse())
+        return await self._respond(call, public.decode_list(call.request), pb.ListResponse())
 
     async def _count(self, call: Call) -> bytes:
-        return await self._answer(call, public.decode_count(call.request), pb.CountResponse())
+        return await self._respond(call, public.decode_count(call.request), pb.CountResponse())
 
     async def _fields(self, call: Call) -> bytes:
-        return await self._answer(call, public.decode_fields(call.request), pb.FieldsResponse())
+        return await self._respond(call, public.decode_fields(call.request), pb.FieldsResponse())
 
-    async def _answer(self, call: Call, request: public.ReadRequest, response: _Response) -> bytes:
+    async def _respond(self, call: Call, request: public.ReadRequest, response: _Response) -> bytes:
         """Search a prefix of the requested range, and return a response with the offset at which to continue."""
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter, count_by=request.by)
-        question = await self._answers.question(request, call.principal, call.share)
+        parsed = await self._responder.parse(request, call.principal, call.share)
         try:
             response.size = await self._reader.readable_size(request.level, request.min_size)
         except NotMaster:
@@ -159,15 +159,15 @@ class SearchService(Service):
         stop = max(start, min(response.size, request.before_offset))
         offsets = range(start, stop)
         call.trace.searches(offsets)
-        if question.inspects_log:
+        if parsed.inspects_log:
             call.trace.inspects(range(response.begin, response.size))
 
         if request.newest_first:
-            unsearched = await self._answers.fill(response, question, offsets[::-1], call.share)
+            unsearched = await self._responder.fill(response, parsed, offsets[::-1], call.share)
             response.next_offset = unsearched.start + 1  # the next request's before_offset, which is exclusive
             searched = range(response.next_offset, stop)
         else:
-            unsearched = await self._answers.fill(response, question, offsets, call.share)
+            unsearched = await self._responder.fill(response, parsed, offsets, call.share)
             response.next_offset = unsearched.start
             searched = range(start, response.next_offset)
         response.has_more = bool(unsearched)
@@ -196,18 +196,18 @@ class SearchService(Service):
         request = public.decode_tail(call.request)
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter)
-        question = await self._answers.question(request, call.principal, call.share)
+        parsed = await self._responder.parse(request, call.principal, call.share)
         offset = runtime.store.begin if request.from_offset is None else request.from_offset
         inspected_to = runtime.store.begin
         while True:
             page = pb.TailResponse(begin=runtime.store.begin)
             size = await runtime.visible_size(request.level)
-            if question.inspects_log:
+            if parsed.inspects_log:
                 call.trace.inspects(range(inspected_to, size))
                 inspected_to = size
             stop = max(offset, size)
             call.trace.searches(range(offset, stop))
-            unsearched = await self._answers.fill(page, question, range(offset, stop), call.share)
+            unsearched = await self._responder.fill(page, parsed, range(offset, stop), call.share)
             offset = unsearched.start
             page.next_offset = offset
             page.stale = self._reader.is_stale(request.level)

@@ -11,7 +11,7 @@ TARGETS: dict[str, Target] = {
 
 #: Functions that are named like parsers but need no target, because their input is produced or validated elsewhere.
 EXEMPT = {
-    "services.search.splits.read_manifest": "parses only the node's own file, after verifying its SHA-256",
+    "services.search.index.splits.read_manifest": "parses only the node's own file, after verifying its SHA-256",
     "admin.proof_files.read_file": "returns bytes, which its callers parse",
     "admin.proof_files.read_policy": "reads a file by log.policy.parse_policy",
     "admin.proof_files.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",

@@ -19,11 +19,11 @@ from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
 from replicad.limits.quota import Quota
-from replicad.services.search import process
-from replicad.services.search.answers import question_of
-from replicad.services.search.builder import MAX_FAILURES
-from replicad.services.search.process import ProcessFailed, ProcessPool
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.index.builder import MAX_FAILURES
+from replicad.services.search.index.splits import IndexLimits
+from replicad.services.search.process import pool as process
+from replicad.services.search.process.pool import ProcessFailed, ProcessPool
+from replicad.services.search.queries.responder import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
@@ -123,7 +123,7 @@ async def test_slow_query_delays_no_other_and_is_canceled_cooperatively(
 ) -> None:
     async def count(query: str) -> int:
         response = pb.CountResponse()
-        question = question_of(ReadRequest(0, "committed", 0, 0, Filter(query=query)))
+        question = parse_search(ReadRequest(0, "committed", 0, 0, Filter(query=query)))
         await log.answers.fill(response, question, range(2), Quota(1 << 30).share(query))
         return response.total
 

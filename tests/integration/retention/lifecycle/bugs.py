@@ -93,7 +93,7 @@ BUGS = {
     "store_keeps_content": Bug("G", _ERASED, {"services.erasure.eraser.find_unerased": lambda *_: iter(())}),
     "wal_keeps_content": Bug("G", _ERASED, {"storage.sqlite.store.SqliteStore.empty_wal": lambda _: True}),
     "index_keeps_terms": Bug(
-        "G", f"post post {_ERASED}", {"services.search.index.SearchIndex._is_current": lambda *_: True}
+        "G", f"post post {_ERASED}", {"services.search.index.catalog.SearchIndex._is_current": lambda *_: True}
     ),
     "finishes_before_index": Bug(
         "G",

@@ -40,9 +40,9 @@ from replicad.errors import ExitCode, ReplicadError
 from replicad.process.hangup import EarlySighup
 from replicad.process.logger import set_up_logging
 from replicad.services.retention.retainer import Retainer
-from replicad.services.search.lookup import close_deleted_splits
-from replicad.services.search.process import ProcessPool
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.engine.lookup import close_deleted_splits
+from replicad.services.search.index.splits import IndexLimits
+from replicad.services.search.process.pool import ProcessPool
 from replicad.storage.sqlite import blocks
 from tests.support.commandline import CommandResult
 from tests.support.nodes import TOKEN, edit_config
@@ -80,9 +80,9 @@ PATCHES = {
     "services.erasure.orders.CHECK_S": COMMIT,
     "services.erasure.service.CHECK_S": APPLY,
     # Index even a small log.
-    "services.search.indexer.MIN_BACKLOG": 0,
+    "services.search.index.indexer.MIN_BACKLOG": 0,
     "services.search.service.IndexLimits": partial(IndexLimits, min_records=8),
-    "services.search.writer.HEAP_BYTES": 15_000_000,
+    "services.search.index.writer.HEAP_BYTES": 15_000_000,
     # Negative levels leave literals as they are, so that a canary is visible in a compressed block.
     "storage.sqlite.blocks._ZSTD_LEVEL": -1,
 }

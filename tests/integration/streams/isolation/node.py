@@ -25,12 +25,12 @@ from replicad.errors import IdConflict
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.services.post.service import PostService
 from replicad.services.proofs.service import ProofService
-from replicad.services.search.answers import Answers
-from replicad.services.search.collectors import PageFiller, Tally
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.index import SearchIndex
-from replicad.services.search.recent_fields import RecentFields
-from replicad.services.search.searching import Searching
+from replicad.services.search.engine.collectors import PageFiller, Tally
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.queries.recent_fields import RecentFields
+from replicad.services.search.queries.responder import SearchResponder
+from replicad.services.search.queries.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.support import tuned_node
@@ -94,9 +94,9 @@ _COUNTS = (rpcs.COUNT.path, "/v1/count")
 _RECEIPTS = (rpcs.RECEIPT.path, "/v1/receipts")
 _POSTS = (rpcs.POST.path, "/v1/messages")
 LEAKS = {
-    "list": PlantedLeak(Searching, "collect", partial(_search_all_streams, PageFiller), _LISTS, "hr:order"),
-    "page-end": PlantedLeak(Searching, "collect", _test_the_stream_last, _LISTS, "next_offset|Next-Offset"),
-    "count": PlantedLeak(Searching, "collect", partial(_search_all_streams, Tally), _COUNTS, "count"),
+    "list": PlantedLeak(SearchRunner, "collect", partial(_search_all_streams, PageFiller), _LISTS, "hr:order"),
+    "page-end": PlantedLeak(SearchRunner, "collect", _test_the_stream_last, _LISTS, "next_offset|Next-Offset"),
+    "count": PlantedLeak(SearchRunner, "collect", partial(_search_all_streams, Tally), _COUNTS, "count"),
     "note": PlantedLeak(RecentFields, "unmet", _remember_fields_by_name, _COUNTS, "salary"),
     "receipt": PlantedLeak(ProofService, "_receipt_response", _prove_any_offset, _RECEIPTS, "extra hr:"),
     "id-conflict": PlantedLeak(PostService, "_result_of", _look_up_the_id_first, _POSTS, "ID_CONFLICT"),
@@ -129,13 +129,13 @@ def _wrap(owner: type, name: str, wrapper: Callable[..., Any], *, when: Callable
     setattr(owner, name, wrapped)
 
 
-def _with_short_calls(init: Any, self: Answers, *args: Any) -> None:
+def _with_short_calls(init: Any, self: SearchResponder, *args: Any) -> None:
     runtime, reader, index, pool, _ = args
     init(self, runtime, reader, index, pool, _SHORT_CALLS)
     # Let field discovery finish in one call. Otherwise it would resume with each tail response, and the number of those
     # depends on timing.
     self._recent_fields = RecentFields(
-        runtime, Searching(runtime, reader, index, pool, replace(_NO_PAUSE, call_work=1 << 60))
+        runtime, SearchRunner(runtime, reader, index, pool, replace(_NO_PAUSE, call_work=1 << 60))
     )
 
 
@@ -150,7 +150,7 @@ def _with_token_check(init: Any, self: MetricsPort, *args: Any, **options: Any) 
 
 def main() -> int:
     """Run the daemon."""
-    _wrap(Answers, "__init__", _with_short_calls)
+    _wrap(SearchResponder, "__init__", _with_short_calls)
     _wrap(SearchIndex, "__init__", _with_small_splits)
     _wrap(MetricsPort, "__init__", _with_token_check)
     for name, leak in LEAKS.items():

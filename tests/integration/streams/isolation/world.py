@@ -21,7 +21,7 @@ from replicad.gateway.tuning import GatewayTuning
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call, error_to_detail

@@ -16,9 +16,9 @@ from replicad.client.hints import explanation_of
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
 from replicad.services.retention.expiry import base_for
-from replicad.services.search import recent_fields
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.index.splits import IndexLimits
+from replicad.services.search.queries import recent_fields
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -18,9 +18,9 @@ from replicad.limits.quota import Quota, Share
 from replicad.query import text
 from replicad.query.escapes import readings_of
 from replicad.query.formats.json_objects import MAX_CONTAINERS
-from replicad.services.search import pacing
-from replicad.services.search.answers import question_of
-from replicad.services.search.execution import SearchLimits
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.index import pacing
+from replicad.services.search.queries.responder import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
@@ -39,7 +39,7 @@ def log(tmp_path: Path) -> Iterator[SearchedLog]:
 async def count(log: SearchedLog, query: str, share: Share | None = None, *, scan: bool = False) -> pb.CountResponse:
     """Return the response of the first call."""
     response = pb.CountResponse()
-    question = question_of(ReadRequest(0, "committed", 0, 0, Filter(query=query), scan=scan))
+    question = parse_search(ReadRequest(0, "committed", 0, 0, Filter(query=query), scan=scan))
     await log.answers.fill(response, question, range(len(log.records)), share or Quota(1 << 30).share("reader"))
     return response
 

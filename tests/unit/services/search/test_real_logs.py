@@ -11,7 +11,7 @@ import pytest
 
 from replicad.client.hints import explanation_of
 from replicad.errors import BadRequest
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -26,13 +26,13 @@ from replicad.log.base import RetentionRecord
 from replicad.query.filters import condition_of
 from replicad.query.words import check_texts, words_in
 from replicad.services.retention.expiry import base_for
-from replicad.services.search import lookup
-from replicad.services.search.answers import question_of
-from replicad.services.search.documents import WORDS
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.prefilter import BlockBytes, sieve_of
-from replicad.services.search.process import ProcessPool
-from replicad.services.search.splits import BrokenSplit, IndexLimits, disk_bytes
+from replicad.services.search.engine import lookup
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
+from replicad.services.search.index.documents import WORDS
+from replicad.services.search.index.splits import BrokenSplit, IndexLimits, disk_bytes
+from replicad.services.search.process.pool import ProcessPool
+from replicad.services.search.queries.responder import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
@@ -71,7 +71,7 @@ def candidates(log: SearchedLog, match: Filter) -> list[int]:
 
 
 async def one_call(log: SearchedLog, page: pb.ListResponse, match: Filter) -> range:
-    question = question_of(ReadRequest(0, "committed", 1000, 0, match))
+    question = parse_search(ReadRequest(0, "committed", 1000, 0, match))
     return await log.answers.fill(page, question, range(len(log.records)), Quota(1 << 30).share("reader"))
 
 
@@ -304,7 +304,7 @@ def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
 @pytest.mark.extended
 def test_the_prefilter_rules_out_records_by_each_condition(log: SearchedLog, match: Filter, passed: list[int]) -> None:
     [block] = log.store.blocks([range(256, 320)], max_bytes=1)
-    assert [256 + index for index in sieve_of(condition_of(match))(BlockBytes(block), range(64))] == passed
+    assert [256 + index for index in prefilter_of(condition_of(match))(BlockBytes(block), range(64))] == passed
 
 
 def test_prefilter_rules_out_json_by_field_but_passes_text_and_envelopes(tmp_path: Path) -> None:
@@ -312,7 +312,7 @@ def test_prefilter_rules_out_json_by_field_but_passes_text_and_envelopes(tmp_pat
     with closing(SearchedLog(tmp_path)) as log:
         log.add([(payload, {}) for payload in payloads])
         [block] = log.store.blocks([range(5)], max_bytes=1)
-    assert sieve_of(condition_of(Filter(query="user:Anna")))(BlockBytes(block), range(5)) == [0, 3, 4]
+    assert prefilter_of(condition_of(Filter(query="user:Anna")))(BlockBytes(block), range(5)) == [0, 3, 4]
 
 
 def test_a_header_that_no_record_can_have_matches_none(log: SearchedLog) -> None:

@@ -19,13 +19,16 @@ from replicad.errors import BadRequest, Forbidden
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
 from replicad.security.roles import ANONYMOUS
-from replicad.services.search import execution, lookup, planner, process, queries, recent_fields
-from replicad.services.search.answers import Question, question_of
-from replicad.services.search.documents import WORDS
-from replicad.services.search.execution import SearchLimits
-from replicad.services.search.planner import MAX_ISOLATED_WORDS
-from replicad.services.search.prefilter import BlockBytes
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.engine import bounds as queries
+from replicad.services.search.engine import execution, lookup, planner
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.engine.planner import MAX_ISOLATED_WORDS
+from replicad.services.search.engine.prefilter import BlockBytes
+from replicad.services.search.index.documents import WORDS
+from replicad.services.search.index.splits import IndexLimits
+from replicad.services.search.process import pool as process
+from replicad.services.search.queries import recent_fields
+from replicad.services.search.queries.responder import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
@@ -52,8 +55,8 @@ def request(query: str | None = None, **filters: Any) -> ReadRequest:
     return ReadRequest(0, "committed", 1000, 0, Filter.of(query=query, include_system=False, **filters))
 
 
-def ask(query: str | None = None, **filters: Any) -> Question:
-    return question_of(request(query, **filters), ANNA)
+def ask(query: str | None = None, **filters: Any) -> ParsedRequest:
+    return parse_search(request(query, **filters), ANNA)
 
 
 def test_the_canonical_query_has_the_streams_and_can_be_asked_again() -> None:
@@ -76,7 +79,7 @@ def test_query_that_may_exceed_allowed_streams_gets_hint() -> None:
     within = ["@stream:tenant.a*", "@id:billing:*", "@id:billing:1", "NOT @id:hr:1", "NOT @system:true", "paid"]
     assert [query for query in beyond + within if ask(query).hints] == beyond
     assert "limited to stream billing" in ask("@stream:tenant.a", stream="billing").hints[0].text
-    assert not any(question_of(request(query)).hints for query in beyond)
+    assert not any(parse_search(request(query)).hints for query in beyond)
 
 
 def test_the_stream_replicad_implies_system_records(log: SearchedLog) -> None:

@@ -40,7 +40,7 @@ from replicad.query.event import (
 )
 from replicad.query.formats.parsed import Fields
 from replicad.query.words import spaced_words
-from replicad.services.search.splits import IndexLimits
+from replicad.services.search.index.splits import IndexLimits
 from replicad.wire.records import Record
 
 OFFSET = "offset"

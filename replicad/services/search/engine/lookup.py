@@ -15,12 +15,12 @@ from tantivy import Index, Order, Query, Searcher
 from replicad.query.conditions import During, required_parts
 from replicad.query.event import TIME
 from replicad.query.scanning import end_step
-from replicad.services.search.collectors import Grouping, Tally, TooManyRows
-from replicad.services.search.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
-from replicad.services.search.planner import IndexQuery, Planner
-from replicad.services.search.queries import NONE, TooExpensive, any_term, difference, in_range, intersection
-from replicad.services.search.splits import BrokenSplit, Split
-from replicad.services.search.terms import SplitTerms, value_of
+from replicad.services.search.engine.bounds import NONE, TooExpensive, any_term, difference, in_range, intersection
+from replicad.services.search.engine.collectors import Grouping, Tally, TooManyRows
+from replicad.services.search.engine.planner import IndexQuery, Planner
+from replicad.services.search.engine.terms import SplitTerms, value_of
+from replicad.services.search.index.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
+from replicad.services.search.index.splits import BrokenSplit, Split
 from replicad.text.periods import Periods
 
 MAX_OPEN_SPLITS = 128  # each costs a thread, and six memory mappings per segment

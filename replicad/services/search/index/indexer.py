@@ -20,11 +20,11 @@ from replicad.errors import CorruptionError, OffsetExpired
 from replicad.log.erasure import NO_ORDERS
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
-from replicad.services.search.builder import MAX_FAILURES, IndexBuilder
-from replicad.services.search.index import SearchIndex
-from replicad.services.search.lag import IndexLag
-from replicad.services.search.pacing import PacedThread
-from replicad.services.search.process import ProcessFailed, ProcessPool
+from replicad.services.search.index.builder import MAX_FAILURES, IndexBuilder
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.lag import IndexLag
+from replicad.services.search.index.pacing import PacedThread
+from replicad.services.search.process.pool import ProcessFailed, ProcessPool
 from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts

@@ -42,14 +42,14 @@ from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, EqualsIgnoringCase, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
 from replicad.services.reading.reader import LogReader
-from replicad.services.search.caveat_search import CaveatSearch
-from replicad.services.search.collectors import FieldSummary, FirstMatch, Grouping, PageFiller, Tally
-from replicad.services.search.execution import CollectorT, SearchLimits
-from replicad.services.search.index import SearchIndex
-from replicad.services.search.process import InstallationChanged, ProcessFailed, ProcessPool
-from replicad.services.search.recent_fields import RecentFields, Unmet
-from replicad.services.search.searching import Searching
-from replicad.services.search.threads import in_thread
+from replicad.services.search.engine.collectors import FieldSummary, FirstMatch, Grouping, PageFiller, Tally
+from replicad.services.search.engine.execution import CollectorT, SearchLimits
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
+from replicad.services.search.queries.caveat_search import CaveatSearch
+from replicad.services.search.queries.recent_fields import RecentFields, UnmetPreconditions
+from replicad.services.search.queries.runner import SearchRunner
+from replicad.services.search.queries.threads import in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCK_NUMBERS
 from replicad.wire.hints import Hint, HintCode
@@ -62,7 +62,7 @@ Response = Page | pb.CountResponse | pb.FieldsResponse
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class ParsedRequest:
     """A parsed and authorized request."""
 
     request: ReadRequest
@@ -91,7 +91,7 @@ class Question:
         return not fields.isdisjoint([EVENT_TIME, UNDATED, ASSUMED_YEAR])
 
 
-def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Question:
+def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> ParsedRequest:
     """Parse and authorize a request's filter. Raises BadRequest or Forbidden."""
     match = request.filter
     streams = authorized_streams(principal, match.streams)
@@ -114,7 +114,7 @@ def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Quest
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
     caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None)
-    return Question(
+    return ParsedRequest(
         request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all, caveats
     )
 
@@ -148,10 +148,10 @@ def _is_arrival_range(leaf: Leaf) -> bool:
     return isinstance(leaf, During) and leaf.field == TIME
 
 
-def _needs_shown(response: Response, question: Question) -> set[Need]:
+def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Need]:
     """Return the preconditions that the matches in this response are known to satisfy."""
     if isinstance(response, pb.CountResponse):
-        columns = zip(question.grouping.by, ("value", "second_value"), strict=False)
+        columns = zip(parsed.grouping.by, ("value", "second_value"), strict=False)
         with_values = [field for field, column in columns if any(row.HasField(column) for row in response.rows)]
         matches = response.total
     elif isinstance(response, pb.FieldsResponse):
@@ -163,10 +163,12 @@ def _needs_shown(response: Response, question: Question) -> set[Need]:
         matches = len(response.records)
     if not matches:
         return set()
-    return set(needs_of(all_of([question.condition, *map(need_of_value, with_values)])))
+    return set(needs_of(all_of([parsed.condition, *map(need_of_value, with_values)])))
 
 
-def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, *, shown: set[Need]) -> None:
+def _write_hints(
+    explanation: pb.Explanation, parsed: ParsedRequest, unmet: UnmetPreconditions, *, shown: set[Need]
+) -> None:
     """Set the explanation's hints and unknown fields, omitting the preconditions in ``shown``."""
     unmet_needs = set(unmet.needs)
     type_hints = []
@@ -185,7 +187,7 @@ def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, 
                 is_object=HasField(field) not in unmet_needs,
             )
     # If no value of a field is readable, the wrong_type hint says so, with the same values as unreadable_values.
-    hints = [hint for hint in question.hints if all(hint.values != other.values for other in type_hints)]
+    hints = [hint for hint in parsed.hints if all(hint.values != other.values for other in type_hints)]
     hints += list(dict.fromkeys(type_hints))[:MAX_HINTS]
     explanation.notes[:] = [hint.text for hint in hints]
     del explanation.hints[:]
@@ -195,7 +197,7 @@ def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, 
     explanation.unknown_fields.extend(unknown.values())
 
 
-class Answers:
+class SearchResponder:
     """Executes search requests against this node's log."""
 
     def __init__(
@@ -205,36 +207,36 @@ class Answers:
         self._pool = pool
         self._index = index
         self._event_time_fields = index.settings.event_time
-        self._searching = Searching(runtime, reader, index, pool, limits)
+        self._runner = SearchRunner(runtime, reader, index, pool, limits)
         # Keep the search for undated records short, because the page may cover only a few of the same offsets.
         brief = replace(
             limits,
             call_work=limits.call_work // 4,
             limited_offsets=max(1, limits.limited_offsets // 4),
         )
-        self._brief_searching = Searching(runtime, reader, index, pool, brief)
+        self._brief_runner = SearchRunner(runtime, reader, index, pool, brief)
         # A small stream's records can be far back in the log, and one request may need a dozen of these searches.
         far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
-        self._recent_fields = RecentFields(runtime, self._searching.with_limits(far))
-        self._caveat_search = CaveatSearch(self._searching)
+        self._recent_fields = RecentFields(runtime, self._runner.with_limits(far))
+        self._caveat_search = CaveatSearch(self._runner)
 
     def clear_caches(self) -> None:
         """Forget the field names and hints found in records."""
         self._recent_fields.clear()
-        self._caveat_search = CaveatSearch(self._searching)
+        self._caveat_search = CaveatSearch(self._runner)
 
-    async def question(self, request: ReadRequest, principal: Principal, share: Share) -> Question:
+    async def parse(self, request: ReadRequest, principal: Principal, share: Share) -> ParsedRequest:
         """Parse and authorize a request. Raises BadRequest, Forbidden or Unavailable."""
         match = request.filter
         chars = sum(map(len, [match.id, match.author, *match.headers, *match.headers.values()]))
         # Parsing can block the event loop, because the parser and the Unicode tables are loaded on first use.
         if match.query or match.texts or match.extract or chars > MAX_QUERY_CHARS:
-            return await in_thread(self._runtime, partial(self._checked_question, request, principal), share.principal)
-        return question_of(request, principal)
+            return await in_thread(self._runtime, partial(self._parse_and_check, request, principal), share.principal)
+        return parse_search(request, principal)
 
-    def _checked_question(self, request: ReadRequest, principal: Principal) -> Question:
+    def _parse_and_check(self, request: ReadRequest, principal: Principal) -> ParsedRequest:
         """Parse the request, and block while a search process validates its regular expressions."""
-        question = question_of(request, principal)
+        parsed = parse_search(request, principal)
         match = request.filter
         try:
             if match.query and (regexes := query_regexes(match.query)):
@@ -245,39 +247,39 @@ class Answers:
             raise Unavailable("regular expressions are unavailable until this upgraded node is restarted") from exc
         except ProcessFailed as exc:
             raise Unavailable(f"cannot compile the regular expression: {exc}; retry, or simplify it") from exc
-        return question
+        return parsed
 
-    async def fill(self, response: Response, question: Question, offsets: range, share: Share) -> range:
+    async def fill(self, response: Response, parsed: ParsedRequest, offsets: range, share: Share) -> range:
         """Fill the response from a prefix of ``offsets``, and return the remaining offsets.
 
         On return, ``share`` holds a memory reservation for the response. Raises ServiceError.
         """
-        request = question.request
-        if question.uses_event_time:
+        request = parsed.request
+        if parsed.uses_event_time:
             self._check_same_event_time()
-        question = await self._with_empty_stream_hint(question, share)
-        question = await self._with_caveat_hints(question, offsets, share)
-        unmet = await self._unmet_needs(question, share)
-        _write_hints(response.explanation, question, unmet, shown=set())  # a page must leave room for them
-        explained = await self._explain(response.explanation, question, offsets, share)
+        parsed = await self._with_empty_stream_hint(parsed, share)
+        parsed = await self._with_caveat_hints(parsed, offsets, share)
+        unmet = await self._unmet_needs(parsed, share)
+        _write_hints(response.explanation, parsed, unmet, shown=set())  # a page must leave room for them
+        explained = await self._explain(response.explanation, parsed, offsets, share)
 
         async def collect(collector: CollectorT) -> tuple[CollectorT, range]:
             has_id = bool(request.filter.id)
-            return await self._searching.collect(
+            return await self._runner.collect(
                 collector,
-                question.condition,
+                parsed.condition,
                 explained,
                 share,
-                streams=question.streams,
-                may_read_all=question.may_read_all,
+                streams=parsed.streams,
+                may_read_all=parsed.may_read_all,
                 scan=request.scan,
                 prefers_exact_id=has_id,
                 extract=request.filter.extract,
             )
 
         if isinstance(response, pb.CountResponse):
-            tally, left = await collect(Tally(question.grouping))
-            if question.streams.is_limited:
+            tally, left = await collect(Tally(parsed.grouping))
+            if parsed.streams.is_limited:
                 tally.sort()
             tally.write(response)
         elif isinstance(response, pb.FieldsResponse):
@@ -285,12 +287,12 @@ class Answers:
             summary.write(response)
         else:
             filler = PageFiller(
-                response, limit=request.limit, first_offset=offsets.start, is_limited=question.streams.is_limited
+                response, limit=request.limit, first_offset=offsets.start, is_limited=parsed.streams.is_limited
             )
             filler, left = await collect(filler)
             filler.write(response)
         if unmet.needs:  # the response may include records older than those checked
-            _write_hints(response.explanation, question, unmet, shown=_needs_shown(response, question))
+            _write_hints(response.explanation, parsed, unmet, shown=_needs_shown(response, parsed))
         share.adjust(response.ByteSize())
         return range(left.start, offsets.stop, offsets.step)
 
@@ -306,60 +308,60 @@ class Answers:
                 variant=ErrorVariant.EVENT_TIME_DIFFERS,
             )
 
-    async def _with_empty_stream_hint(self, question: Question, share: Share) -> Question:
+    async def _with_empty_stream_hint(self, parsed: ParsedRequest, share: Share) -> ParsedRequest:
         """Add a hint if the filter names an empty stream. Streams are implicit, so a typo cannot be rejected."""
-        named = question.request.filter.streams
+        named = parsed.request.filter.streams
         if named.is_limited:
             with suppress(Unavailable, OffsetExpired):  # see _unmet_needs
                 if stream := await self._recent_fields.first_empty_stream(named, share):
                     text = f"stream {stream} contains no committed records; check the stream name"
                     hint = HintCode.EMPTY_STREAM.hint(text, stream=stream)
-                    question = replace(question, hints=[hint, *question.hints][:MAX_HINTS])
+                    parsed = replace(parsed, hints=[hint, *parsed.hints][:MAX_HINTS])
             share.release_all()
-        return question
+        return parsed
 
-    async def _with_caveat_hints(self, question: Question, offsets: range, share: Share) -> Question:
-        if question.caveats and offsets:
+    async def _with_caveat_hints(self, parsed: ParsedRequest, offsets: range, share: Share) -> ParsedRequest:
+        if parsed.caveats and offsets:
             with suppress(Unavailable, OffsetExpired, BadRequest):  # the page itself may never reach the faulty record
                 hints = await self._caveat_search.hints(
-                    question.caveats, offsets, share, streams=question.streams, may_read_all=question.may_read_all
+                    parsed.caveats, offsets, share, streams=parsed.streams, may_read_all=parsed.may_read_all
                 )
-                question = replace(question, hints=[*question.hints, *hints])
+                parsed = replace(parsed, hints=[*parsed.hints, *hints])
             share.release_all()
-        return question
+        return parsed
 
-    async def _unmet_needs(self, question: Question, share: Share) -> Unmet:
-        unmet = Unmet()
-        if question.needs:
+    async def _unmet_needs(self, parsed: ParsedRequest, share: Share) -> UnmetPreconditions:
+        unmet = UnmetPreconditions()
+        if parsed.needs:
             # Corrupt or expired records outside the requested range must not fail the request.
             with suppress(Unavailable, OffsetExpired):
-                unmet = await self._recent_fields.unmet(question.needs, question.streams, share)
+                unmet = await self._recent_fields.unmet(parsed.needs, parsed.streams, share)
             share.release_all()
         return unmet
 
-    async def _explain(self, explanation: pb.Explanation, question: Question, offsets: range, share: Share) -> range:
+    async def _explain(self, explanation: pb.Explanation, parsed: ParsedRequest, offsets: range, share: Share) -> range:
         """Fill the explanation, and return the prefix of ``offsets`` for which it is valid."""
-        explanation.query = question.canonical
+        explanation.query = parsed.canonical
         explanation.query_version = QUERY_VERSION
         explanation.has_erasures = self._index.orders.chain.length > 0
-        explanation.streams.extend(question.streams.patterns)
-        explanation.clock = CLOCK_NUMBERS[question.request.filter.clock]
-        explanation.has_words = any(isinstance(leaf, HasText) for leaf in leaves_of(question.condition))
+        explanation.streams.extend(parsed.streams.patterns)
+        explanation.clock = CLOCK_NUMBERS[parsed.request.filter.clock]
+        explanation.has_words = any(isinstance(leaf, HasText) for leaf in leaves_of(parsed.condition))
         explanation.event_time_fields.extend(self._event_time_fields)
-        explanation.uses_event_time = question.uses_event_time
-        explanation.has_exact_values = any(map(_is_exact_value, question.query_leaves))
-        explanation.has_arrival_range = any(map(_is_arrival_range, question.query_leaves))
-        explanation.fields.extend(dict.fromkeys(need.field for need in question.needs))
-        if question.undated is None:
+        explanation.uses_event_time = parsed.uses_event_time
+        explanation.has_exact_values = any(map(_is_exact_value, parsed.query_leaves))
+        explanation.has_arrival_range = any(map(_is_arrival_range, parsed.query_leaves))
+        explanation.fields.extend(dict.fromkeys(need.field for need in parsed.needs))
+        if parsed.undated is None:
             return offsets
-        first, left = await self._brief_searching.collect(
+        first, left = await self._brief_runner.collect(
             FirstMatch(),
-            question.undated,
+            parsed.undated,
             offsets,
             share,
-            streams=question.streams,
-            may_read_all=question.may_read_all,
-            scan=question.request.scan,
+            streams=parsed.streams,
+            may_read_all=parsed.may_read_all,
+            scan=parsed.request.scan,
         )
         explanation.has_undated = first.has_enough
         return offsets if first.has_enough else range(offsets.start, left.start, offsets.step)

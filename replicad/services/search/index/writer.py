@@ -17,8 +17,8 @@ from replicad.config.model import SearchSettings
 from replicad.log.block import EncodedBlock
 from replicad.log.limits import MAX_INT64
 from replicad.query.scanning import end_step
-from replicad.services.search.documents import SCHEMA, DocumentFactory
-from replicad.services.search.splits import (
+from replicad.services.search.index.documents import SCHEMA, DocumentFactory
+from replicad.services.search.index.splits import (
     BrokenSplit,
     IndexLimits,
     Manifest,

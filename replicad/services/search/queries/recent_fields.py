@@ -22,9 +22,9 @@ from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
 from replicad.query.event import BUILTIN_FIELDS, HEADER_PREFIX
 from replicad.query.preconditions import Need, need_of_value
-from replicad.services.search.collectors import AnyMatch, FieldSummary, FirstMatch
-from replicad.services.search.searching import Searching
-from replicad.services.search.threads import in_thread
+from replicad.services.search.engine.collectors import AnyMatch, FieldSummary, FirstMatch
+from replicad.services.search.queries.runner import SearchRunner
+from replicad.services.search.queries.threads import in_thread
 
 RECENT_RECORDS = 1 << 18  # fewer are checked if they are unindexed, because each search does bounded work
 MAX_REMEMBERED = 3072  # cached preconditions; each condition has up to three
@@ -39,7 +39,7 @@ COMPARED_NAMES = 500
 COMPARED_CHARS = 64
 
 
-class Unmet(NamedTuple):
+class UnmetPreconditions(NamedTuple):
     """The preconditions that no recent record satisfies."""
 
     needs: Sequence[Need] = ()
@@ -56,12 +56,12 @@ class _Absence(NamedTuple):
 class RecentFields:
     """Checks and caches whether queried fields and streams occur in this node's log."""
 
-    def __init__(self, runtime: Runtime, searching: Searching) -> None:
+    def __init__(self, runtime: Runtime, runner: SearchRunner) -> None:
         self._runtime = runtime
-        self._searching = searching
+        self._runner = runner
         self._by_streams: dict[Streams, _FieldsOfStreams] = {}
 
-    async def unmet(self, needs: Sequence[Need], streams: Streams, share: Share) -> Unmet:
+    async def unmet(self, needs: Sequence[Need], streams: Streams, share: Share) -> UnmetPreconditions:
         """Return the preconditions that no recent record in these streams satisfies. Raises ServiceError."""
         return await self._fields_of(streams).unmet(needs, share)
 
@@ -83,17 +83,17 @@ class RecentFields:
         if remembered > MAX_REMEMBERED or len(self._by_streams) > MAX_STREAM_SETS:
             self._by_streams.clear()
         if streams not in self._by_streams:
-            self._by_streams[streams] = _FieldsOfStreams(self._runtime, self._searching, streams)
+            self._by_streams[streams] = _FieldsOfStreams(self._runtime, self._runner, streams)
         return self._by_streams[streams]
 
 
 class _FieldsOfStreams:
     """Caches whether one set of streams contains records, and which preconditions they satisfy."""
 
-    def __init__(self, runtime: Runtime, searching: Searching, streams: Streams) -> None:
+    def __init__(self, runtime: Runtime, runner: SearchRunner, streams: Streams) -> None:
         self._runtime = runtime
         self._is_limited = streams.is_limited
-        self._collect = partial(searching.collect, streams=streams)
+        self._collect = partial(runner.collect, streams=streams)
         self._seen_at: dict[Need, int] = {}  # the offset of a record with the field
         self._absences: dict[Need, _Absence] = {}
         self._begin_with_records = -1  # the log's start offset when these streams were last found to be non-empty
@@ -117,7 +117,7 @@ class _FieldsOfStreams:
         self._empty_below = left.start
         return None if left else False
 
-    async def unmet(self, needs: Sequence[Need], share: Share) -> Unmet:
+    async def unmet(self, needs: Sequence[Need], share: Share) -> UnmetPreconditions:
         """Return the preconditions that no recent record satisfies. Raises ServiceError."""
         size = await self._runtime.visible_size("committed")
         recent = range(self._runtime.store.begin, size)
@@ -125,7 +125,7 @@ class _FieldsOfStreams:
             recent = recent[-RECENT_RECORDS:]
         missing = [need for need in needs if self._seen_at.get(need, -1) < recent.start]
         if not missing:
-            return Unmet()
+            return UnmetPreconditions()
         absences = {need: self._absences.get(need, _Absence()) for need in missing}
         # A search can stop early at its work limit, so check new records first, and then any older ones that previous
         # searches did not reach.
@@ -153,7 +153,7 @@ class _FieldsOfStreams:
                     compared_size = size
                 similar_by_field[field] = similar
             self._absences[need] = _Absence(searched, similar, compared_size)
-        return Unmet(missing, len(searched), similar_by_field)
+        return UnmetPreconditions(missing, len(searched), similar_by_field)
 
     async def _names_inside(self, parent: HasField, share: Share) -> list[str]:
         """Return the first few nested fields of an object, from the record in which it was found."""

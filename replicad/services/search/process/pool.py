@@ -21,7 +21,7 @@ from typing import Any, TypeVar, cast
 
 from replicad import __version__
 from replicad.query.scanning import end_step
-from replicad.services.search.channel import CANCEL, Channel, Crash, Progress, Reply
+from replicad.services.search.process.channel import CANCEL, Channel, Crash, Progress, Reply
 
 T = TypeVar("T")
 

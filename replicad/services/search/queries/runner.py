@@ -1,7 +1,7 @@
 """Drive a search from the node: read its records, send each step to a search process, and recover from failures.
 
 The node reads the log itself, so quotas and corruption handling apply as for any other read, and a hung process never
-holds a database snapshot open. See :mod:`replicad.services.search.execution` for the steps.
+holds a database snapshot open. See :mod:`replicad.services.search.engine.execution` for the steps.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from replicad.query.event import TIME
 from replicad.query.filters import NOT_SYSTEM
 from replicad.query.values import Equals
 from replicad.services.reading.reader import LogReader, contents_bytes
-from replicad.services.search.collectors import PageFiller, Tally
-from replicad.services.search.documents import is_metadata_field
-from replicad.services.search.execution import CollectorT, Search, SearchLimits
-from replicad.services.search.index import SearchIndex
+from replicad.services.search.engine.collectors import PageFiller, Tally
+from replicad.services.search.engine.execution import CollectorT, SearchLimits, SearchState
+from replicad.services.search.engine.planner import IndexQuery
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.documents import is_metadata_field
+from replicad.services.search.index.splits import Split
 from replicad.services.search.offsets import covering_ranges, cut_at_multiples, part_within
-from replicad.services.search.planner import IndexQuery
-from replicad.services.search.process import InstallationChanged, ProcessFailed, ProcessPool
-from replicad.services.search.splits import Split
-from replicad.services.search.threads import in_thread
+from replicad.services.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
+from replicad.services.search.queries.threads import in_thread
 
 T = TypeVar("T")
 
@@ -39,7 +39,7 @@ EVALUATION_ATTEMPTS = 3  # the first attempt does not report offsets, and blamin
 LOOP_SHARE = 1 / 5  # the fraction of SearchLimits.pause_s for a step that runs on the event loop
 
 
-class Searching:
+class SearchRunner:
     """Searches this node's log."""
 
     def __init__(
@@ -54,9 +54,9 @@ class Searching:
         # Lookups that crashed or hung twice. The following pages of the same query must not repeat them.
         self._fatal_lookups = deque[tuple[Split, IndexQuery]](maxlen=16)
 
-    def with_limits(self, limits: SearchLimits) -> Searching:
+    def with_limits(self, limits: SearchLimits) -> SearchRunner:
         """Return an instance with other limits that shares this one's quota of concurrent searches."""
-        other = Searching(self._runtime, self._reader, self._index, self._pool, limits)
+        other = SearchRunner(self._runtime, self._reader, self._index, self._pool, limits)
         other._slots = self._slots
         return other
 
@@ -109,7 +109,7 @@ class Searching:
             extract=extract,
         )
         commit_size = await self._runtime.visible_size("committed")
-        search = Search(collector, query, offsets, self._limits, commit_size=commit_size)
+        search = SearchState(collector, query, offsets, self._limits, commit_size=commit_size)
         if ids:
             # Any writer can post a record with the exact ID. It must hide nothing if another condition could reject it.
             is_only_condition = sum(part != NOT_SYSTEM for part in required_parts(condition)) == 1
@@ -125,7 +125,7 @@ class Searching:
             await self._reader.check_kept(min(searched[0], searched[-1]))
         return search.collector, range(search.remaining.start, stop, offsets.step)
 
-    async def _run(self, search: Search[CollectorT], share: Share) -> Search[CollectorT]:
+    async def _run(self, search: SearchState[CollectorT], share: Share) -> SearchState[CollectorT]:
         """Wait for one of the principal's slots, and search until the request must return."""
         with closing(self._slots.share(share.principal)) as slot:
             await slot.acquire(1)
@@ -154,7 +154,7 @@ class Searching:
                     return offsets
         return [offset for offset in sorted(matches)[:: offsets.step] if offset in offsets]
 
-    async def _look_up(self, search: Search[CollectorT], share: Share) -> Search[CollectorT]:
+    async def _look_up(self, search: SearchState[CollectorT], share: Share) -> SearchState[CollectorT]:
         """Advance the search with the index. If that fails, make it scan the affected split instead."""
         splits = [search.counting_split] if search.counting_split else self._index.coverage(search.remaining)
         if isinstance(splits, range):
@@ -170,8 +170,8 @@ class Searching:
         return search
 
     async def _look_up_in_child(
-        self, search: Search[CollectorT], splits: list[Split], principal: str
-    ) -> tuple[Search[CollectorT], Split | None]:
+        self, search: SearchState[CollectorT], splits: list[Split], principal: str
+    ) -> tuple[SearchState[CollectorT], Split | None]:
         """Return the advanced search, and the split at which the lookup failed, if any."""
         if (splits[0], search.query) in self._fatal_lookups:
             return search, splits[0]
@@ -191,7 +191,7 @@ class Searching:
             self._index.suspects.add(broken)
         return search, broken
 
-    async def _read(self, search: Search[CollectorT], share: Share) -> Search[CollectorT]:
+    async def _read(self, search: SearchState[CollectorT], share: Share) -> SearchState[CollectorT]:
         """Read about a megabyte of candidates and evaluate them."""
         candidates = search.candidates
         if isinstance(search.collector, PageFiller) and not isinstance(candidates, range):
@@ -216,8 +216,8 @@ class Searching:
         return search
 
     async def _evaluate_in_child(
-        self, search: Search[CollectorT], blocks: list[EncodedBlock], principal: str
-    ) -> Search[CollectorT]:
+        self, search: SearchState[CollectorT], blocks: list[EncodedBlock], principal: str
+    ) -> SearchState[CollectorT]:
         step = partial(search.evaluate, blocks, max_s=self._limits.pause_s)
         failures = []
         for _ in range(EVALUATION_ATTEMPTS):
@@ -238,7 +238,7 @@ class Searching:
             )
         raise Unavailable(f"the search failed repeatedly: {last}; check the node's log for search_failed")
 
-    async def _in_child(self, search: Search[CollectorT], step: Callable[[], T], principal: str) -> T:
+    async def _in_child(self, search: SearchState[CollectorT], step: Callable[[], T], principal: str) -> T:
         """Run a step of the search in a search process. Raises ProcessFailed."""
 
         def run() -> T:
@@ -275,7 +275,7 @@ def _is_unfiltered(condition: Condition) -> bool:
     return all(part == NOT_SYSTEM for part in required_parts(condition))
 
 
-def _is_cheaper_in_node(search: Search[CollectorT], blocks: Sequence[EncodedBlock]) -> bool:
+def _is_cheaper_in_node(search: SearchState[CollectorT], blocks: Sequence[EncodedBlock]) -> bool:
     """Return whether a step parses no payload, and would cost the node more to send to a process than to perform."""
     query = search.query
     if query.extract:

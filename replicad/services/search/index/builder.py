@@ -19,10 +19,10 @@ from replicad.errors import CorruptionError
 from replicad.log.block import BLOCK_BYTES, EncodedBlock
 from replicad.log.erasure import Orders
 from replicad.services.reading.reader import contents_bytes
-from replicad.services.search import writer
-from replicad.services.search.index import SearchIndex
-from replicad.services.search.process import ProcessFailed, ProcessPool
-from replicad.services.search.splits import Split, delete
+from replicad.services.search.index import writer
+from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.splits import Split, delete
+from replicad.services.search.process.pool import ProcessFailed, ProcessPool
 from replicad.storage.store import Store
 
 MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque

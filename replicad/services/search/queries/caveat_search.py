@@ -13,8 +13,8 @@ from replicad.limits.quota import Share
 from replicad.log.streams import Streams
 from replicad.query.caveats import Caveat
 from replicad.query.conditions import Or
-from replicad.services.search.collectors import FirstMatch
-from replicad.services.search.searching import Searching
+from replicad.services.search.engine.collectors import FirstMatch
+from replicad.services.search.queries.runner import SearchRunner
 from replicad.wire.hints import Hint
 
 MAX_CAVEAT_HINTS = 4  # each one takes a search
@@ -31,8 +31,8 @@ class _Progress(NamedTuple):
 
 
 class CaveatSearch:
-    def __init__(self, searching: Searching) -> None:
-        self._searching = searching
+    def __init__(self, runner: SearchRunner) -> None:
+        self._runner = runner
         self._progress: dict[object, _Progress] = {}  # least recently used first
 
     async def hints(
@@ -47,7 +47,7 @@ class CaveatSearch:
         remaining = range(progress.searched.stop, offsets.stop, offsets.step)
         while remaining and len(found_at) < min(len(caveats), MAX_CAVEAT_HINTS):
             conditions = tuple(caveat.condition for caveat in caveats if caveat.hint not in found_at)
-            first, remaining = await self._searching.collect(
+            first, remaining = await self._runner.collect(
                 FirstMatch(conditions), Or(conditions), remaining, share, streams=streams, may_read_all=may_read_all
             )
             if not first.has_enough:

@@ -32,13 +32,13 @@ from replicad.log.streams import without_stream
 from replicad.query.conditions import EVERYTHING, HasId, leaves_of
 from replicad.query.event import Event, time_fields_with
 from replicad.query.extract import with_extracted
-from replicad.services.search.channel import REPORT_OFFSET
-from replicad.services.search.collectors import Collector, Tally
-from replicad.services.search.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
+from replicad.services.search.engine.collectors import Collector, Tally
+from replicad.services.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
+from replicad.services.search.engine.planner import IndexQuery
+from replicad.services.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
+from replicad.services.search.index.splits import BrokenSplit, Split
 from replicad.services.search.offsets import cut_at_multiples, part_within
-from replicad.services.search.planner import IndexQuery
-from replicad.services.search.prefilter import BlockBytes, Sieve, sieve_of
-from replicad.services.search.splits import BrokenSplit, Split
+from replicad.services.search.process.channel import REPORT_OFFSET
 from replicad.storage.store import parsing_block
 from replicad.wire.records import Record, block_records
 
@@ -75,7 +75,7 @@ class _Uncounted(NamedTuple):
     tally: Tally  # as of ``start``
 
 
-class Search(Generic[CollectorT]):
+class SearchState(Generic[CollectorT]):
     """The progress of one request.
 
     Attributes:
@@ -246,21 +246,21 @@ class Search(Generic[CollectorT]):
         pause_at = time.monotonic() + max_s
         started_cpu = time.thread_time()
         # The prefilter works on entire blocks, so a crash in it could not be attributed to a record.
-        sieve = sieve_of(EVERYTHING if self.reports_offsets else self.query.condition)
+        prefilter = prefilter_of(EVERYTHING if self.reports_offsets else self.query.condition)
         for block in blocks:
             self.work += BLOCK_WORK + len(block.content)
             if block.first_offset <= self.candidates[0] < block.end:
-                self._evaluate_block(block, sieve, pause_at)
+                self._evaluate_block(block, prefilter, pause_at)
                 if self._is_full or not self.candidates or time.monotonic() >= pause_at:
                     break
         self.work += self._limits.second_work * (time.thread_time() - started_cpu)
         return self
 
-    def _evaluate_block(self, block: EncodedBlock, sieve: Sieve, pause_at: float) -> None:
+    def _evaluate_block(self, block: EncodedBlock, prefilter: Prefilter, pause_at: float) -> None:
         step = self.remaining.step
         after_block = block.end if step > 0 else block.first_offset - 1
         offsets = self.candidates[: self._candidates_before(after_block)]
-        records = self._decode(block, offsets[::step], sieve)[::step]
+        records = self._decode(block, offsets[::step], prefilter)[::step]
         is_limited = self.query.streams.is_limited
         for record in records:
             must_pause = record is not records[0] and time.monotonic() >= pause_at
@@ -273,11 +273,11 @@ class Search(Generic[CollectorT]):
                 return
         self._skip_to(after_block)
 
-    def _decode(self, block: EncodedBlock, offsets: Sequence[int], sieve: Sieve) -> list[Record]:
+    def _decode(self, block: EncodedBlock, offsets: Sequence[int], prefilter: Prefilter) -> list[Record]:
         """Return the records at these ascending offsets that pass the prefilter."""
         with parsing_block(block.first_offset):
             block_bytes = BlockBytes(block, self.query.streams, offsets)
-            indexes = sieve(block_bytes, block_bytes.included)
+            indexes = prefilter(block_bytes, block_bytes.included)
             if not indexes:
                 return []
             # Blocks are decoded by column, so including the records in between is cheaper than decoding each one.

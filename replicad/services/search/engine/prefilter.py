@@ -3,7 +3,7 @@
 A *needle* is a string that every match must contain. Searching an entire column of the block with ``bytes.find`` is
 much faster than testing each record. The prefilter allows false positives, but never false negatives.
 
-Each condition compiles to a *sieve*: a function that takes record indexes and returns those that may match.
+Each condition compiles to a *prefilter*: a function that takes record indexes and returns those that may match.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class BlockBytes:
 
 
 Indexes = Sequence[int]  # ascending record positions within a block
-Sieve = Callable[[BlockBytes, Indexes], Indexes]
+Prefilter = Callable[[BlockBytes, Indexes], Indexes]
 
 
 def _in_streams(block: EncodedBlock, streams: Streams) -> Indexes:
@@ -96,35 +96,35 @@ def _in_streams(block: EncodedBlock, streams: Streams) -> Indexes:
     ]
 
 
-def sieve_of(condition: Condition) -> Sieve:
-    """Return a sieve that passes at least the records that match the condition."""
-    sieve: Sieve = _pass_all
+def prefilter_of(condition: Condition) -> Prefilter:
+    """Return a prefilter that passes at least the records that match the condition."""
+    prefilter: Prefilter = _pass_all
     match condition:
         case And(parts):
-            sieve = partial(_through_all, list(map(sieve_of, parts)))
+            prefilter = partial(_through_all, list(map(prefilter_of, parts)))
         case Or(parts):
-            sieve = partial(_through_any, list(map(sieve_of, parts)))
+            prefilter = partial(_through_any, list(map(prefilter_of, parts)))
         case HasText(test) if test.needles():
-            sieve = partial(_with_words, _longest(test.needles()))
+            prefilter = partial(_with_words, _longest(test.needles()))
         case HasId(record_id):
             # A matching ID either equals this one or, for a log shipper event, starts with the name derived from it.
-            sieve = partial(_in_ids, _encoded([commonprefix([record_id, name_of(record_id)])]))  # noqa: RUF071 - no paths
+            prefilter = partial(_in_ids, _encoded([commonprefix([record_id, name_of(record_id)])]))  # noqa: RUF071 - no paths
         case HasValue(field, Equals(value)) if field.startswith(HEADER_PREFIX):
             with suppress(ValueError):  # the header is invalid, so the condition itself rejects every record
-                sieve = partial(_in_headers, [encode_headers({field.removeprefix(HEADER_PREFIX): value})])
+                prefilter = partial(_in_headers, [encode_headers({field.removeprefix(HEADER_PREFIX): value})])
         case HasValue(field) if field == AUTHOR:
-            sieve = partial(_by_author, condition)
+            prefilter = partial(_by_author, condition)
         case HasValue(field, test):
-            sieve = _field_sieve(field, test.needles())
+            prefilter = _field_prefilter(field, test.needles())
         case HasField(field):
-            sieve = _field_sieve(field, [])
+            prefilter = _field_prefilter(field, [])
         case During(field, since_ms, until_ms) if field == TIME:
-            sieve = partial(_by_time, range(since_ms, until_ms))
-    return sieve
+            prefilter = partial(_by_time, range(since_ms, until_ms))
+    return prefilter
 
 
-def _field_sieve(field: str, in_value: Sequence[str]) -> Sieve:
-    """Return the sieve for a field whose value must contain these strings."""
+def _field_prefilter(field: str, in_value: Sequence[str]) -> Prefilter:
+    """Return the prefilter for a field whose value must contain these strings."""
     needles = _encoded(in_value)
     if field in (ID, STREAM):
         return partial(_in_ids, needles)
@@ -134,15 +134,15 @@ def _field_sieve(field: str, in_value: Sequence[str]) -> Sieve:
     if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
     escape = b"\\" if any(map(_HAS_SHORT_ESCAPE, needles)) else b"\\u"
-    sieves: list[Sieve] = [
+    prefilters: list[Prefilter] = [
         _with_extracted_fields,
         in_headers,
         partial(_in_payloads, needles),
         partial(_in_payloads, [escape]),
     ]
     if field == field.upper():  # possibly a journal field, whose value can be encoded as a byte array
-        sieves += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
-    return partial(_through_any, sieves)
+        prefilters += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
+    return partial(_through_any, prefilters)
 
 
 def _encoded(texts: Iterable[str]) -> list[bytes]:
@@ -158,18 +158,18 @@ def _pass_all(block: BlockBytes, indexes: Indexes) -> Indexes:
     return indexes
 
 
-def _through_all(sieves: Sequence[Sieve], block: BlockBytes, indexes: Indexes) -> Indexes:
-    for sieve in sieves:
+def _through_all(prefilters: Sequence[Prefilter], block: BlockBytes, indexes: Indexes) -> Indexes:
+    for prefilter in prefilters:
         if indexes:
-            indexes = sieve(block, indexes)
+            indexes = prefilter(block, indexes)
     return indexes
 
 
-def _through_any(sieves: Sequence[Sieve], block: BlockBytes, indexes: Indexes) -> Indexes:
+def _through_any(prefilters: Sequence[Prefilter], block: BlockBytes, indexes: Indexes) -> Indexes:
     passed: set[int] = set()
-    for sieve in sieves:
+    for prefilter in prefilters:
         if len(passed) < len(indexes):
-            passed.update(sieve(block, indexes))
+            passed.update(prefilter(block, indexes))
     return sorted(passed)
 
 

@@ -27,19 +27,7 @@ from replicad.query.preconditions import need_of_value
 from replicad.query.regexes import escape
 from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
 from replicad.query.values import Equals, ValueTest
-from replicad.services.search.collectors import Grouping
-from replicad.services.search.documents import (
-    MAX_PARENT_DEPTH,
-    OFFSET,
-    SCHEMA,
-    TIME_COLUMNS,
-    VALUES,
-    WORDS,
-    Kind,
-    is_metadata_field,
-    key_of,
-)
-from replicad.services.search.queries import (
+from replicad.services.search.engine.bounds import (
     ALL,
     NONE,
     UNDECIDED,
@@ -53,8 +41,20 @@ from replicad.services.search.queries import (
     regex,
     union,
 )
-from replicad.services.search.splits import Split
-from replicad.services.search.terms import PHRASE_COST, SEEK_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
+from replicad.services.search.engine.collectors import Grouping
+from replicad.services.search.engine.terms import PHRASE_COST, SEEK_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
+from replicad.services.search.index.documents import (
+    MAX_PARENT_DEPTH,
+    OFFSET,
+    SCHEMA,
+    TIME_COLUMNS,
+    VALUES,
+    WORDS,
+    Kind,
+    is_metadata_field,
+    key_of,
+)
+from replicad.services.search.index.splits import Split
 
 #: Looking up a word takes longer if other streams contain it. To keep a stream-limited token from amplifying that
 #: difference, it may look up only this many words, each once. It may not look up prefixes, which would reveal a word
