@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from contextlib import closing
+from decimal import Decimal
 from functools import partial
 from typing import Any
 
@@ -21,6 +22,7 @@ from replicad.text.human import escape_text
 from replicad.text.json_text import time_text
 from replicad.text.periods import Periods
 from replicad.text.units import DAY_S
+from replicad.wire.sums import EXACT, sum_text
 
 MAX_EMPTY_ROWS = 6  # longer runs of empty periods are collapsed into one row
 MAX_BAR_WIDTH = 40
@@ -43,9 +45,12 @@ def _checked_period(text: str) -> str:
         """\
 Without --by or --every, text output is just the total. Otherwise, piped
   output has one tab-separated line per row: the start of the period, the
-  values (- if the field is missing), and the count.
+  values (- if the field is missing), and the count. --distinct and --sum
+  add a last column, or replace the total.
 JSON output is one object: total, by, every_ms, rows (time, values, count),
-  distinct, missing, from_offset, before_offset, stale, explanation.""",
+  distinct, missing, from_offset, before_offset, stale, explanation.
+  --distinct adds distinct_field and rows[].distinct; --sum adds sum_field,
+  not_numbers and rows[].sum, which is a string so that it stays exact.""",
         """\
 Examples:
   # Count deletions in the last 24 hours
@@ -53,6 +58,12 @@ Examples:
 
   # Show the ten users who were denied access most often
   replicad-cli count 'code:(401 OR 403)' --by user.name --top 10
+
+  # Show the addresses that tried the most accounts
+  replicad-cli count event.outcome:failure --by source.ip --distinct user.name --top 10
+
+  # Show the addresses that downloaded the most
+  replicad-cli count --by source.ip --sum http.response.body.bytes --top 10
 
   # Count failed logins per hour
   replicad-cli count '"login failed"' --every 1h --clock event""",
@@ -65,6 +76,8 @@ Examples:
     callback=field_names,
     help="Group by this field; can be specified twice.",
 )
+@click.option("--distinct", metavar="FIELD", help="Also count this field's distinct values, and rank by that number.")
+@click.option("--sum", metavar="FIELD", help="Also add up this field's numbers, and rank by the sum.")
 @click.option("--top", type=click.IntRange(1), metavar="N", help="Print only the N most frequent values overall.")
 @click.option("--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead.")
 @click.option(
@@ -119,19 +132,38 @@ def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
     ``cut`` is "top" or "rarest", depending on whether the most or least frequent values were requested.
     """
     has_rows = counts.by or counts.every_ms
+    rows = counts.rows if has_rows or counts.rows else [CountRow(None, (), counts.total)]
+    measure = _measure_title(counts)
+
+    def numbers(row: CountRow) -> list[Decimal]:
+        return [Decimal(row.count), _ranked_number(row)] if measure else [Decimal(row.count)]
+
     if output.csv:
         time_title = ["time"] if counts.every_ms else []
-        output.write(csv_head([*time_title, *counts.by, "count"]))
-        for row in counts.rows if has_rows else [CountRow(None, (), counts.total)]:
-            output.write(csv_line([*_time_cell(row), *row.values, row.count]))
+        output.write(csv_head([*time_title, *counts.by, "count", *measure]))
+        for row in rows:
+            output.write(csv_line([*_time_cell(row), *row.values, *numbers(row)]))
     elif output.json or not has_rows:
-        output.show(str(counts.total), counts_json(counts))
+        output.show("" if has_rows else f"{numbers(rows[0])[-1]:f}", counts_json(counts))
     elif not output.terminal:
-        for row in counts.rows:
-            output.lines(["\t".join([*_time_cell(row), *map(value_in_pipe, row.values), str(row.count)])])
+        for row in rows:
+            output.lines(["\t".join([*_time_cell(row), *map(value_in_pipe, row.values), *map(sum_text, numbers(row))])])
     elif counts.rows:
         head, *lines = _chart(counts, bar_ends=_EIGHTHS if output.is_utf8 else "#")
         output.lines([output.style(head, bold=True), *lines, output.style(_summary(counts, cut), dim=True)])
+
+
+def _measure_title(counts: Counts) -> list[str]:
+    """Return the title of the additional column, if there is one."""
+    if counts.distinct_field:
+        return ["distinct"]
+    return ["sum"] if counts.sum_field else []
+
+
+def _ranked_number(row: CountRow) -> Decimal:
+    if row.sum is not None:
+        return EXACT.normalize(row.sum)
+    return Decimal(row.count if row.distinct is None else row.distinct)
 
 
 def _time_cell(row: CountRow) -> list[str]:
@@ -141,10 +173,12 @@ def _time_cell(row: CountRow) -> list[str]:
 def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
     """Render the counts as a bar chart with a header line. Field values go in the last column, as they can be long."""
     every_ms = counts.every_ms
-    greatest = max(row.count for row in counts.rows)
+    greatest = max(map(_ranked_number, counts.rows))
+    measure = _measure_title(counts)
     bar_width = min(MAX_BAR_WIDTH, shutil.get_terminal_size().columns // (5 if counts.by else 2))
     time_title = [f"{counts.explanation.clock.upper()} (UTC)"] if every_ms else []
-    table = [[*time_title, "COUNT", "", *map(escape_text, counts.by)]]
+    titles = [measure[0].upper(), "", "COUNT"] if measure else ["COUNT", ""]
+    table = [[*time_title, *titles, *map(escape_text, counts.by)]]
     previous_ms = None
     for row in counts.rows:
         time_cell = []
@@ -153,9 +187,11 @@ def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
                 table += _empty_rows(Periods(every_ms), after_ms=previous_ms, before_ms=row.time_ms)
             time_cell = ["" if row.time_ms == previous_ms else _period_text(row.time_ms, every_ms)]
             previous_ms = row.time_ms
-        bar = _bar(bar_width * row.count / greatest, bar_ends)
+        number = _ranked_number(row)
+        bar = _bar(bar_width * float(number / greatest), bar_ends) if number > 0 else ""
+        count_cell = [f"{row.count:,}"] if measure else []
         values = [value_on_terminal(value and shortened(value)) for value in row.values]
-        table.append([*time_cell, f"{row.count:,}", bar, *values])
+        table.append([*time_cell, f"{number:,f}", bar, *count_cell, *values])
     return Columns(number_column=len(time_title)).lines(table)
 
 

@@ -28,6 +28,7 @@ from replicad.cli.records import RecordPrinter, printing_options
 from replicad.client.hints import deleted_hint, expiry_reason
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.limits import LEVELS
+from replicad.wire.timeline import ORDERS
 
 FIELDS_HELP = """\
 Piped text output has one record per line, with these tab-separated fields:
@@ -80,6 +81,9 @@ Examples:
   # Show records from a specific hour
   replicad-cli list --since 2026-01-31T12:00:00Z --until 2026-01-31T13:00:00Z
 
+  # Show the last 10 sudo commands by when they happened
+  replicad-cli list event.action:sudo --order event -n 10
+
   # Show records from the last two hours
   replicad-cli list --since 2h
 
@@ -116,6 +120,13 @@ Examples:
     help="Offset of the first record.  [default: the oldest one]",
 )
 @click.option("--before", "before_offset", type=offset, metavar="N", help="Print only records below this offset.")
+@click.option(
+    "--order",
+    type=click.Choice(ORDERS),
+    default="arrival",
+    show_default=True,
+    help="Sort by offset or by event time. --newest-first, --last and --limit refer to this order.",
+)
 @click.option("--newest-first", is_flag=True, help="Print the newest records first.")
 @click.option("-n", "--last", type=count, metavar="N", help="Print only the last N records.")
 @click.option("--limit", type=count, metavar="N", help="Print at most N records.")
@@ -140,7 +151,7 @@ def command(
 ) -> None:
     """Print records from the log.
 
-    Records are read in offset order from the first node that responds. That node may be a worker that lags behind the
+    Records are read from the first node that responds. That node may be a worker that lags behind the
     master; see --level and --min-offset. With filters, --last and --limit apply to the matching records.
     """
     # --from 0 does not exclude anything, so it is compatible with --last.
@@ -149,6 +160,8 @@ def command(
     if session.evidence:
         if fields or key_file:
             raise click.UsageError("evidence contains whole records as stored; omit --fields and --fernet-key-file")
+        if read_options.pop("order") == "event":
+            raise click.UsageError("evidence files are always in offset order; omit --order")
         work = _export_evidence(session, read_options, timeout_s=timeout_s)
     else:
         work = _print_records(session, read_options, timeout_s=timeout_s, key_file=key_file, fields=fields, full=full)
@@ -174,7 +187,9 @@ async def _print_records(
 ) -> None:
     output = Output(session)
     hints = HintPrinter(output, read_options)
-    printer = RecordPrinter(output, fields=fields, full=full, extract=read_options["extract"])
+    printer = RecordPrinter(
+        output, fields=fields, full=full, extract=read_options["extract"], order=read_options["order"]
+    )
     read_options["query"] = printer.query_for(read_options["query"])
     client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
     with closing(output.progress_line()) as progress:

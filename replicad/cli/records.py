@@ -56,11 +56,14 @@ class RecordPrinter:
     The header row is not printed until the first records arrive, so that an early failure produces no output.
     """
 
-    def __init__(self, output: Output, *, fields: Sequence[str], full: bool, extract: str | None = None) -> None:
+    def __init__(
+        self, output: Output, *, fields: Sequence[str], full: bool, extract: str | None = None, order: str = "arrival"
+    ) -> None:
         if extract and not fields and not output.json:
             raise click.UsageError("--extract requires --fields with the names of its groups, or --output json")
         self._output = output
         self._fields = fields
+        self._order = order
         self._summary = None if full else journal_line
         self._columns = Columns(number_column=0)
         self._missing = list(fields)  # fields not seen in any record so far
@@ -88,7 +91,7 @@ class RecordPrinter:
             self._print_fields(records, explanation.event_time_fields if explanation else ())
         elif output.csv:
             output.write("".join(map(record_csv, records)))
-        elif output.terminal and not output.json and explanation and explanation.clock == "event":
+        elif output.terminal and not output.json and explanation and "event" in (explanation.clock, self._order):
             output.records([self._at_event_time(record, explanation) for record in records], summary=self._summary)
         else:
             output.records(records, summary=self._summary)

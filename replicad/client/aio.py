@@ -81,6 +81,7 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
 from replicad.wire.public import PAGE_RECORDS
+from replicad.wire.timeline import ORDERS
 
 Results = list[PostResult]  # defined here because the `list` method shadows the builtin inside the class
 Consumers = list[Consumer]
@@ -455,6 +456,7 @@ class AsyncClient:
         min_offset: int | None = None,
         before_offset: int | None = None,
         newest_first: bool = False,
+        order: str = "arrival",
         scan: bool = False,
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
@@ -473,6 +475,8 @@ class AsyncClient:
                 your own writes from any node.
             before_offset: Read only records below this offset.
             newest_first: Read backwards from the end of the log, or from ``before_offset``, down to ``from_offset``.
+            order: "arrival" for offset order, or "event" to sort by event time and then by offset. ``newest_first``,
+                ``last`` and ``limit`` refer to this order. Records without an event time sort by their arrival time.
             scan: Examine every record instead of using the node's search index. Much slower.
             explained: Called with the search's :class:`Explanation` before the first record, and again when hints are
                 added. Computing the hints takes a few short extra searches.
@@ -524,6 +528,7 @@ class AsyncClient:
                 min_offset=min_offset,
                 before_offset=before_offset,
                 newest_first=newest_first,
+                order=order,
                 scan=scan,
                 explained=explained,
                 **filters,
@@ -540,6 +545,7 @@ class AsyncClient:
         min_offset: int | None = None,
         before_offset: int | None = None,
         newest_first: bool = False,
+        order: str = "arrival",
         scan: bool = False,
         progress: OnProgress = lambda _: None,
         dropped: OnDeleted = lambda _: None,
@@ -556,6 +562,7 @@ class AsyncClient:
             min_offset: Wait until the node has the record at this offset.
             before_offset: Read only records below this offset.
             newest_first: Read backwards from the end.
+            order: "arrival" or "event".
             scan: Examine every record instead of using the node's search index. Much slower.
             progress: Called during a search with the fraction completed, from 0 to 1.
             dropped: Called with the node's error if ``from_offset`` is omitted and retention has deleted records that
@@ -584,6 +591,7 @@ class AsyncClient:
             min_offset=min_offset,
             before_offset=before_offset,
             newest_first=newest_first,
+            order=order,
             scan=scan,
         )
         last = checked_last(last, from_offset)
@@ -604,8 +612,11 @@ class AsyncClient:
         before_offset: int | None,
         newest_first: bool,
         scan: bool,
+        order: str = "arrival",
     ) -> Range:
         """Validate the arguments of a read that ends. Raises BadRequest."""
+        if order not in ORDERS:
+            raise BadRequest(f"order must be 'arrival' or 'event', not {order!r}")
         return Range(
             checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),
@@ -614,6 +625,7 @@ class AsyncClient:
             min_offset=checked_number("min_offset", min_offset),
             end=MAX_INT64 if before_offset is None else checked_number("before_offset", before_offset),
             newest_first=newest_first,
+            order=order,
             scan=scan,
             from_begin=from_offset is None or last is not None,
         )
@@ -705,6 +717,8 @@ class AsyncClient:
         *,
         by: str | Sequence[str] | None = None,
         every: timedelta | str | None = None,
+        distinct: str | None = None,
+        sum: str | None = None,
         top: int | None = None,
         rarest: int | None = None,
         level: str = "committed",
@@ -723,6 +737,8 @@ class AsyncClient:
             by: The field to group by, or a list of two fields. A record is counted once per distinct value.
             every: The time bucket width, such as "1h". Weeks start on Monday, years on January 1, and other buckets at
                 multiples of their width since 1970, all in UTC.
+            distinct: Also count this field's distinct values in each row, and rank the rows by that number.
+            sum: Also add up this field's numbers in each row, and rank the rows by the sum. Excludes ``distinct``.
             top: Return only the N most frequent values of ``by``, ranked across all buckets.
             rarest: Return only the N least frequent values. Cannot be combined with ``top``.
             level: "committed" or "linearizable"; see :meth:`list`.
@@ -751,6 +767,8 @@ class AsyncClient:
             match,
             by=by,
             every=every,
+            distinct=distinct,
+            sum=sum,
             level=level,
             scan=scan,
             from_offset=from_offset,

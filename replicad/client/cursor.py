@@ -37,6 +37,7 @@ class Range:
     scan: bool = False  # bypass the search index (unrelated to bulk reads)
     from_begin: bool = False  # no explicit offset: skip ahead if ``from_offset`` has been deleted
     knows_log_size: bool = False  # within() has pinned ``end``
+    order: str = "arrival"  # by offset, or "event" for event time
 
     def within(self, log_size: int) -> Range:
         """Return the range clipped to ``log_size``. A range that is already clipped is returned unchanged.

@@ -240,6 +240,15 @@ def check_explained(match: pb.Filter, response: Response) -> None:
         raise old_release_error()
 
 
+def check_supported(response: Response, feature: str) -> None:
+    """Raise Unavailable if the response comes from release 0.6, which ignores the request fields of this feature."""
+    if response.explanation.query_version < 2:
+        raise Unavailable(
+            f"{feature} requires release 0.7, but the node or its master runs an older one; upgrade the nodes",
+            variant=ErrorVariant.OLD_RELEASE,
+        )
+
+
 def old_release_error() -> Unavailable:
     """Return the error for a node whose release is too old to serve the request.
 

@@ -13,11 +13,21 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
+from typing import NamedTuple
 
 from replicad.log.record import PART_HEADER, TIMESTAMP_PREFIX
 from replicad.query.formats.json_objects import JSON, element_fields, parse_json
 from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Layer, extracted_fields, parse_layers
-from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, TEXT, Fields, ObjectArray, Values
+from replicad.query.formats.parsed import (
+    MAX_FIELDS,
+    MAX_NAME_CHARS,
+    TEXT,
+    Fields,
+    ObjectArray,
+    Values,
+    occurrences_in,
+    values_from,
+)
 from replicad.query.text import Payload
 from replicad.query.times import event_time_ms, yearless_time
 from replicad.text.json_text import time_text
@@ -90,6 +100,13 @@ def time_fields_with(configured: Iterable[str] = ()) -> tuple[str, ...]:
 
 
 _DEFAULT_TIME_FIELDS = time_fields_with()
+
+
+class Measurement(NamedTuple):
+    """Values that count toward each of some groups."""
+
+    groups: Iterable[tuple[str | None, ...]]
+    values: Sequence[str]  # with repetitions
 
 
 class Event:
@@ -176,6 +193,30 @@ class Event:
         if any(unpaired):  # from a header, or from a key of the same name outside the arrays
             yield from _product(unpaired)
 
+    def measurements(self, name: str, *, by: Sequence[str]) -> Iterator[Measurement]:
+        """Assign a field's values to the combinations of other fields' values.
+
+        If a ``by`` field is inside the same array as the measured one, each element counts only toward its own value.
+        Raises ValueError if that assignment is ambiguous.
+        """
+        occurrences = occurrences_in(self.values(name))
+        columns = list(map(self.values, by))
+        paths = {array.path for array in self._arrays}
+        shared = [frozenset(paths.intersection(shared_parents([field, name]))) for field in by] if paths else []
+        if not (occurrences and any(shared)):
+            yield Measurement(self.combinations(by), occurrences)
+            return
+        if len(set(filter(None, shared))) > 1:
+            raise ValueError("the fields are at different depths of nested arrays")
+        assigned = 0
+        for element in element_fields([array for array in self._arrays if array.path in max(shared)]):
+            if own := occurrences_in(element.get(name, ())):
+                assigned += len(own)
+                group = [element.get(field, ()) if shared[index] else columns[index] for index, field in enumerate(by)]
+                yield Measurement(_product(group), own)
+        if assigned != len(occurrences):
+            raise ValueError("the field has values both inside and outside an array")
+
     def time_ms(self, name: str) -> int:
         """Return the value of a field in TIME_FIELDS, in Unix milliseconds.
 
@@ -233,7 +274,7 @@ class Event:
             fields[HEADER_PREFIX + key] = (value,)
             known = fields.get(key, ())
             if value not in known and not is_builtin_field(key):
-                fields[key] = (value, *known)
+                fields[key] = values_from([value, *occurrences_in(known)]) if known else (value,)
         extracted, is_complete = extracted_fields(layers, taken=fields)
         self._extracted = _without_builtin(extracted)
         event_ms, assumed_year = self._find_time(fields, layers)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from decimal import Decimal
 
 from replicad.text.visible import printable
 
@@ -27,12 +28,14 @@ def csv_head(titles: Iterable[str]) -> str:
     return _BYTE_ORDER_MARK + csv_line(titles)
 
 
-def csv_line(values: Iterable[str | int | None]) -> str:
+def csv_line(values: Iterable[str | int | Decimal | None]) -> str:
     """Format a table row. As in PostgreSQL, None becomes an empty cell and an empty string is quoted."""
     cells = []
     for value in values:
         if isinstance(value, str):
             cells.append(csv_cell(value))
+        elif isinstance(value, Decimal):
+            cells.append(f"{value:f}")
         else:
             cells.append("" if value is None else str(value))
     line = ",".join(cells) or '""'  # CSV parsers skip empty lines

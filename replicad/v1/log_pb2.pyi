@@ -265,7 +265,7 @@ class UnknownField(_message.Message):
     def __init__(self, name: _Optional[str] = ..., similar: _Optional[_Iterable[str]] = ..., searched_records: _Optional[int] = ..., is_object: _Optional[bool] = ...) -> None: ...
 
 class ListRequest(_message.Message):
-    __slots__ = ("from_offset", "limit", "level", "filter", "min_offset", "before_offset", "newest_first", "scan")
+    __slots__ = ("from_offset", "limit", "level", "filter", "min_offset", "before_offset", "newest_first", "scan", "event_order", "offsets")
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -274,6 +274,8 @@ class ListRequest(_message.Message):
     BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     NEWEST_FIRST_FIELD_NUMBER: _ClassVar[int]
     SCAN_FIELD_NUMBER: _ClassVar[int]
+    EVENT_ORDER_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
     from_offset: int
     limit: int
     level: Level
@@ -282,10 +284,28 @@ class ListRequest(_message.Message):
     before_offset: int
     newest_first: bool
     scan: bool
-    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: _Optional[bool] = ..., scan: _Optional[bool] = ...) -> None: ...
+    event_order: EventOrder
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: _Optional[bool] = ..., scan: _Optional[bool] = ..., event_order: _Optional[_Union[EventOrder, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class EventOrder(_message.Message):
+    __slots__ = ("after", "before")
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
+    after: EventKey
+    before: EventKey
+    def __init__(self, after: _Optional[_Union[EventKey, _Mapping]] = ..., before: _Optional[_Union[EventKey, _Mapping]] = ...) -> None: ...
+
+class EventKey(_message.Message):
+    __slots__ = ("time_ms", "offset")
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    time_ms: int
+    offset: int
+    def __init__(self, time_ms: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ListResponse(_message.Message):
-    __slots__ = ("records", "next_offset", "has_more", "stale", "size", "begin", "explanation")
+    __slots__ = ("records", "next_offset", "has_more", "stale", "size", "begin", "explanation", "key_times_ms", "key_offsets")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -293,6 +313,8 @@ class ListResponse(_message.Message):
     SIZE_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
+    KEY_TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    KEY_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[Record]
     next_offset: int
     has_more: bool
@@ -300,10 +322,12 @@ class ListResponse(_message.Message):
     size: int
     begin: int
     explanation: Explanation
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
+    key_times_ms: _containers.RepeatedScalarFieldContainer[int]
+    key_offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CountRequest(_message.Message):
-    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan")
+    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     BY_FIELD_NUMBER: _ClassVar[int]
     EVERY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -312,6 +336,8 @@ class CountRequest(_message.Message):
     BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     MIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     SCAN_FIELD_NUMBER: _ClassVar[int]
+    DISTINCT_FIELD_NUMBER: _ClassVar[int]
+    SUM_FIELD_NUMBER: _ClassVar[int]
     filter: Filter
     by: _containers.RepeatedScalarFieldContainer[str]
     every_ms: int
@@ -320,7 +346,9 @@ class CountRequest(_message.Message):
     before_offset: int
     min_offset: int
     scan: bool
-    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ...) -> None: ...
+    distinct: str
+    sum: str
+    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ...) -> None: ...
 
 class CountResponse(_message.Message):
     __slots__ = ("rows", "total", "next_offset", "has_more", "stale", "size", "begin", "explanation")
@@ -343,16 +371,22 @@ class CountResponse(_message.Message):
     def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
 
 class CountRow(_message.Message):
-    __slots__ = ("time_ms", "value", "second_value", "count")
+    __slots__ = ("time_ms", "value", "second_value", "count", "distinct_values", "sum", "not_numbers")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     SECOND_VALUE_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
+    DISTINCT_VALUES_FIELD_NUMBER: _ClassVar[int]
+    SUM_FIELD_NUMBER: _ClassVar[int]
+    NOT_NUMBERS_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     value: str
     second_value: str
     count: int
-    def __init__(self, time_ms: _Optional[int] = ..., value: _Optional[str] = ..., second_value: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
+    distinct_values: _containers.RepeatedScalarFieldContainer[str]
+    sum: str
+    not_numbers: int
+    def __init__(self, time_ms: _Optional[int] = ..., value: _Optional[str] = ..., second_value: _Optional[str] = ..., count: _Optional[int] = ..., distinct_values: _Optional[_Iterable[str]] = ..., sum: _Optional[str] = ..., not_numbers: _Optional[int] = ...) -> None: ...
 
 class FieldsRequest(_message.Message):
     __slots__ = ("filter", "limit", "level", "from_offset", "before_offset", "min_offset")

@@ -49,6 +49,7 @@ class HintCode(StrEnum):
     ID_WITHOUT_STREAM = "id_without_stream"
     MAYBE_ERASED = "maybe_erased"
     MAYBE_UNSEARCHABLE = "maybe_unsearchable"
+    NOT_NUMBERS = "not_numbers"
     OTHER_CLOCK = "other_clock"
     RECORDS_DELETED = "records_deleted"
     STALE = "stale"

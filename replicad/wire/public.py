@@ -29,6 +29,7 @@ from replicad.wire.posts import (
     parse_frame,
 )
 from replicad.wire.records import Record
+from replicad.wire.timeline import MAX_KEYS, FirstKeys
 from replicad.wire.v1 import log_pb2 as internal
 
 PAGE_RECORDS = 1000  # the default if the request does not specify a limit
@@ -125,13 +126,25 @@ class ReadRequest:
     scan: bool = False  # read all records instead of using the search index
     by: tuple[str, ...] = ()  # the fields by which a count is grouped
     every_ms: int = 0
+    distinct: str = ""  # at most one of these two fields is set
+    sum: str = ""
+    event_order: FirstKeys | None = None  # list keys instead of records
+    offsets: frozenset[int] = frozenset()  # if not empty, list only these
 
 
 def decode_list(data: bytes) -> ReadRequest:
     """Decode and check a ListRequest. Raises BadRequest."""
     request = parse_request(pb.ListRequest, data)
     limit = request.limit or PAGE_RECORDS
-    return replace(_read_request(request), limit=limit, newest_first=request.newest_first, scan=request.scan)
+    read = replace(_read_request(request), limit=limit, newest_first=request.newest_first, scan=request.scan)
+    if len(request.offsets) > PAGE_RECORDS:
+        raise BadRequest(f"offsets has {len(request.offsets)} entries; specify at most {PAGE_RECORDS}")
+    if request.HasField("event_order"):
+        if limit > MAX_KEYS:
+            raise BadRequest(f"limit must be at most {MAX_KEYS} with event_order")
+        keys = FirstKeys.decode(request.event_order, limit=limit, newest_first=request.newest_first)
+        read = replace(read, event_order=keys)
+    return replace(read, offsets=frozenset(request.offsets))
 
 
 def decode_tail(data: bytes) -> ReadRequest:
@@ -149,7 +162,14 @@ def decode_count(data: bytes) -> ReadRequest:
         raise BadRequest(
             "level: Count does not support LEVEL_LOCAL because uncommitted records can change; use LEVEL_COMMITTED"
         )
-    return replace(_read_request(request), scan=request.scan, by=tuple(request.by), every_ms=request.every_ms)
+    return replace(
+        _read_request(request),
+        scan=request.scan,
+        by=tuple(request.by),
+        every_ms=request.every_ms,
+        distinct=request.distinct,
+        sum=request.sum,
+    )
 
 
 def decode_fields(data: bytes) -> ReadRequest:

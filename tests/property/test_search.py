@@ -15,6 +15,8 @@ from random import Random
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
+from replicad.client.cursor import Range
+from replicad.client.read.timeline import Timeline
 from replicad.config.tuning import Tuning
 from replicad.log.base import RetentionRecord
 from replicad.log.block import Arrival, Block
@@ -148,6 +150,9 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
             by,
             scan,
         )
+        in_time = sorted(expected, key=lambda offset: (records[offset].times_ms["event"], offset))[::step]
+        ordered = Range(offsets.start, filter=match, limit=limit, end=offsets.stop, newest_first=step < 0, scan=scan)
+        assert log.timeline(Timeline(ordered)) == in_time[:limit], (match, scan)
     others, _ = log.count(replace(match, query=f"NOT {query.text}"), offsets)
     assert len(expected) + others == len(candidates), match
     log.principal = ANONYMOUS

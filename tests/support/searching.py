@@ -13,6 +13,8 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 from unittest.mock import patch
 
+from replicad.client.read.counting import Counts, count_all, count_request
+from replicad.client.read.timeline import Timeline
 from replicad.config.model import SearchSettings
 from replicad.config.principals import Principal
 from replicad.config.tuning import Tuning
@@ -36,7 +38,7 @@ from replicad.services.search.queries.responder import SearchResponder
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
-from replicad.wire.public import ReadRequest
+from replicad.wire.public import ReadRequest, decode_count, decode_list
 from replicad.wire.records import Record
 
 T = TypeVar("T")
@@ -166,6 +168,38 @@ class SearchedLog:
                 group_values = (value, second_value)[: len(by)]
                 counts[row.time_ms, *group_values] += row.count
         return sum(response.total for response in responses), counts
+
+    async def _serve(self, request: ReadRequest, response: ResponseT) -> ResponseT:
+        """Respond to one request as the service would."""
+        share = Quota(1 << 30).share("reader")
+        parsed = await self.answers.parse(request, self.principal, share)
+        response.size = len(self.records)
+        start = request.from_offset or 0
+        offsets = range(start, max(start, min(response.size, request.before_offset)))
+        left = await self.answers.fill(response, parsed, offsets[::-1] if request.newest_first else offsets, share)
+        response.next_offset = left.start + 1 if request.newest_first else left.start
+        response.has_more = bool(left)
+        return response
+
+    def timeline(self, cursor: Timeline) -> list[int]:
+        """Run the client's cursor, and return the offsets of its records."""
+
+        async def read() -> list[int]:
+            offsets = []
+            while not cursor.is_done:
+                response = await self._serve(decode_list(cursor.request()), pb.ListResponse())
+                offsets += [record.offset for part in cursor.take(response.SerializeToString()) for record in part]
+            return offsets
+
+        return asyncio.run(read())
+
+    def counts(self, match: Filter, **options: Any) -> Counts:
+        """Count as the client does, with the options of count_request()."""
+
+        async def call(request: pb.CountRequest) -> pb.CountResponse:
+            return await self._serve(decode_count(request.SerializeToString()), pb.CountResponse())
+
+        return asyncio.run(count_all(count_request(match, **options), call))
 
     def responses(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None = None) -> list[ResponseT]:
         """Page through ``offsets`` and return all responses."""

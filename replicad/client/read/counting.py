@@ -14,12 +14,13 @@ rules keep the result exact:
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from decimal import Decimal
 from operator import itemgetter
 from typing import TypeVar
 
@@ -45,10 +46,13 @@ from replicad.text.periods import WEEK_MS, YEAR_MS
 from replicad.text.units import parse_period
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
+from replicad.wire.hints import HintCode
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
+from replicad.wire.sums import EXACT, SUM_TEXT, sum_text
 
 # Writers control field names and values, and all of them stay in memory until the result is complete.
 MAX_ROWS = 100_000
+DISTINCT_VALUE_CHARS = 16  # charged for each value in addition to its length, because short ones take memory too
 MAX_VALUE_CHARS = 32_000_000  # total for all rows
 ENOUGH_FIELDS = 10_000
 
@@ -72,11 +76,15 @@ class CountRow:
         time_ms: The start of the bucket as Unix time in milliseconds, or None without ``every``.
         values: One value per ``by`` field. None means that the field is missing.
         count: The number of records, at least 1.
+        distinct: The number of distinct values of the ``distinct`` field, or None if that was not requested.
+        sum: The exact sum of the ``sum`` field, or None if that was not requested.
     """
 
     time_ms: int | None
     values: Values
     count: int
+    distinct: int | None = None
+    sum: Decimal | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +102,9 @@ class Counts:
         stale: Whether the node was out of sync with the master, in which case recent records may be missing.
         explanation: How the node interpreted the request.
         missing: The number of records that contain none of the ``by`` fields, even if their rows were excluded.
+        distinct_field: The ``distinct`` argument, or "". If set, the rows are ranked by it instead of by frequency.
+        sum_field: Likewise for ``sum``.
+        not_numbers: How many values the sums omit because they are not numbers, including those of excluded rows.
     """
 
     total: int
@@ -105,6 +116,9 @@ class Counts:
     stale: bool
     explanation: Explanation
     missing: int = 0
+    distinct_field: str = ""
+    sum_field: str = ""
+    not_numbers: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +161,8 @@ def count_request(
     *,
     by: str | Sequence[str] | None = None,
     every: timedelta | str | None = None,
+    distinct: str | None = None,
+    sum: str | None = None,
     level: str = "committed",
     scan: bool = False,
     from_offset: int | None = None,
@@ -167,6 +183,13 @@ def count_request(
         request.by.extend([by] if isinstance(by, str) else by or ())
     except (TypeError, ValueError) as exc:
         raise BadRequest(f"`by` must be a field name or a list of two field names, not {by!r}") from exc
+    if distinct is not None and sum is not None:
+        raise BadRequest("`distinct` and `sum` cannot be combined; specify only one")
+    for name, field in (("distinct", distinct), ("sum", sum)):
+        if field is not None:
+            if not (isinstance(field, str) and field and field.isprintable()):
+                raise BadRequest(f"`{name}` must be a field name, not {field!r}")
+            setattr(request, name, field)
     return request
 
 
@@ -260,8 +283,23 @@ async def _count_once(
     await asyncio.sleep(0)  # yield to other tasks, because both steps are slow with many rows
     rows = sums.rows(ranking[kept])
     by = tuple(request.by)
+    if sums.not_numbers:
+        text = f"the sum omits {sums.not_numbers:,} of the values of {request.sum!r}, because they are not numbers"
+        hint = HintCode.NOT_NUMBERS.hint(text, field=request.sum, count=sums.not_numbers)
+        explanation = with_hints(explanation, [hint])
     return Counts(
-        sums.total, rows, len(ranking), by, request.every_ms, offsets, first.stale, explanation, sums.missing()
+        sums.total,
+        rows,
+        len(ranking),
+        by,
+        request.every_ms,
+        offsets,
+        first.stale,
+        explanation,
+        sums.missing(),
+        request.distinct,
+        request.sum,
+        sums.not_numbers,
     )
 
 
@@ -308,7 +346,10 @@ class _Sums:
         self._request = request
         self._max_value_chars = max_value_chars
         self._counts = Counter[tuple[int, Values]]()  # keyed by bucket start time and values
+        self._distinct = defaultdict[tuple[int, Values], set[str]](set)
+        self._sums = defaultdict[tuple[int, Values], Decimal](Decimal)
         self._value_chars = 0
+        self.not_numbers = 0
 
     def add(self, response: pb.CountResponse) -> None:
         """Add a response to the totals. Raises BadRequest if the result grows too large."""
@@ -321,6 +362,15 @@ class _Sums:
             if key not in self._counts:
                 self._value_chars += len(value or "") + len(second_value or "")
             self._counts[key] += row.count
+            if self._request.distinct:
+                added = set(row.distinct_values) - self._distinct[key]
+                self._distinct[key] |= added
+                self._value_chars += sum(map(len, added)) + DISTINCT_VALUE_CHARS * len(added)
+            elif self._request.sum:
+                if not SUM_TEXT.fullmatch(row.sum):
+                    raise PeerError("malformed", "the node sent an invalid sum")
+                self._sums[key] = EXACT.add(self._sums[key], Decimal(row.sum))
+                self.not_numbers += row.not_numbers
         if len(self._counts) > MAX_ROWS:
             raise self._too_large(f"{MAX_ROWS:,} rows")
         if self._value_chars > self._max_value_chars:
@@ -330,6 +380,8 @@ class _Sums:
         remedies = ["narrow the query or time range"]
         if self._request.by:
             remedies.append("count by a field with fewer values (top and rarest are applied only after counting)")
+        if self._request.distinct:
+            remedies.append("choose a `distinct` field with fewer values")
         if self._request.every_ms:
             remedies.append("specify a longer period for `every`")
         return ResultTooLarge(f"the result has more than {limit}; {', or '.join(remedies)}")
@@ -342,13 +394,11 @@ class _Sums:
         return sum(count for (_, values), count in self._counts.items() if values == no_values)
 
     def ranking(self) -> list[Values]:
-        """Return all field values, most frequent first.
+        """Return all field values, starting with the greatest count, distinct count or sum.
 
         Ties are broken by value, so the order does not depend on how the count was split into requests.
         """
-        totals = Counter[Values]()
-        for (_, values), count in self._counts.items():
-            totals[values] += count
+        totals = self._totals()
         # Several stable sorts on plain strings or numbers are much faster than one sort on tuples.
         ranking = list(totals)
         for index in reversed(range(len(self._request.by))):
@@ -357,11 +407,34 @@ class _Sums:
             ranking = sorted(with_value, key=itemgetter(index)) + without_value
         return sorted(ranking, key=totals.__getitem__, reverse=True)
 
+    def _totals(self) -> Mapping[Values, int | Decimal]:
+        """Return the number by which each group is ranked, across all time buckets."""
+        if self._request.distinct:
+            unions = defaultdict[Values, set[str]](set)
+            for (_, values), distinct in self._distinct.items():
+                unions[values] |= distinct
+            return {values: len(union) for values, union in unions.items()}
+        if self._request.sum:
+            sums = defaultdict[Values, Decimal](Decimal)
+            for (_, values), addend in self._sums.items():
+                sums[values] = EXACT.add(sums[values], addend)
+            return sums
+        counts = Counter[Values]()
+        for (_, values), count in self._counts.items():
+            counts[values] += count
+        return counts
+
     def rows(self, ranking: Sequence[Values]) -> tuple[CountRow, ...]:
         """Return the rows for the values in ``ranking``, sorted by time and then by rank."""
         ranks = {values: rank for rank, values in enumerate(ranking)}
         rows = [
-            CountRow(time_ms if self._request.every_ms else None, values, count)
+            CountRow(
+                time_ms if self._request.every_ms else None,
+                values,
+                count,
+                len(self._distinct[time_ms, values]) if self._request.distinct else None,
+                self._sums[time_ms, values] if self._request.sum else None,
+            )
             for (time_ms, values), count in self._counts.items()
             if values in ranks
         ]
@@ -417,10 +490,16 @@ async def with_further_hints(result: _Result, match: Filter, read_page: ReadPage
 
 def counts_json(counts: Counts) -> dict[str, object]:
     """Convert a count result to the JSON format used by the CLI and the gateway."""
+    measure: dict[str, object] = {}
+    if counts.distinct_field:
+        measure = {"distinct_field": counts.distinct_field}
+    elif counts.sum_field:
+        measure = {"sum_field": counts.sum_field, "not_numbers": counts.not_numbers}
     return {
         "total": counts.total,
         "by": list(counts.by),
         "every_ms": counts.every_ms,
+        **measure,
         "rows": list(map(_row_json, counts.rows)),
         "distinct": counts.distinct,
         "missing": counts.missing,
@@ -433,7 +512,12 @@ def counts_json(counts: Counts) -> dict[str, object]:
 
 def _row_json(row: CountRow) -> dict[str, object]:
     time = None if row.time_ms is None else time_text(row.time_ms)
-    return {"time": time, "values": list(row.values), "count": row.count}
+    fields: dict[str, object] = {"time": time, "values": list(row.values), "count": row.count}
+    if row.distinct is not None:
+        fields["distinct"] = row.distinct
+    if row.sum is not None:
+        fields["sum"] = sum_text(row.sum)  # most JSON parsers would round a number
+    return fields
 
 
 def fields_json(recent: RecentFields) -> dict[str, object]:

@@ -110,9 +110,9 @@ class Search(Cursor):
             level = LEVEL_NUMBERS[self.range.level]
             request = public.TailRequest(from_offset=self.next_offset, level=level, filter=self._filter)
             return request.SerializeToString()
-        return self._list_request(from_offset=self.next_offset, before_offset=self.range.end)
+        return self._list_request(from_offset=self.next_offset, before_offset=self.range.end).SerializeToString()
 
-    def _list_request(self, *, from_offset: int, before_offset: int) -> bytes:
+    def _list_request(self, *, from_offset: int, before_offset: int) -> public.ListRequest:
         return public.ListRequest(
             from_offset=from_offset,
             before_offset=before_offset,
@@ -122,7 +122,7 @@ class Search(Cursor):
             min_offset=self.range.min_offset,
             newest_first=self.range.newest_first,
             scan=self.range.scan,
-        ).SerializeToString()
+        )
 
     def _size_in(self, response: Page) -> int:
         """Return the log size that the node reported, or 0 for a tail response, which does not include a size."""
@@ -176,7 +176,9 @@ class SearchBackwards(Search):
         return self.left == 0 or self.next_offset <= self.range.from_offset
 
     def request(self) -> bytes:
-        return self._list_request(from_offset=self.range.from_offset, before_offset=self.next_offset)
+        return self._list_request(
+            from_offset=self.range.from_offset, before_offset=self.next_offset
+        ).SerializeToString()
 
     def _advance(self, data: bytes) -> list[list[Record]]:
         page = self._accept(data)

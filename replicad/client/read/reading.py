@@ -4,7 +4,7 @@ Nodes offer two read APIs (see :mod:`replicad.client.read.cursors`). A *bulk rea
 cheaper for the node, but the only filters it supports are arrival time and ``include_system``. A *search* returns only
 the matching records. The first rule that applies determines the cursor:
 
-1. ``newest_first`` requires :class:`SearchBackwards`.
+1. Event order requires :class:`Timeline`. Otherwise, ``newest_first`` requires :class:`SearchBackwards`.
 2. A filter that the node must evaluate requires :class:`Search`; see :func:`_needs_search`. So does ``paged``.
 3. A stream-limited token also requires :class:`Search`, because stored blocks contain records from all streams.
 4. Everything else uses :class:`BulkRead`.
@@ -43,6 +43,7 @@ from replicad.client.hints import (
 )
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.read.cursors import BulkRead, Search, SearchBackwards
+from replicad.client.read.timeline import Timeline
 from replicad.client.types import OnProgress, Record, RecordBatches
 from replicad.config.role import Role
 from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired, ServiceError
@@ -139,14 +140,14 @@ async def _read_range(
         if read_range.newest_first:
             # Reading backwards, the last N matches are simply the first N results.
             read_range = replace(existing, limit=limit)
-        elif (read_range.filter == ALL_RECORDS and may_bulk_read) or last == 0:
+        elif (read_range.filter == ALL_RECORDS and may_bulk_read and read_range.order != "event") or last == 0:
             # Every record matches, or none is wanted, so the first offset can be computed.
             read_range = replace(read_range, from_offset=max(0, existing.end - last))
             if not read_range.follow:
                 read_range = replace(read_range, limit=limit, min_offset=existing.min_offset)
         else:
             # The matches could be anywhere. Collect them newest first, then restore log order.
-            backwards = SearchBackwards(replace(existing, newest_first=True, limit=last))
+            backwards = _cursor_for(replace(existing, newest_first=True, limit=last), may_bulk_read=False)
             matches = [record async for records in read(backwards) for record in records]
             matches.reverse()
             may_bulk_read = may_bulk_read and not backwards.streams
@@ -185,7 +186,7 @@ async def run_cursor(
     async with aclosing(nodes.read(cursor, token=token, on_outage=on_outage)) as batches:
         async for records in batches:
             await explainer.after_response(records)
-            if not cursor.range.newest_first:  # a backward read reaches the deleted range last
+            if isinstance(cursor, Timeline) or not cursor.range.newest_first:  # else it reaches the deleted range last
                 await _report_deleted(read_page, cursor, on_deleted)
             if records:
                 yield records
@@ -239,7 +240,7 @@ class Explainer:
                 page = await self._read_page(public.ListRequest(filter=read_range.filter.encode(), before_offset=0))
                 if page.HasField("explanation"):
                     cursor.explanation = explanation_of(page.explanation)
-        if cursor.left != 0:
+        if cursor.left != 0 or isinstance(cursor, Timeline):
             passed = range(read_range.from_offset, read_range.end)
         elif read_range.newest_first:
             passed = range(cursor.next_offset, read_range.end)
@@ -279,6 +280,8 @@ class Explainer:
 
 def _cursor_for(read_range: Range, *, may_bulk_read: bool) -> Cursor:
     """Return the cheapest cursor that can read the range, following the rules in the module docstring."""
+    if read_range.order == "event":
+        return Timeline(read_range)
     if read_range.newest_first:
         return SearchBackwards(read_range)
     if _needs_search(read_range) or not may_bulk_read:
@@ -349,7 +352,7 @@ def _needs_search(read_range: Range) -> bool:
     """Return whether the read must use a search because a bulk read cannot apply its filter or sort order."""
     match = read_range.filter
     has_conditions = match.query or match.id or match.author or match.headers or match.texts or match.streams.is_limited
-    if has_conditions or match.extract or match.clock == "event" or read_range.newest_first:
+    if has_conditions or match.extract or "event" in (match.clock, read_range.order) or read_range.newest_first:
         return True
     # A bulk read can skip ahead by arrival time, but not in a tail. Nor may it skip with ``scan=True``, which requires
     # every record to be examined.

@@ -16,7 +16,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES, Fields, ObjectArray, Parsed
+from replicad.query.formats.parsed import (
+    MAX_FIELDS,
+    MAX_NAME_CHARS,
+    MAX_PARSED_BYTES,
+    Fields,
+    ObjectArray,
+    Parsed,
+    values_from,
+)
 from replicad.query.scanning import end_step
 
 JSON = "json"
@@ -168,7 +176,7 @@ class _Walk:
     def fields(self) -> Fields:
         fields = self._first
         for name, further in self._further.items():
-            fields[name] = tuple(dict.fromkeys([*fields[name], *further]))
+            fields[name] = values_from([*fields[name], *further])
         return fields
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, NamedTuple
@@ -18,6 +18,26 @@ IN_QUOTES = r'(?>(?:[^"\\]++|\\.)*)'  # a regex for the content of a double-quot
 
 Values = tuple[str, ...]  # distinct
 Fields = dict[str, Values]
+
+
+class RepeatedValues(Values):
+    """Distinct values, some of which occur more than once in the record. Only sums depend on that."""
+
+    occurrences: Sequence[str]
+
+
+def values_from(occurrences: Sequence[str]) -> Values:
+    """Deduplicate a field's values, in a way that :func:`occurrences_in` can undo."""
+    distinct = tuple(dict.fromkeys(occurrences))
+    if len(distinct) == len(occurrences):
+        return distinct
+    values = RepeatedValues(distinct)
+    values.occurrences = occurrences
+    return values
+
+
+def occurrences_in(values: Values) -> Sequence[str]:
+    return values.occurrences if isinstance(values, RepeatedValues) else values
 
 
 class ObjectArray(NamedTuple):

@@ -144,7 +144,7 @@ class SearchService(Service):
     async def _respond(self, call: Call, request: public.ReadRequest, response: _Response) -> bytes:
         """Search a prefix of the requested range, and return a response with the offset at which to continue."""
         check_texts(request.filter.texts)
-        call.trace.set_filter(request.filter, count_by=request.by)
+        call.trace.set_filter(request.filter, count_by=[*request.by, *filter(None, [request.distinct, request.sum])])
         parsed = await self._responder.parse(request, call.principal, call.share)
         try:
             response.size = await self._reader.readable_size(request.level, request.min_size)
@@ -174,7 +174,10 @@ class SearchService(Service):
         if not request.filter.checks_query_version and _is_part_of_result(request, response):
             self._check_same_query_version()
         response.stale = self._reader.is_stale(request.level)
-        if isinstance(response, pb.ListResponse):
+        if isinstance(response, pb.ListResponse) and request.event_order:
+            offsets_of_keys = (range(offset, offset + 1) for offset in sorted(response.key_offsets))
+            call.trace.returned(len(response.key_offsets), offsets_of_keys, only_system=False)
+        elif isinstance(response, pb.ListResponse):
             _trace_page(call, response)
         else:  # the index counts records without reporting their offsets
             call.trace.returned(response.total, [searched], only_system=False)

@@ -1,4 +1,4 @@
-"""Collect a request's matches into a page of records, counts or a field summary.
+"""Collect a request's matches into a page of records, counts, a timeline or a field summary.
 
 Each collector bounds its own size, so that its response stays below gRPC's default limit of 4 MiB.
 """
@@ -6,27 +6,34 @@ Each collector bounds its own size, so that its response stays below gRPC's defa
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import dataclass
+from decimal import Decimal
+from functools import reduce
+from typing import NamedTuple, Self
 
 from google.protobuf.message import Message
 
 from replicad.errors import BadRequest
 from replicad.log.splice import field_bytes
 from replicad.query.conditions import Condition
-from replicad.query.event import HEADER_PREFIX, TIME, TIME_FIELDS, Event, is_builtin_field
+from replicad.query.event import EVENT_TIME, HEADER_PREFIX, TIME, TIME_FIELDS, Event, is_builtin_field
 from replicad.query.formats.parsed import MAX_NAME_CHARS
+from replicad.query.values import number_of
 from replicad.text.periods import period_start_ms
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.pages import PAGE_BYTES, Page, set_record
+from replicad.wire.sums import EXACT, can_sum, sum_text
+from replicad.wire.timeline import FirstKeys
 
 ENOUGH_BYTES = 128 << 10  # send a response at this size, because the memory quota does not cover partial ones
 #: The threshold for stream-limited pages. They end in mid-read, so a lower one would waste most of each read.
 LIMITED_PAGE_BYTES = 1 << 20
 MAX_TALLY_BYTES = 3 << 19  # two merged tallies of this size still fit in a response
 ROW_BYTES = 32  # the encoded size of a count or field row, excluding its strings
+SUM_BYTES = 112  # enough for the longest sum
 MAX_BY = 2
 EXAMPLE_CHARS = 64
 
@@ -92,22 +99,35 @@ class Grouping:
     by: tuple[str, ...] = ()
     every_ms: int = 0  # 0 disables grouping by time
     time_field: str = TIME
+    distinct: str = ""  # the field whose values each row lists
+    sum: str = ""  # alternatively, the field whose values it adds up
 
     def __post_init__(self) -> None:
         if len(self.by) > MAX_BY:
             raise BadRequest(f"by has {len(self.by)} fields; specify at most {MAX_BY}")
-        for field in self.by:
+        if self.measured in TIME_FIELDS:
+            raise BadRequest(f"distinct and sum do not apply to {self.measured}; specify a field that is not a time")
+        for field in self.value_fields:
             if not field:
                 raise BadRequest("by contains an empty field; specify a field name, such as user.name")
             if len(field.removeprefix(HEADER_PREFIX)) > MAX_NAME_CHARS:
-                raise BadRequest(f"a field name in by has {len(field)} characters; the limit is {MAX_NAME_CHARS}")
+                raise BadRequest(f"a field name has {len(field)} characters; the limit is {MAX_NAME_CHARS}")
             if field in TIME_FIELDS:
                 raise BadRequest(f"cannot count by {field}, which is a time; set every to an interval such as 1h")
 
     @property
+    def measured(self) -> str:
+        return self.distinct or self.sum
+
+    @property
+    def value_fields(self) -> tuple[str, ...]:
+        """The fields whose values the result depends on."""
+        return (*self.by, self.measured) if self.measured else self.by
+
+    @property
     def fields(self) -> tuple[str, ...]:
         """All fields that determine a record's row."""
-        return (*self.by, self.time_field) if self.every_ms else self.by
+        return (*self.value_fields, self.time_field) if self.every_ms else self.value_fields
 
     def bucket_of(self, time_ms: int) -> int:
         """Return the start of the bucket that contains this time."""
@@ -126,7 +146,54 @@ def _row_bytes(key: _RowKey) -> int:
     return ROW_BYTES + len("".join(filter(None, values)).encode())
 
 
-class Tally(Collector):
+class Aggregate(Collector):
+    """A collector for which the index can supply the sure matches, so that those records need not be read."""
+
+    grouping: Grouping  # what the index has to know about a record
+
+    @abstractmethod
+    def copy(self) -> Self: ...
+
+
+class TimelineKeys(Aggregate):
+    """Finds the first matches in event time order."""
+
+    grouping = Grouping(every_ms=1, time_field=EVENT_TIME)
+
+    def __init__(self, keys: FirstKeys) -> None:
+        self.keys = keys.copy()
+
+    def add(self, event: Event) -> bool:
+        self.keys.extend([(event.time_ms(EVENT_TIME), event.record.offset)])
+        return True
+
+    @property
+    def has_enough(self) -> bool:
+        return False  # any other record may come first
+
+    def copy(self) -> Self:
+        return type(self)(self.keys)
+
+    def write(self, response: pb.ListResponse) -> None:
+        keys = self.keys.in_order()
+        response.key_times_ms.extend(time_ms for time_ms, _ in keys)
+        response.key_offsets.extend(offset for _, offset in keys)
+
+
+class _Sum(NamedTuple):
+    total: Decimal = Decimal(0)
+    not_numbers: int = 0
+
+    def plus(self, other: _Sum) -> _Sum:
+        return _Sum(EXACT.add(self.total, other.total), self.not_numbers + other.not_numbers)
+
+
+def _sum_of(value: str, times: int = 1) -> _Sum:
+    number = number_of(value)
+    return _Sum(EXACT.multiply(number, times)) if number is not None and can_sum(number) else _Sum(not_numbers=times)
+
+
+class Tally(Aggregate):
     """Counts records. A record counts once for each combination of its values."""
 
     def __init__(self, grouping: Grouping) -> None:
@@ -134,6 +201,8 @@ class Tally(Collector):
         self.total = 0
         self.size_bytes = 0
         self._counts: dict[_RowKey, int] = {}
+        self._distinct: set[tuple[_RowKey, str]] = set()
+        self._sums: dict[_RowKey, _Sum] = {}
 
     def add(self, event: Event) -> bool:
         """Count a match. Raises BadRequest if this record alone produces too many rows."""
@@ -145,6 +214,13 @@ class Tally(Collector):
         try:
             for values in event.combinations(grouping.by):
                 self.add_row(bucket_ms, values, 1)
+            if grouping.measured:
+                self._measure(event, bucket_ms)
+        except ValueError as exc:
+            raise BadRequest(
+                f"the values of {grouping.measured} in the record {event.record.id} cannot be assigned to groups,"
+                f" because {exc}; group by other fields, or exclude the record with NOT @id:ID"
+            ) from None
         except TooManyRows:
             record = event.record
             other_count = "count by one field at a time" if len(grouping.by) > 1 else "count by another field"
@@ -157,12 +233,51 @@ class Tally(Collector):
     def add_row(self, bucket_ms: int, values: tuple[str | None, ...], count: int) -> None:
         """Add to the count of one row, but not to the total. Raises TooManyRows."""
         self._increment((bucket_ms, values), count)
+        self._check_size()
+
+    def add_measured(self, bucket_ms: int, values: tuple[str | None, ...], value: str, count: int) -> None:
+        """Note that ``count`` of a row's records have this value in the measured field. Raises TooManyRows."""
+        if self.grouping.sum:
+            self._add_sum((bucket_ms, values), _sum_of(value, count))
+        else:
+            self._add_distinct((bucket_ms, values), value)
+        self._check_size()
+
+    def _measure(self, event: Event, bucket_ms: int) -> None:
+        grouping = self.grouping
+        counted = set(event.combinations(grouping.by))
+        for groups, measured in event.measurements(grouping.measured, by=grouping.by):
+            total = reduce(_Sum.plus, map(_sum_of, measured), _Sum()) if grouping.sum else None
+            distinct = set(measured) if grouping.distinct else ()
+            for values in groups:
+                if values not in counted:  # an array element that lacks the fields
+                    counted.add(values)
+                    self.add_row(bucket_ms, values, 1)
+                if total is not None and measured:
+                    self._add_sum((bucket_ms, values), total)
+                for value in distinct:
+                    self._add_distinct((bucket_ms, values), value)
+                self._check_size()
+
+    def _add_sum(self, key: _RowKey, addend: _Sum) -> None:
+        if key not in self._sums:
+            self.size_bytes += SUM_BYTES
+        self._sums[key] = addend.plus(self._sums.get(key, _Sum()))
+
+    def _add_distinct(self, key: _RowKey, value: str) -> None:
+        if (key, value) not in self._distinct:
+            self._distinct.add((key, value))
+            self.size_bytes += ROW_BYTES + len(value.encode())
+
+    def _check_size(self) -> None:
         if self.size_bytes > MAX_TALLY_BYTES:
             raise TooManyRows
 
-    def copy(self) -> Tally:
+    def copy(self) -> Self:
         other = copy(self)
         other._counts = dict(self._counts)
+        other._distinct = set(self._distinct)
+        other._sums = dict(self._sums)
         return other
 
     def merge(self, other: Tally) -> None:
@@ -170,6 +285,10 @@ class Tally(Collector):
         self.total += other.total
         for key, count in other._counts.items():
             self._increment(key, count)
+        for key, value in other._distinct:
+            self._add_distinct(key, value)
+        for key, addend in other._sums.items():
+            self._add_sum(key, addend)
 
     def _increment(self, key: _RowKey, count: int) -> None:
         if key in self._counts:
@@ -180,9 +299,9 @@ class Tally(Collector):
 
     def is_filled_by(self, other: Tally) -> bool:
         """Return whether merging the other tally would fill the response."""
-        return (
-            self.size_bytes + sum(_row_bytes(key) for key in other._counts if key not in self._counts) >= ENOUGH_BYTES
-        )
+        merged = self.copy()
+        merged.merge(other)
+        return merged.size_bytes >= ENOUGH_BYTES
 
     @property
     def has_enough(self) -> bool:
@@ -194,9 +313,18 @@ class Tally(Collector):
 
     def write(self, response: pb.CountResponse) -> None:
         response.total = self.total
-        for (bucket_ms, values), count in self._counts.items():
+        distinct = defaultdict[_RowKey, list[str]](list)
+        for key, text in self._distinct:
+            distinct[key].append(text)
+        for key, count in self._counts.items():
+            bucket_ms, values = key
             value, second_value, *_ = (*values, None, None)
-            response.rows.add(time_ms=bucket_ms, value=value, second_value=second_value, count=count)
+            row = response.rows.add(time_ms=bucket_ms, value=value, second_value=second_value, count=count)
+            if self.grouping.distinct:
+                row.distinct_values.extend(sorted(distinct[key]))
+            elif self.grouping.sum:
+                total, row.not_numbers = self._sums.get(key, _Sum())
+                row.sum = sum_text(total)
 
 
 class FieldSummary(Collector):

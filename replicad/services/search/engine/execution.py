@@ -6,7 +6,7 @@ can run the next step, and a failed step can be repeated.
 
 A count reads only the candidates that the index cannot decide. Because the request may end at any of them, they are
 evaluated first, and the sure matches are counted afterward, up to the offset that was reached. If those do not fit in
-the response, the search rolls back and tries a smaller range.
+the response, the search rolls back and tries a smaller range. A timeline collects its keys in the same way.
 
 Each request performs a bounded amount of work and reports where to continue. However, work depends on the sizes of all
 records, as do the boundaries of reads, blocks and splits. A stream-limited search must not reveal any of these, so it
@@ -32,7 +32,7 @@ from replicad.log.streams import without_stream
 from replicad.query.conditions import EVERYTHING, HasId, leaves_of
 from replicad.query.event import Event, time_fields_with
 from replicad.query.extract import with_extracted
-from replicad.services.search.engine.collectors import Collector, Tally
+from replicad.services.search.engine.collectors import Aggregate, Collector, Tally, TimelineKeys
 from replicad.services.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
 from replicad.services.search.engine.planner import IndexQuery
 from replicad.services.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
@@ -72,7 +72,7 @@ class _Uncounted(NamedTuple):
 
     split: Split
     start: int
-    tally: Tally  # as of ``start``
+    aggregate: Aggregate  # as of ``start``
 
 
 class SearchState(Generic[CollectorT]):
@@ -191,7 +191,8 @@ class SearchState(Generic[CollectorT]):
 
     def _find_candidates(self, split: Split) -> None:
         offsets, _ = part_within(self.remaining, split.offsets.start, split.offsets.stop)
-        if is_outside_time_range(split, self.query):
+        event_times = self.collector.keys.times() if isinstance(self.collector, TimelineKeys) else None
+        if is_outside_time_range(split, self.query, event_times):
             self.set_candidates((), within=offsets)
             return
         limit = self._limits.lookup_records
@@ -200,18 +201,22 @@ class SearchState(Generic[CollectorT]):
             counts = count_offsets > 0
             if counts:
                 offsets = offsets[:count_offsets]
-            candidates = lookup.candidates(offsets, limit=limit, only_undecided=counts)
+            candidates = lookup.candidates(offsets, limit=limit, only_undecided=counts, event_times=event_times)
         if len(candidates) == limit:  # there may be more
             offsets = offsets[: offsets.index(candidates[-1]) + 1]
         if counts:
-            self._uncounted = _Uncounted(split, offsets.start, cast(Tally, self.collector).copy())
+            self._uncounted = _Uncounted(split, offsets.start, cast(Aggregate, self.collector).copy())
         self.set_candidates(candidates, within=offsets)
 
     def _count_sure_matches(self, uncounted: _Uncounted) -> None:
-        tally = cast(Tally, self.collector)
         offsets = range(uncounted.start, self.remaining.start, self.remaining.step)
         with looking_up(uncounted.split, self.query) as lookup:
+            if isinstance(self.collector, TimelineKeys):
+                self.collector.keys.extend(lookup.event_keys(offsets, self.collector.keys))
+                self._uncounted = None
+                return
             sure = lookup.count(offsets)
+        tally = cast(Tally, self.collector)
         # A stream-limited search has to find the exact record that fills its response.
         if sure is None or (self.query.streams.is_limited and tally.is_filled_by(sure)):
             self.roll_back()
@@ -224,7 +229,7 @@ class SearchState(Generic[CollectorT]):
         """Abandon an unfinished count in the index, and return to where it began."""
         if self._uncounted is None:
             return
-        self.collector = cast(CollectorT, self._uncounted.tally)
+        self.collector = cast(CollectorT, self._uncounted.aggregate)
         self._move_to(self._uncounted.start)
         self.candidates = ()
         self._is_full = False

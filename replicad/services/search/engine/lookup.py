@@ -9,19 +9,30 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager
 from functools import lru_cache
+from typing import cast
 
 from tantivy import Index, Order, Query, Searcher
 
+from replicad.log.limits import MAX_INT64
 from replicad.query.conditions import During, required_parts
-from replicad.query.event import TIME
+from replicad.query.event import EVENT_TIME, TIME
 from replicad.query.scanning import end_step
-from replicad.services.search.engine.bounds import NONE, TooExpensive, any_term, difference, in_range, intersection
-from replicad.services.search.engine.collectors import Grouping, Tally, TooManyRows
+from replicad.services.search.engine.bounds import (
+    NONE,
+    TooExpensive,
+    any_term,
+    difference,
+    in_range,
+    intersection,
+    union,
+)
+from replicad.services.search.engine.collectors import Grouping, Tally, TimelineKeys, TooManyRows
 from replicad.services.search.engine.planner import IndexQuery, Planner
 from replicad.services.search.engine.terms import SplitTerms, value_of
 from replicad.services.search.index.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
 from replicad.services.search.index.splits import BrokenSplit, Split
 from replicad.text.periods import Periods
+from replicad.wire.timeline import EventKey, FirstKeys
 
 MAX_OPEN_SPLITS = 128  # each costs a thread, and six memory mappings per segment
 #: Grouping by several dimensions takes a query per value. It is abandoned once reading the matches would have been
@@ -55,8 +66,12 @@ def _searcher_for(split: Split) -> Searcher:
     return _searchers[split.path]
 
 
-def is_outside_time_range(split: Split, query: IndexQuery) -> bool:
-    """Return whether the split can be skipped without opening it."""
+def is_outside_time_range(split: Split, query: IndexQuery, event_times: range | None = None) -> bool:
+    """Return whether the split can be skipped without opening it. ``event_times`` further restricts the query."""
+    if event_times is not None and not query.is_isolated:
+        present = split.event_times
+        if event_times.stop <= present.start or present.stop <= event_times.start:
+            return True
     for part in required_parts(query.condition):
         # A split's event times depend on the content of all streams.
         if isinstance(part, During) and (part.field == TIME or not query.is_isolated):
@@ -84,6 +99,12 @@ def _lookup_for(split: Split, query: IndexQuery) -> Lookup:
     return Lookup(split, query)
 
 
+def _checked(hit_offsets: list[int], offsets: range) -> list[int]:
+    if len(set(filter(offsets.__contains__, hit_offsets))) < len(hit_offsets):
+        raise ValueError("the split contains invalid offsets")
+    return hit_offsets
+
+
 class Lookup:
     """A query that has been planned for one split. Offset ranges may be ascending or descending.
 
@@ -93,25 +114,70 @@ class Lookup:
 
     def __init__(self, split: Split, query: IndexQuery) -> None:
         self._split = split
+        # Event times are content, and a range query would test those of all streams.
+        self._may_filter_times = query.is_indexed(EVENT_TIME) and not query.is_isolated
         self._searcher = _searcher_for(split)
         self._terms = SplitTerms(self._searcher, query.streams)
         self._grouping = query.grouping or Grouping()
-        self._with_value = {field: self._terms.marked(Kind.HAS_VALUE, field) for field in self._grouping.by}
+        self._with_value = {field: self._terms.marked(Kind.HAS_VALUE, field) for field in self._grouping.value_fields}
+        self._opaque = self._terms.marked(Kind.OPAQUE) if query.grouping == TimelineKeys.grouping else NONE
         self._bounds = Planner(query, split, self._terms).plan()
         self.count_offsets = 0 if self._bounds.sure is NONE else len(split.offsets)
 
-    def candidates(self, offsets: range, *, limit: int, only_undecided: bool) -> list[int]:
-        """Return the first offsets that may match, optionally without those that :meth:`count` includes."""
+    def candidates(
+        self, offsets: range, *, limit: int, only_undecided: bool, event_times: range | None = None
+    ) -> list[int]:
+        """Return the first offsets that may match, optionally without those that :meth:`count` includes.
+
+        Records outside ``event_times`` may be omitted.
+        """
         query = difference(self._bounds.maybe, self._bounds.sure if only_undecided else NONE)
+        if event_times is not None and self._may_filter_times and query is not NONE:
+            query = intersection(query, union(self._during(event_times), self._opaque))
+        if query is NONE:
+            return []
+        return self._first_offsets(query, offsets, limit)
+
+    def _first_offsets(self, query: Query, offsets: range, limit: int) -> list[int]:
+        query = self._within(query, offsets)
         if query is NONE:
             return []
         order = Order.Asc if offsets.step > 0 else Order.Desc
-        query = self._within(query, offsets)
         hits = self._searcher.search(query, limit, count=False, order_by_field=OFFSET, order=order).hits
-        candidates = [offset for offset, _ in hits]
-        if len(set(filter(offsets.__contains__, candidates))) < len(candidates):
-            raise ValueError("the split contains invalid offsets")
-        return candidates
+        return _checked([offset for offset, _ in hits], offsets)
+
+    def event_keys(self, offsets: range, wanted: FirstKeys) -> list[EventKey]:
+        """Return a superset of the sure matches' keys that ``wanted`` would keep. ``offsets`` has its direction."""
+        if not self._may_filter_times:
+            return self._first_by_time(self._bounds.sure, offsets, len(offsets))
+        query = intersection(self._bounds.sure, self._during(wanted.times()))
+        if wanted.after is not None:
+            time_ms, offset = wanted.after
+            passed = range(offset, MAX_INT64) if wanted.newest_first else range(offset + 1)
+            query = difference(query, self._within(self._during(range(time_ms, time_ms + 1)), passed))
+        keys = self._first_by_time(query, offsets, wanted.limit)
+        if len(keys) < wanted.limit:
+            return keys
+        # tantivy breaks ties arbitrarily, so the records that share the last time need their own query.
+        last_ms, _ = keys[-1]
+        tied = self._first_offsets(
+            intersection(query, self._during(range(last_ms, last_ms + 1))), offsets, wanted.limit
+        )
+        return list({*keys, *((last_ms, offset) for offset in tied)})
+
+    def _first_by_time(self, query: Query, offsets: range, limit: int) -> list[EventKey]:
+        query = self._within(query, offsets)
+        if query is NONE:
+            return []
+        end_step()
+        order = Order.Asc if offsets.step > 0 else Order.Desc
+        column = TIME_COLUMNS[EVENT_TIME]
+        hits = self._searcher.search(query, limit, count=False, order_by_field=column, order=order).hits
+        hit_offsets = cast(list[int], self._searcher.fast_field_values(OFFSET, [address for _, address in hits]))
+        return list(zip((time_ms for time_ms, _ in hits), _checked(hit_offsets, offsets), strict=True))
+
+    def _during(self, event_times: range) -> Query:
+        return in_range(TIME_COLUMNS[EVENT_TIME], event_times, present=self._split.event_times)
 
     def count(self, offsets: range) -> Tally | None:
         """Count the sure matches, or return None if they form too many groups."""
@@ -122,6 +188,10 @@ class Lookup:
         try:
             for bucket_ms, values, count in self._rows(query, tally.total, self._grouping.by, deadline):
                 tally.add_row(bucket_ms, values, count)
+            if self._grouping.measured:
+                for bucket_ms, values, count in self._rows(query, tally.total, self._grouping.value_fields, deadline):
+                    if values[-1] is not None:
+                        tally.add_measured(bucket_ms, values[:-1], values[-1], count)
         except TooManyRows:
             self.count_offsets = len(offsets) // SHRINK_FACTOR
             return None

@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Network
+from itertools import combinations
 from typing import cast
 
 from tantivy import Query
@@ -108,13 +109,15 @@ class Planner:
 
     def _ungroupable(self) -> Query:
         grouping = self._query.grouping or Grouping()
-        is_extracted = not group_names(self._query.extract).isdisjoint(grouping.by)
+        is_extracted = not group_names(self._query.extract).isdisjoint(grouping.value_fields)
         if is_extracted or not all(map(self._query.is_indexed, grouping.fields)):
             return ALL
-        too_long = [self._terms.marked(Kind.LONG_VALUE, field) for field in grouping.by]
+        too_long = [self._terms.marked(Kind.LONG_VALUE, field) for field in grouping.value_fields]
+        repeated = self._terms.marked(Kind.REPEATED_VALUE, grouping.sum) if grouping.sum else NONE
         # The index does not know which values belong to the same array element.
-        in_arrays = [self._bounds(HasValue(ARRAYS, Equals(path))).maybe for path in shared_parents(grouping.by)]
-        return union(*too_long, *in_arrays)
+        paths = sorted({path for pair in combinations(grouping.value_fields, 2) for path in shared_parents(pair)})
+        in_arrays = [self._bounds(HasValue(ARRAYS, Equals(path))).maybe for path in paths]
+        return union(*too_long, repeated, *in_arrays)
 
     def _bounds(self, condition: Condition) -> Bounds:
         match condition:
@@ -257,7 +260,7 @@ class Planner:
     @cached_property
     def _may_count_words(self) -> bool:
         """Grouping executes a query repeatedly, which would defeat MAX_ISOLATED_WORDS."""
-        return not (self._query.is_isolated and self._query.grouping and self._query.grouping.by)
+        return not (self._query.is_isolated and self._query.grouping and self._query.grouping.value_fields)
 
     def _substring(self, test: Contains) -> Bounds:
         pieces = test.needles()

@@ -38,7 +38,7 @@ from replicad.query.event import (
     is_builtin_field,
     time_fields_with,
 )
-from replicad.query.formats.parsed import Fields
+from replicad.query.formats.parsed import Fields, RepeatedValues
 from replicad.query.words import spaced_words
 from replicad.services.search.index.splits import IndexLimits
 from replicad.wire.records import Record
@@ -88,6 +88,7 @@ class Kind(StrEnum):
     HAS_VALUE = "has value"  # the field has a value
     HAS_CHILD = "has child"  # a field nested under it has a value
     LONG_VALUE = "long value"  # one of the field's values is too long to be indexed
+    REPEATED_VALUE = "repeated value"  # one of them occurs several times, which a sum must not overlook
 
 
 @lru_cache(_CACHED_NAMES)
@@ -178,6 +179,8 @@ class _Terms:
                 continue
             key, mark_keys = _keys_of_field(field)
             self.mark_keys.update(mark_keys)
+            if type(values) is RepeatedValues:
+                self.mark(Kind.REPEATED_VALUE, field)
             for value in values:
                 if len(value) <= max_chars:
                     self.values.append(f"{key}{scope}{value}")

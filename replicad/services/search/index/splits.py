@@ -26,7 +26,7 @@ from replicad.files import is_dir, write_new
 from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
 
-FORMAT = 6  # splits in any other format are rebuilt
+FORMAT = 7  # splits in any other format are rebuilt
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
 

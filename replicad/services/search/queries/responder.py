@@ -42,7 +42,14 @@ from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, EqualsIgnoringCase, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
 from replicad.services.reading.reader import LogReader
-from replicad.services.search.engine.collectors import FieldSummary, FirstMatch, Grouping, PageFiller, Tally
+from replicad.services.search.engine.collectors import (
+    FieldSummary,
+    FirstMatch,
+    Grouping,
+    PageFiller,
+    Tally,
+    TimelineKeys,
+)
 from replicad.services.search.engine.execution import CollectorT, SearchLimits
 from replicad.services.search.index.catalog import SearchIndex
 from replicad.services.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
@@ -87,8 +94,8 @@ class ParsedRequest:
     def uses_event_time(self) -> bool:
         """Whether the result can depend on the search.event_time setting."""
         fields = {leaf.field for leaf in self.query_leaves if isinstance(leaf, HasValue | During)}
-        fields.update(self.grouping.by, [self.grouping.time_field])
-        return not fields.isdisjoint([EVENT_TIME, UNDATED, ASSUMED_YEAR])
+        fields.update(self.grouping.value_fields, [self.grouping.time_field])
+        return self.request.event_order is not None or not fields.isdisjoint([EVENT_TIME, UNDATED, ASSUMED_YEAR])
 
 
 def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> ParsedRequest:
@@ -97,23 +104,27 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
     streams = authorized_streams(principal, match.streams)
     condition = condition_of(match)
     _authorize_condition(principal, condition)
-    grouping = Grouping(request.by, request.every_ms, CLOCK_FIELDS[match.clock])
+    grouping = Grouping(request.by, request.every_ms, CLOCK_FIELDS[match.clock], request.distinct, request.sum)
 
     query_leaves = list(leaves_of(parse_query(match.query))) if match.query else []
     hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
     extracted = group_names(match.extract)
-    stored_by = [field for field in grouping.by if field not in extracted]
+    stored_by = [field for field in grouping.value_fields if field not in extracted]
     leaves = [*map(need_of_value, stored_by), *query_leaves]
     all_needs = dict.fromkeys(need for leaf in leaves for need in needs_of(leaf))
     needs = [need for need in all_needs if need.field not in BUILTIN_FIELDS]
 
     undated = None
-    if _has_event_range(condition) or (grouping.every_ms and grouping.time_field == EVENT_TIME):
+    if request.event_order or _has_event_range(condition) or (grouping.every_ms and grouping.time_field == EVENT_TIME):
         others = [part for part in required_parts(condition) if not _has_event_range(part)]
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
     caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None)
+    if request.offsets:  # the search that found these offsets has already produced the hints
+        return ParsedRequest(
+            request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all, ()
+        )
     return ParsedRequest(
         request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all, caveats
     )
@@ -153,6 +164,8 @@ def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Need]:
     if isinstance(response, pb.CountResponse):
         columns = zip(parsed.grouping.by, ("value", "second_value"), strict=False)
         with_values = [field for field, column in columns if any(row.HasField(column) for row in response.rows)]
+        if any(row.distinct_values or row.not_numbers or row.sum not in ("", "0") for row in response.rows):
+            with_values.append(parsed.grouping.measured)
         matches = response.total
     elif isinstance(response, pb.FieldsResponse):
         named = set(response.explanation.fields)
@@ -160,7 +173,7 @@ def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Need]:
         matches = response.total
     else:
         with_values = []
-        matches = len(response.records)
+        matches = len(response.records or getattr(response, "key_offsets", ()))
     if not matches:
         return set()
     return set(needs_of(all_of([parsed.condition, *map(need_of_value, with_values)])))
@@ -275,6 +288,7 @@ class SearchResponder:
                 scan=request.scan,
                 prefers_exact_id=has_id,
                 extract=request.filter.extract,
+                only=request.offsets,
             )
 
         if isinstance(response, pb.CountResponse):
@@ -285,6 +299,9 @@ class SearchResponder:
         elif isinstance(response, pb.FieldsResponse):
             summary, left = await collect(FieldSummary(request.limit))
             summary.write(response)
+        elif isinstance(response, pb.ListResponse) and request.event_order:
+            timeline, left = await collect(TimelineKeys(request.event_order))
+            timeline.write(response)
         else:
             filler = PageFiller(
                 response, limit=request.limit, first_offset=offsets.start, is_limited=parsed.streams.is_limited

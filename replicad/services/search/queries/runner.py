@@ -22,7 +22,7 @@ from replicad.query.event import TIME
 from replicad.query.filters import NOT_SYSTEM
 from replicad.query.values import Equals
 from replicad.services.reading.reader import LogReader, contents_bytes
-from replicad.services.search.engine.collectors import PageFiller, Tally
+from replicad.services.search.engine.collectors import Aggregate, PageFiller
 from replicad.services.search.engine.execution import CollectorT, SearchLimits, SearchState
 from replicad.services.search.engine.planner import IndexQuery
 from replicad.services.search.index.catalog import SearchIndex
@@ -72,6 +72,7 @@ class SearchRunner:
         scan: bool = False,
         prefers_exact_id: bool = False,
         extract: str = "",
+        only: frozenset[int] = frozenset(),
     ) -> tuple[CollectorT, range]:
         """Collect the matches in a prefix of ``offsets``.
 
@@ -85,6 +86,7 @@ class SearchRunner:
             scan: Whether to read all records instead of using any index.
             prefers_exact_id: Whether a record with exactly the requested ID hides those that have it as their key.
             extract: A regular expression whose named groups are added to each match.
+            only: If not empty, the offsets of the only records to consider.
 
         Returns:
             The filled collector, and the offsets that remain to be searched.
@@ -95,12 +97,12 @@ class SearchRunner:
         if not offsets:
             return collector, offsets
         stop = offsets.stop
-        ids = [] if scan else _possible_ids(condition)
-        if streams.is_limited and not ids:  # the ID index covers any range in one lookup
+        ids = [] if scan or only else _possible_ids(condition)
+        if streams.is_limited and not (ids or only):  # the ID index covers any range in one lookup
             offsets = offsets[: self._limits.limited_offsets]
         query = IndexQuery(
             condition=condition,
-            grouping=collector.grouping if isinstance(collector, Tally) else None,
+            grouping=collector.grouping if isinstance(collector, Aggregate) else None,
             streams=streams,
             is_isolated=streams.is_limited and not may_read_all,
             settings=self._index.settings,
@@ -110,7 +112,9 @@ class SearchRunner:
         )
         commit_size = await self._runtime.visible_size("committed")
         search = SearchState(collector, query, offsets, self._limits, commit_size=commit_size)
-        if ids:
+        if only:
+            search.set_candidates(sorted(filter(offsets.__contains__, only))[:: offsets.step], within=offsets)
+        elif ids:
             # Any writer can post a record with the exact ID. It must hide nothing if another condition could reject it.
             is_only_condition = sum(part != NOT_SYSTEM for part in required_parts(condition)) == 1
             hides_keys = prefers_exact_id and is_only_condition

@@ -1,0 +1,160 @@
+"""Compare event order, distinct counts and sums with plain Python, through the client's and the node's code."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from decimal import Decimal
+from fractions import Fraction
+from itertools import product
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from replicad.client.cursor import Range
+from replicad.client.read import timeline
+from replicad.client.read.timeline import Timeline
+from replicad.errors import BadRequest
+from replicad.log.streams import Streams
+from replicad.security.roles import ANONYMOUS
+from replicad.services.search.engine import collectors
+from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.index.splits import IndexLimits
+from replicad.wire.filters import Filter
+from tests.support.searching import SearchedLog, examined_offsets
+
+START_S = 1_700_000_000
+ARRIVAL_S = START_S + 3
+NUMBERS = ["0", "5", "5", "5.0", "-2", "0.1", "1e3", "9" * 35]
+NOT_NUMBERS = ["-", "NaN", "1e999", "1e-999"]
+SEEDS = settings(max_examples=settings().max_examples // 3, phases=[Phase.generate])
+
+Events = dict[int, dict[str, Any]]  # by offset
+
+
+def add(log: SearchedLog, *events: dict[str, Any], stream: str = "own") -> None:
+    ids = [f"{stream}:{len(log.records) + index}" for index in range(len(events))]
+    log.add([(json.dumps(event).encode(), {}) for event in events], time_ms=1000 * ARRIVAL_S, ids=ids)
+
+
+@contextmanager
+def random_log(random: Random) -> Iterator[tuple[SearchedLog, Filter, Events]]:
+    """Yield a partly indexed log with many equal times, a filter, and the events that match it."""
+    index_limits = IndexLimits(split_records=random.randint(10, 60), min_records=1, value_chars=random.choice([4, 99]))
+    limits = SearchLimits(
+        call_work=random.choice([1, 1 << 30]),
+        lookup_records=random.choice([3, 1000]),
+        limited_offsets=random.choice([40, 1000]),
+    )
+    with TemporaryDirectory() as directory, closing(SearchedLog(Path(directory), index_limits, limits)) as log:
+        is_limited = random.random() < 0.4
+        if is_limited:
+            log.principal = replace(ANONYMOUS, streams=Streams.of(["own"]))
+        query = random.choice(["", "kind:wanted"])  # with short indexed values, the index cannot decide this
+        matches = {}
+        build_at = random.sample(range(70), 3)
+        for offset in range(60):
+            event = {
+                "kind": random.choice(["wanted", "wanted", "unwanted"]),
+                "time": random.choice([None, *range(START_S, START_S + 6)]),
+                "ip": random.choices("abc", k=random.choice([0, 1, 1, 2])),
+                "host": random.choices("xy"),
+                "size": random.choices(NUMBERS + NOT_NUMBERS, k=random.choice([0, 1, 1, 4])),
+            }
+            stream = random.choice(["own", "own", "other"])
+            add(log, event, stream=stream)
+            if (stream == "own" or not is_limited) and (event["kind"] == "wanted" or not query):
+                matches[offset] = event
+            if offset in build_at:
+                log.build()
+        with patch.object(collectors, "ENOUGH_BYTES", random.choice([400, 1 << 17])):
+            yield log, Filter(query=query, clock="event"), matches
+        assert not log.index.suspects  # a failing lookup falls back to a scan, which would hide a bug
+
+
+@SEEDS
+@given(seed=st.integers(min_value=0))
+def test_event_order_is_exact_across_passes_and_pages(seed: int) -> None:
+    random = Random(seed)
+    with (
+        random_log(random) as (log, match, events),
+        patch.multiple(timeline, MAX_KEYS=random.choice([7, 1000]), GROUP_BYTES=random.choice([500, 1 << 20])),
+    ):
+        newest_first = random.random() < 0.5
+        expected = sorted(events, key=lambda at: (events[at]["time"] or ARRIVAL_S, at), reverse=newest_first)
+        everything = Range(0, filter=match, newest_first=newest_first)
+        assert log.timeline(Timeline(everything)) == expected
+        assert log.timeline(Timeline(replace(everything, scan=True))) == expected
+
+        cursor = Timeline(replace(everything, limit=random.randint(3, 12)))
+        listed = log.timeline(cursor)
+        add(log, {"kind": "wanted", "time": START_S}, {"kind": "wanted", "time": START_S + 5})  # late events
+        log.build()
+        while not cursor.is_exhausted:
+            cursor = Timeline(cursor.range, after=cursor.last_key)
+            listed += log.timeline(cursor)
+        assert listed == expected
+
+
+@SEEDS
+@given(seed=st.integers(min_value=0))
+def test_distinct_counts_and_sums_are_exact(seed: int) -> None:
+    random = Random(seed)
+    with random_log(random) as (log, match, events):
+        by = ["ip", "host"][: random.randint(0, 2)]
+        every = random.choice([None, "2s"])
+        sizes = defaultdict[Any, list[str]](list)
+        records = defaultdict[Any, int](int)
+        for event in events.values():
+            time_ms = (event["time"] or ARRIVAL_S) // 2 * 2000 if every else None
+            for values in product(*(set(event[field]) or [None] for field in by)):
+                sizes[time_ms, values] += event["size"]
+                records[time_ms, values] += 1
+        for scan in (False, True):
+            rows = log.counts(match, by=by, every=every, scan=scan, distinct="size").rows
+            assert {(row.time_ms, row.values): (row.count, row.distinct) for row in rows} == {
+                key: (records[key], len(set(values))) for key, values in sizes.items()
+            }
+            counts = log.counts(match, by=by, every=every, scan=scan, sum="size")
+            assert {(row.time_ms, row.values): row.sum for row in counts.rows} == {
+                key: sum(Fraction(value) for value in values if value in NUMBERS) for key, values in sizes.items()
+            }
+            assert counts.not_numbers == sum(value in NOT_NUMBERS for values in sizes.values() for value in values)
+            if not every:
+                for ranked in ([row.distinct or 0 for row in rows], [row.sum or 0 for row in counts.rows]):
+                    assert ranked == sorted(ranked, reverse=True)
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Iterator[SearchedLog]:
+    with closing(SearchedLog(tmp_path, IndexLimits(min_records=1))) as searched:
+        yield searched
+
+
+def test_array_elements_count_only_toward_their_own_group(log: SearchedLog) -> None:
+    items = [{"sku": "a", "n": 1}, {"sku": "a", "n": 1}, {"sku": "b", "n": 7}, {"n": 4}]
+    add(log, {"shop": "s", "items": items}, {"shop": "s", "items": [{"sku": "a", "n": 1}]})
+    log.build()
+    rows = log.counts(Filter(), by=["shop", "items.sku"], sum="items.n").rows
+    assert [(row.values, row.sum) for row in rows] == [(("s", "b"), 7), (("s", None), 4), (("s", "a"), 3)]
+    add(log, {"items": items, "items.n": 9})
+    with pytest.raises(BadRequest, match="cannot be assigned"):
+        log.counts(Filter(), by="items.sku", sum="items.n")
+
+
+def test_index_answers_without_reading_records_or_sending_each_value(log: SearchedLog) -> None:
+    add(log, *({"size": number, "time": START_S + number % 400} for number in range(1000)))
+    log.build()
+    with examined_offsets() as examined, patch.object(collectors, "MAX_TALLY_BYTES", 1000):
+        assert log.counts(Filter(), sum="size").rows[0].sum == Decimal(499_500)
+        assert log.timeline(Timeline(Range(0, limit=3, newest_first=True))) == [799, 399, 798]
+    assert [offset for offset in examined if offset < 960] == [399, 798, 799]  # hints examine the last block
