@@ -26,13 +26,13 @@ from replicad.log.record import PART_HEADER, READ_PREFIX, epoch_record_id
 from replicad.log.source_ids import HASH_CHARS
 from replicad.log.streams import SYSTEM_STREAM
 from replicad.log.voters import parse_lists
-from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or
+from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or, leaves_of
 from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
 from replicad.query.filters import condition_of
 from replicad.query.parser import query_regexes
 from replicad.query.regexes import check_regexes
 from replicad.query.text import Contains, MailAddress, Payload, Words
-from replicad.query.values import Equals, EqualsIgnoringCase
+from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase
 from replicad.wire.filters import Filter
 
 Pair = tuple[int, int]  # a record's offset and time_ms
@@ -119,6 +119,13 @@ class Terms:
         if match.clock == "arrival":  # the node applies this range, and parts of a split event may lie outside it
             match = replace(match, since_ms=0, until_ms=MAX_INT64)
         self._condition = condition_of(replace(match, include_system=True))
+        for leaf in leaves_of(self._condition):
+            # In release 0.6, this form compared the whole value, so an old command would now erase more records.
+            if isinstance(leaf, HasValue) and isinstance(leaf.test, ContainsWords):
+                raise BadRequest(
+                    f'erase does not match words in {leaf.field}; write {leaf.field}:="the whole value", or a pattern '
+                    f"such as {leaf.field}:*part*"
+                )
         if match.query:
             check_regexes(query_regexes(match.query))
 

@@ -25,7 +25,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.records import RecordPrinter, printing_options
-from replicad.client.hints import deleted_hint, expiry_reason
+from replicad.client.hints import deleted_hint
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.limits import LEVELS
 from replicad.wire.timeline import ORDERS
@@ -53,7 +53,7 @@ def deletion_reporter(output: Output) -> Callable[[OffsetExpired], None]:
     """Return a callback that tells the user when retention has deleted part of the range being read."""
 
     def report(error: OffsetExpired) -> None:
-        output.search_hint(deleted_hint(error.offset or 0, expiry_reason(error)))
+        output.search_hint(deleted_hint(error.offset or 0, error.message))
 
     return report
 

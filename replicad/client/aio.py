@@ -565,7 +565,7 @@ class AsyncClient:
             order: "arrival" or "event".
             scan: Examine every record instead of using the node's search index. Much slower.
             progress: Called during a search with the fraction completed, from 0 to 1.
-            dropped: Called with the node's error if ``from_offset`` is omitted and retention has deleted records that
+            dropped: Called with an error if ``from_offset`` is omitted and retention has deleted records that
                 might have matched.
             explained: See :meth:`list`.
             **filters: See :meth:`list`.

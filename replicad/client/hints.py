@@ -17,7 +17,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCKS, Filter
-from replicad.wire.hints import CAVEAT_CODES, Hint, HintCode, hint_json, hints_in
+from replicad.wire.hints import REFUTABLE_CODES, Hint, HintCode, hint_json, hints_in
 
 PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot delay the result for long
 
@@ -32,8 +32,7 @@ _UNDATED = HintCode.UNDATED.hint(
     "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
 )
 _EXACT_VALUES = HintCode.EXACT_VALUES.hint(
-    "field values must match in full and end at the first unquoted space; try field:*part*,"
-    ' field:"two words", or the word without a field name'
+    "field values must match in full and end at the first unquoted space; to match part of one, write field:*part*"
 )
 _WHOLE_WORDS = HintCode.WHOLE_WORDS.hint(
     "only whole words match, and leading or trailing punctuation is significant; remove the punctuation, or try part*"
@@ -41,9 +40,6 @@ _WHOLE_WORDS = HintCode.WHOLE_WORDS.hint(
 )
 _EMPTY_TIME_RANGE = HintCode.EMPTY_TIME_RANGE.hint(
     "the time range between since and until is empty: until is exclusive, and a date refers to the start of that day"
-)
-_ARRIVAL_TIME = HintCode.ARRIVAL_TIME.hint(
-    "@time is the record's arrival time; to search by when the event occurred, use @event_time"
 )
 _OTHER_CLOCK_TEXTS = {
     "event": "some matching events occurred in this time range but arrived outside it; use the 'event' clock",
@@ -58,15 +54,10 @@ class Explanation:
     Attributes:
         query: All filters combined into one fully parenthesized query.
         clock: "arrival" or "event".
-        notes: The text of each entry in ``hints``. The wording may change between releases.
         fields: The payload and header fields that the request refers to.
-        unknown_fields: The subset of ``fields`` not found in any recent record. These may be misspelled.
-        has_undated: Whether the result depends on event times and the arrival time was substituted for some records.
         has_words: Whether the request includes a full-text condition.
         event_time_fields: The node's ``search.event_time`` setting.
         has_exact_values: Whether the query compares a field with a string or pattern.
-        has_arrival_range: Whether the query includes a condition on ``@time``.
-        node_notes: The subset of ``notes`` that came from the node rather than from this library.
         streams: The streams that the result is limited to, taken from the filter or otherwise from the token. Empty if
             the result covers all records.
         hints: Advice on what the result may be missing, with machine-readable codes and values.
@@ -76,19 +67,29 @@ class Explanation:
 
     query: str
     clock: str
-    notes: tuple[str, ...] = ()
     fields: tuple[str, ...] = ()
-    unknown_fields: tuple[str, ...] = ()
-    has_undated: bool = False
     has_words: bool = False
     event_time_fields: tuple[str, ...] = ()
     has_exact_values: bool = False
-    has_arrival_range: bool = False
-    node_notes: tuple[str, ...] = ()
     streams: tuple[str, ...] = ()
     hints: tuple[Hint, ...] = ()
     query_version: int = 0
     has_erasures: bool = False
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """The text of each hint. The wording may change between releases."""
+        return tuple(hint.text for hint in self.hints)
+
+    @property
+    def unknown_fields(self) -> tuple[str, ...]:
+        """The subset of ``fields`` not found in any recent record. These may be misspelled."""
+        return tuple(hint.values.get("field", "") for hint in self.hints if hint.code == HintCode.UNKNOWN_FIELD)
+
+    @property
+    def has_undated(self) -> bool:
+        """Whether the result depends on event times, and the arrival time was substituted for some records."""
+        return any(hint.code == HintCode.UNDATED for hint in self.hints)
 
 
 def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) -> Explanation:
@@ -112,30 +113,42 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
             "all nodes use the same setting",
             variant=ErrorVariant.EVENT_TIME_DIFFERS,
         )
-    explanation = _with_caveats(_without_refuted(explanation, message), message)
-    if message.has_erasures:
-        explanation = replace(explanation, has_erasures=True)
-    if message.has_undated and not explanation.has_undated:  # the flag covers only this response's offsets
-        return with_hints(replace(explanation, has_undated=True), [_UNDATED])
-    return explanation
+    hints = _merge(explanation.hints, _hints_of(message))
+    return replace(explanation, hints=hints, has_erasures=explanation.has_erasures or message.has_erasures)
 
 
 def _decode(message: pb.Explanation) -> Explanation:
-    node_hints = hints_in(message)
-    explanation = Explanation(
+    return Explanation(
         message.query,
         CLOCKS.get(message.clock, "arrival"),
-        node_notes=tuple(hint.text for hint in node_hints),
         fields=tuple(message.fields),
-        unknown_fields=tuple(field.name for field in message.unknown_fields),
         has_words=message.has_words,
         event_time_fields=tuple(message.event_time_fields),
         has_exact_values=message.has_exact_values,
-        has_arrival_range=message.has_arrival_range,
         streams=tuple(message.streams),
+        hints=tuple(_hints_of(message)),
         query_version=message.query_version,
     )
-    return with_hints(explanation, [*map(_unknown_field_hint, message.unknown_fields), *node_hints])
+
+
+def _hints_of(message: pb.Explanation) -> list[Hint]:
+    """Return a response's hints, including the two kinds that have their own fields on the wire."""
+    undated = [_UNDATED] if message.has_undated else []
+    return [*map(_unknown_field_hint, message.unknown_fields), *hints_in(message), *undated]
+
+
+def _merge(earlier: Sequence[Hint], later: Sequence[Hint]) -> tuple[Hint, ...]:
+    """Combine the hints of two responses. For example, a field is no longer unknown once a response has found it."""
+    confirmed = set(map(_subject_of, later))
+    known = set(map(_subject_of, earlier))
+    kept = [hint for hint in earlier if hint.code not in REFUTABLE_CODES or _subject_of(hint) in confirmed]
+    added = [hint for hint in later if hint.code not in REFUTABLE_CODES and _subject_of(hint) not in known]
+    return tuple(dict.fromkeys([*kept, *added]))
+
+
+def _subject_of(hint: Hint) -> tuple[object, ...]:
+    """Identify a hint, whatever its wording and however many records the node has checked for it."""
+    return hint.code, *sorted(item for item in hint.values.items() if item[0] != "searched_records")
 
 
 def check_same_streams(streams: Sequence[str], *, earlier: Sequence[str]) -> None:
@@ -150,34 +163,6 @@ def streams_changed_error() -> Unavailable:
         " all nodes use the same tokens file",
         variant=ErrorVariant.STREAMS_DIFFER,
     )
-
-
-def _without_refuted(explanation: Explanation, message: pb.Explanation) -> Explanation:
-    """Remove the hints that no longer apply according to a later response.
-
-    For example, a field is no longer reported as unknown once the node has found a record that contains it.
-    """
-    still_unknown = {field.name for field in message.unknown_fields}
-    later_hints = hints_in(message)
-
-    def still_applies(hint: Hint) -> bool:
-        if hint.text in explanation.node_notes and hint.code not in CAVEAT_CODES:
-            return any((hint.code, hint.values) == (later.code, later.values) for later in later_hints)
-        return hint.code != HintCode.UNKNOWN_FIELD or hint.values["field"] in still_unknown
-
-    remaining = replace_hints(explanation, filter(still_applies, explanation.hints))
-    return replace(
-        remaining,
-        unknown_fields=tuple(name for name in explanation.unknown_fields if name in still_unknown),
-        node_notes=tuple(note for note in explanation.node_notes if note in remaining.notes),
-    )
-
-
-def _with_caveats(explanation: Explanation, message: pb.Explanation) -> Explanation:
-    """Add the hints about the records in this response's offset range."""
-    added = [hint for hint in hints_in(message) if hint.code in CAVEAT_CODES and hint not in explanation.hints]
-    node_notes = (*explanation.node_notes, *(hint.text for hint in added))
-    return with_hints(replace(explanation, node_notes=node_notes), added)
 
 
 def _unknown_field_hint(field: pb.UnknownField) -> Hint:
@@ -195,9 +180,8 @@ def _unknown_field_hint(field: pb.UnknownField) -> Hint:
 
 
 def replace_hints(explanation: Explanation, hints: Iterable[Hint]) -> Explanation:
-    """Return a copy of the explanation with its ``hints`` and ``notes`` replaced, skipping duplicate hints."""
-    unique = tuple(dict.fromkeys(hints))
-    return replace(explanation, hints=unique, notes=tuple(hint.text for hint in unique))
+    """Return a copy of the explanation with its ``hints`` replaced, skipping duplicates."""
+    return replace(explanation, hints=tuple(dict.fromkeys(hints)))
 
 
 def with_hints(explanation: Explanation, hints: Iterable[Hint]) -> Explanation:
@@ -279,28 +263,17 @@ def deleted_hint(begin: int, details: str) -> Hint:
     return HintCode.RECORDS_DELETED.hint(f"older records were deleted and are not included: {details}", begin=begin)
 
 
-def expiry_reason(error: OffsetExpired) -> str:
-    """Extract the explanation from an OffsetExpired error message.
-
-    The message's first clause is omitted because it mentions an offset that the user did not explicitly request.
-    """
-    _, _, reason = error.message.partition(": ")
-    return reason or error.message
-
-
 async def retention_hint(begin: int, read_page: ReadPage) -> str:
     """Return a message that explains where the log starts and where to find older records.
 
-    This deliberately requests a deleted offset and reuses the text of the node's OffsetExpired error. The client cannot
-    look up the oldest record's date itself, because a stream-limited token may not have access to that record.
+    The client cannot look up the oldest record's date itself, because a stream-limited token may not have access to it.
     """
+    text = f"the log starts at offset {begin}"
     with suppress(ServiceError):
-        try:
-            await read_page(pb.ListRequest(from_offset=0, before_offset=0))
-        except OffsetExpired as error:
-            if error.offset == begin:  # a different node may have responded
-                return expiry_reason(error)
-    return f"the log starts at offset {begin}"
+        page = await read_page(pb.ListRequest(before_offset=0))
+        if page.retention and page.begin == begin:  # a different node may have responded
+            return f"{text}; {page.retention}"
+    return text
 
 
 async def further_hints(
@@ -325,11 +298,10 @@ async def further_hints(
     if is_empty and not hints and not explanation.unknown_fields:  # no specific cause found, so offer general advice
         if match.id and not stream_of(match.id):
             hints.append(HintCode.ID_WITHOUT_STREAM.hint(ID_HAS_STREAM))
-        if explanation.has_arrival_range:
-            hints.append(_ARRIVAL_TIME)
-        if explanation.has_exact_values:
+        has_wildcards = "*" in match.query  # which is what these two suggest
+        if explanation.has_exact_values and not has_wildcards:
             hints.append(_EXACT_VALUES)
-        if explanation.has_words:
+        if explanation.has_words and not has_wildcards:
             hints.append(_WHOLE_WORDS)
     if hint := await _unsearchable_hint(match, explanation, offsets, read_page):
         hints.append(hint)

@@ -11,10 +11,12 @@ from replicad.query.addresses import parse_address
 from replicad.query.case import has_case
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Not, Or
 from replicad.query.event import ID, is_builtin_field
+from replicad.query.formats.layers import MESSAGE_FIELDS
 from replicad.query.text import IpAddress, Regex
 from replicad.query.times import EPOCH, YEAR_10000_MS, is_date
 from replicad.query.tokens import EXISTS, FOREIGN_KEYWORDS, KEYWORDS
 from replicad.query.values import (
+    ContainsWords,
     Equals,
     EqualsAddress,
     EqualsIgnoringCase,
@@ -121,8 +123,10 @@ def _field_condition(leaf: HasValue | HasField | HasId | During) -> str:
 
 
 def _exact_operator(field: str, test: ValueTest) -> str:
-    """Return "=" if the value would otherwise be compared without regard to case."""
+    """Return "=" if the value would otherwise be compared without regard to case, or by its words."""
     match test:
+        case Equals() if field in MESSAGE_FIELDS:
+            return "="
         case Equals(value):
             text = value
         case Pattern(pieces, ignores_case=False):
@@ -136,6 +140,8 @@ def _value(test: ValueTest) -> str:
     match test:
         case Equals(value) | EqualsIgnoringCase(value):
             return in_quotes(value) if parse_address(value) else quote_value(value)
+        case ContainsWords(words):
+            return canonical_query(HasText(words))
         case Pattern(pieces):
             return quote_pattern(pieces)
         case NumberRange(text) | TimeRange(text) | InNetwork(text) | EqualsAddress(text) | MatchesRegex(text):

@@ -29,7 +29,7 @@ from replicad.query.conditions import (
 from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, is_builtin_field, shared_parents
 from replicad.query.formats.headers import REPEATED
 from replicad.query.formats.layers import MESSAGE_PREFIXES
-from replicad.query.preconditions import kind_of, need_of_value
+from replicad.query.preconditions import has_any_value, kind_of
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, ValueTest
 from replicad.wire.hints import Hint, HintCode
@@ -68,10 +68,10 @@ def caveats_of(condition: Condition, *, by: Sequence[str], uses_event_time: bool
     ]
     if uses_event_time:
         others = _parts_without(condition, partial(_is_under, EVENT_TIME))
-        caveats.append(Caveat(_YEAR_HINT, all_of([need_of_value(ASSUMED_YEAR), *others])))
+        caveats.append(Caveat(_YEAR_HINT, all_of([has_any_value(ASSUMED_YEAR), *others])))
     names = {*by, *map(_field_of, leaves_of(condition))}
     if any(map(_is_payload_field, names)) and REPEATED not in names:
-        caveats.append(Caveat(_REPEATED_HINT, all_of([need_of_value(REPEATED), condition])))
+        caveats.append(Caveat(_REPEATED_HINT, all_of([has_any_value(REPEATED), condition])))
     return tuple(caveats)
 
 
@@ -108,7 +108,7 @@ def _array_elements(condition: Condition) -> Iterator[Caveat]:
             " count by both fields to see which values belong together"
         )
         others = _parts_without(condition, partial(_is_under, path))
-        in_array = [need_of_value(ARRAYS), HasValue(ARRAYS, Equals(path))]  # the first lets the index stop early
+        in_array = [has_any_value(ARRAYS), HasValue(ARRAYS, Equals(path))]  # the first lets the index stop early
         yield Caveat(HintCode.ARRAY_ELEMENTS.hint(text, field=path), all_of([*in_array, *others]))
 
 

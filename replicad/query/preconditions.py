@@ -1,6 +1,6 @@
 """Derive the preconditions that a record must satisfy in order to match a field condition.
 
-There are three kinds of precondition (``Need``): the field exists, it has a value, and the value is of the right type.
+There are three kinds of precondition: the field exists, it has a value, and the value is of the right type.
 If no record satisfies a precondition, the query probably contains a mistake, so the search result includes a hint.
 """
 
@@ -15,7 +15,7 @@ from replicad.query.tokens import excerpt
 from replicad.query.values import InNetwork, NumberRange, TimeRange, ValueTest, addresses_of, number_of
 from replicad.wire.hints import Hint, HintCode
 
-Need = HasField | HasValue
+Precondition = HasField | HasValue
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class _AnyAddress(_Kind):
         return value == self.network_text or any(addresses_of(value))
 
 
-def need_of_value(field: str) -> Need:
+def has_any_value(field: str) -> Precondition:
     """Return the precondition that the field itself has a value.
 
     A value in a nested field does not satisfy it, because ``user:anna`` does not match ``user.name``.
@@ -66,7 +66,7 @@ def need_of_value(field: str) -> Need:
     return HasValue(field, _AnyValue())
 
 
-def needs_of(condition: Condition) -> list[Need]:
+def preconditions_of(condition: Condition) -> list[Precondition]:
     """Return the preconditions that every matching record satisfies.
 
     The preconditions of each field condition are ordered from weakest to strongest.
@@ -75,18 +75,18 @@ def needs_of(condition: Condition) -> list[Need]:
         case HasField():
             return [condition]
         case HasValue(field, test):
-            needs = [HasField(field), need_of_value(field)]
+            needs = [HasField(field), has_any_value(field)]
             if kind := kind_of(test):
                 needs.append(HasValue(field, kind))
             return needs
         case And(parts):
-            return [need for part in parts for need in needs_of(part)]
+            return [need for part in parts for need in preconditions_of(part)]
         case Or(parts):
-            return list(set.intersection(*(set(needs_of(part)) for part in parts)))
+            return list(set.intersection(*(set(preconditions_of(part)) for part in parts)))
     return []
 
 
-def wrong_type_hint(need: Need) -> Hint | None:
+def wrong_type_hint(need: Precondition) -> Hint | None:
     """Return a hint explaining that a field's values have the wrong type.
 
     Return None if the unmet precondition is not a type check.

@@ -13,13 +13,23 @@ from replicad.query.canonical import in_quotes, quote_field, quote_pattern
 from replicad.query.case import has_case
 from replicad.query.conditions import EVERYTHING, Condition, HasField, HasId, HasText, HasValue
 from replicad.query.event import AUTHOR, EVENT_TIME, FLAGS, ID, STREAM, TIME, TIME_FIELDS, UNDATED, is_builtin_field
+from replicad.query.formats.layers import MESSAGE_FIELDS
 from replicad.query.ranges import at_time
 from replicad.query.regexes import escape
-from replicad.query.text import Regex, pattern_test, quoted_test
+from replicad.query.text import Regex, TextTest, pattern_test, quoted_test
 from replicad.query.times import is_date, time_ns
 from replicad.query.tokens import ESCAPE, Token, excerpt, invalid_query
-from replicad.query.values import Equals, EqualsAddress, EqualsIgnoringCase, InNetwork, MatchesRegex, Pattern, ValueTest
-from replicad.query.words import fold_text
+from replicad.query.values import (
+    ContainsWords,
+    Equals,
+    EqualsAddress,
+    EqualsIgnoringCase,
+    InNetwork,
+    MatchesRegex,
+    Pattern,
+    ValueTest,
+)
+from replicad.query.words import fold_text, words_in
 from replicad.text.visible import printable
 from replicad.wire.hints import Hint, HintCode
 
@@ -41,8 +51,12 @@ def text_condition(term: Token) -> Condition:
         check_text(term)
     if term.has_single_wildcard:
         return _text_with_single_wildcard(term)
+    return HasText(_text_test(term))
+
+
+def _text_test(term: Token) -> TextTest:
     try:
-        return HasText(quoted_test(term.text) if term.is_quoted else pattern_test(pieces))
+        return quoted_test(term.text) if term.is_quoted else pattern_test(term.pieces)
     except ValueError as exc:
         raise invalid_query(term.start, f"{excerpt(term.source)}: {exc}") from exc
 
@@ -83,6 +97,8 @@ def value_condition(field: str, term: Token, *, is_exact: bool = False) -> Condi
     is_pattern = len(pieces) > 1 or term.has_single_wildcard
     if field == ID and not is_pattern:
         return HasId(term.text)
+    if field in MESSAGE_FIELDS and not (is_pattern or is_exact) and words_in(term.text):
+        return HasValue(field, ContainsWords(_text_test(term)))
     if not (is_pattern or is_exact or term.is_quoted) and (condition := _typed_condition(field, term)):
         return condition
     ignores_case = not is_exact and not is_builtin_field(field) and has_case(term.text)

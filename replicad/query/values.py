@@ -13,6 +13,7 @@ from replicad.query.addresses import Address, Network, parse_address
 from replicad.query.case import fold_case
 from replicad.query.regexes import compile_regex, escape
 from replicad.query.scanning import end_step
+from replicad.query.text import Payload, TextTest
 from replicad.query.times import time_ns
 
 MAX_BOUND_EXPONENT = 999_999  # the largest exponent allowed in a query
@@ -83,6 +84,16 @@ class EqualsIgnoringCase(ValueTest):
     @property
     def max_chars(self) -> int:
         return len(self.value)
+
+
+@dataclass(frozen=True)
+class ContainsWords(ValueTest):
+    """Matches a value of a message field as a term without a field would match a payload."""
+
+    words: TextTest
+
+    def accepts(self, value: str) -> bool:
+        return self.words.accepts(Payload(value.encode(errors="replace")))
 
 
 @dataclass(frozen=True)

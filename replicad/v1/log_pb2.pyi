@@ -202,7 +202,7 @@ class Filter(_message.Message):
     def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: _Optional[bool] = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: _Optional[bool] = ...) -> None: ...
 
 class Explanation(_message.Message):
-    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams", "hints", "query_version", "has_erasures")
+    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "streams", "hints", "query_version", "has_erasures")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -213,7 +213,6 @@ class Explanation(_message.Message):
     NOTES_FIELD_NUMBER: _ClassVar[int]
     USES_EVENT_TIME_FIELD_NUMBER: _ClassVar[int]
     HAS_EXACT_VALUES_FIELD_NUMBER: _ClassVar[int]
-    HAS_ARRIVAL_RANGE_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
     HINTS_FIELD_NUMBER: _ClassVar[int]
     QUERY_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -228,12 +227,11 @@ class Explanation(_message.Message):
     notes: _containers.RepeatedScalarFieldContainer[str]
     uses_event_time: bool
     has_exact_values: bool
-    has_arrival_range: bool
     streams: _containers.RepeatedScalarFieldContainer[str]
     hints: _containers.RepeatedCompositeFieldContainer[Hint]
     query_version: int
     has_erasures: bool
-    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: _Optional[bool] = ...) -> None: ...
+    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: _Optional[bool] = ...) -> None: ...
 
 class Hint(_message.Message):
     __slots__ = ("code", "text", "values")
@@ -305,7 +303,7 @@ class EventKey(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ListResponse(_message.Message):
-    __slots__ = ("records", "next_offset", "has_more", "stale", "size", "begin", "explanation", "key_times_ms", "key_offsets")
+    __slots__ = ("records", "next_offset", "has_more", "stale", "size", "begin", "explanation", "key_times_ms", "key_offsets", "retention")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -315,6 +313,7 @@ class ListResponse(_message.Message):
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
     KEY_TIMES_MS_FIELD_NUMBER: _ClassVar[int]
     KEY_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[Record]
     next_offset: int
     has_more: bool
@@ -324,7 +323,8 @@ class ListResponse(_message.Message):
     explanation: Explanation
     key_times_ms: _containers.RepeatedScalarFieldContainer[int]
     key_offsets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+    retention: str
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ..., retention: _Optional[str] = ...) -> None: ...
 
 class CountRequest(_message.Message):
     __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum")

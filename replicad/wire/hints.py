@@ -42,7 +42,6 @@ class HintCode(StrEnum):
     WRONG_TYPE = "wrong_type"
 
     # Added by the client library.
-    ARRIVAL_TIME = "arrival_time"
     EMPTY_TIME_RANGE = "empty_time_range"
     ERASED = "erased"
     EXACT_VALUES = "exact_values"
@@ -66,14 +65,8 @@ class HintCode(StrEnum):
         return Hint(self.value, text, {name: str(value) for name, value in values.items()})
 
 
-#: These hints describe the records in one response's offset range, so a later response cannot refute them.
-CAVEAT_CODES = (
-    HintCode.ARRAY_ELEMENTS,
-    HintCode.ASSUMED_YEAR,
-    HintCode.FIELD_IN_ENVELOPE,
-    HintCode.REPEATED_MESSAGES,
-    HintCode.UNREADABLE_VALUES,
-)
+#: These say that something was not found, so they apply to a result only if all of its responses agree.
+REFUTABLE_CODES = (HintCode.EMPTY_STREAM, HintCode.UNKNOWN_FIELD, HintCode.WRONG_TYPE)
 
 
 def hints_in(message: pb.Explanation) -> list[Hint]:

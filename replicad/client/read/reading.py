@@ -60,7 +60,7 @@ REMIND_EVERY_S = 600.0  # the probe interval after such records have been report
 
 #: Called before the first records of a search, and again whenever hints are added to its explanation.
 OnExplained = Callable[[Explanation], None]
-#: Called with the node's error if a read without an explicit offset skips deleted records that might have matched.
+#: Called with an error if a read without an explicit offset skips deleted records that might have matched.
 OnDeleted = Callable[[OffsetExpired], None]
 
 
@@ -295,8 +295,10 @@ async def _report_deleted(read_page: ReadPage, cursor: Cursor, on_deleted: OnDel
     if error is None or error is cursor.reported_skip:
         return
     cursor.reported_skip = error
-    if await may_miss_deleted(cursor.range.filter, error.offset or 0, read_page):
-        on_deleted(error)
+    begin = error.offset or 0
+    if await may_miss_deleted(cursor.range.filter, begin, read_page):
+        # The node's own message names an offset that the user did not request.
+        on_deleted(OffsetExpired(await retention_hint(begin, read_page), offset=begin))
 
 
 def _report_progress(cursor: Cursor, on_progress: OnProgress) -> None:

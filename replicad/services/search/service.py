@@ -80,7 +80,7 @@ class SearchService(Service):
         """Stop using splits and cached hints that may reveal what these orders have erased."""
         if orders != self._index.orders:
             self._index.set_orders(orders)
-            self._responder.clear_caches()
+            self._responder.hints.clear_caches()
         self._knows_orders.set()
 
     def has_deleted(self, orders: Orders) -> bool:
@@ -170,6 +170,8 @@ class SearchService(Service):
             unsearched = await self._responder.fill(response, parsed, offsets, call.share)
             response.next_offset = unsearched.start
             searched = range(start, response.next_offset)
+        if isinstance(response, pb.ListResponse) and response.begin and request.before_offset == 0:
+            response.retention = await self._reader.retention_hint(response.begin)
         response.has_more = bool(unsearched)
         if not request.filter.checks_query_version and _is_part_of_result(request, response):
             self._check_same_query_version()

@@ -17,6 +17,7 @@ EXEMPT = {
     "admin.proof_files.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
     "admin.exported.read_exported": "reads a file by log.receipt.parse_receipt or wire.evidence.Evidence",
     "security.rfc3161.read_roots": "reads the user's own file with cryptography",
+    "services.search.queries.request.parse_search": "reads a query by query.parser.parse_query",
     "client.connection.read_response": "returns bytes, which its callers parse",
     "client.post.messages.split": "cuts what the caller of the library posts",
     "config.file.load_for_tool": "reads a config by config.file.load_config",

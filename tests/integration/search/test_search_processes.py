@@ -23,7 +23,7 @@ from replicad.services.search.index.builder import MAX_FAILURES
 from replicad.services.search.index.splits import IndexLimits
 from replicad.services.search.process import pool as process
 from replicad.services.search.process.pool import ProcessFailed, ProcessPool
-from replicad.services.search.queries.responder import parse_search
+from replicad.services.search.queries.request import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
 
-from replicad.client.hints import expiry_reason, explanation_json, explanation_of
-from replicad.errors import OffsetExpired
-from replicad.log.base import check_kept
+from replicad.client.hints import explanation_json, explanation_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.hints import HintCode
 
@@ -40,13 +37,7 @@ def test_a_hint_survives_failover_to_a_release_that_words_it_differently() -> No
 )
 def test_a_hint_is_removed_if_a_later_response_omits_it(first: pb.Explanation, later: pb.Explanation) -> None:
     merged = explanation_of(later, explanation_of(first))
-    assert (merged.hints, merged.notes, merged.node_notes) == ((), (), ())
-
-
-def test_the_expiry_reason_names_only_the_start_offset() -> None:
-    with pytest.raises(OffsetExpired) as raised:
-        check_kept(3, 70)
-    assert re.findall(r"\d+", expiry_reason(raised.value)) == ["70"]
+    assert (merged.hints, merged.notes, merged.unknown_fields) == ((), (), ())
 
 
 def test_every_code_is_documented() -> None:

@@ -203,7 +203,6 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
     [
         (Filter(query="a:>1"), pb.Explanation(query_version=1, fields=["a"]), []),
         (Filter(query="a:1"), pb.Explanation(query_version=1, has_exact_values=True), ["exact_values"]),
-        (Filter(query="@time:2023-07-10"), pb.Explanation(query_version=1, has_arrival_range=True), ["arrival_time"]),
         (
             Filter(query="a:1", since_ms=5, until_ms=5),
             pb.Explanation(query_version=1, has_exact_values=True),

@@ -17,6 +17,7 @@ from replicad.gateway.search_results import HEADER_BYTES, explanation_headers
 from replicad.gateway.sources.entry import Entry, SenderIdentity, id_after_conflict, messages_of
 from replicad.log.record import id_fault
 from replicad.log.streams import MAX_PATTERNS, Streams, stream_of
+from replicad.wire.hints import Hint
 from replicad.wire.rpcs import CLIENT_METADATA
 from tests.support.sources import entries_of
 
@@ -94,7 +95,7 @@ def test_parts_and_substitutes_keep_the_stream(key: str | None, parts: int) -> N
 
 def test_the_header_has_all_streams_and_leaves_the_head_small() -> None:
     streams = tuple(f"{number:064}.*" for number in range(MAX_PATTERNS))
-    headers = explanation_headers(Explanation("q" * 2000, "arrival", notes=("n" * 2000,), streams=streams))
+    headers = explanation_headers(Explanation("q" * 2000, "arrival", hints=(Hint("", "n" * 2000),), streams=streams))
     assert tuple(headers["Replicad-Streams"].split(",")) == streams
     assert sum(map(len, headers.values())) < 2 * HEADER_BYTES + 50
 

@@ -28,6 +28,7 @@ from replicad.gateway.search_results import (
 )
 from replicad.gateway.tuning import GatewayTuning
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.hints import Hint
 from replicad.wire.public import record_of
 
 
@@ -101,7 +102,7 @@ async def test_empty_page_gets_hint_only_if_entire_result_is_empty(
 
 def test_any_explanation_fits_into_headers() -> None:
     hostile = "%41+\r\nSet-Cookie: \U00020000" * 1000
-    headers = explanation_headers(Explanation(hostile, "event", notes=(hostile,)))
+    headers = explanation_headers(Explanation(hostile, "event", hints=(Hint("", hostile),)))
     assert len("".join(headers.values())) < 3000
     for value in headers["Replicad-Query"], headers["Replicad-Notes"]:
         assert (value.isascii(), value.isprintable(), value.endswith(" (cut)")) == (True, True, True)

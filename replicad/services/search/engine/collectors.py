@@ -111,7 +111,9 @@ class Grouping:
             if not field:
                 raise BadRequest("by contains an empty field; specify a field name, such as user.name")
             if len(field.removeprefix(HEADER_PREFIX)) > MAX_NAME_CHARS:
-                raise BadRequest(f"a field name has {len(field)} characters; the limit is {MAX_NAME_CHARS}")
+                raise BadRequest(
+                    f"a field to count by or aggregate has {len(field)} characters; the limit is {MAX_NAME_CHARS}"
+                )
             if field in TIME_FIELDS:
                 raise BadRequest(f"cannot count by {field}, which is a time; set every to an interval such as 1h")
 

@@ -24,10 +24,10 @@ from replicad.log.streams import Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasText, HasValue, Leaf, Not, Or, flag
 from replicad.query.event import ARRAYS, FLAGS, ID, TIME, is_builtin_field, shared_parents
 from replicad.query.extract import group_names
-from replicad.query.preconditions import need_of_value
+from replicad.query.preconditions import has_any_value
 from replicad.query.regexes import escape
 from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
-from replicad.query.values import Equals, ValueTest
+from replicad.query.values import ContainsWords, Equals, ValueTest
 from replicad.services.search.engine.bounds import (
     ALL,
     NONE,
@@ -179,8 +179,12 @@ class Planner:
                 return Bounds(NONE, terms.marked(Kind.LONG_VALUE, leaf.field))
             return exactly(terms.with_value(key, leaf.test.value))
         present = terms.marked(Kind.HAS_VALUE, leaf.field)
-        if present is NONE or leaf == need_of_value(leaf.field):
+        if present is NONE or leaf == has_any_value(leaf.field):
             return exactly(present)
+        if isinstance(leaf.test, ContainsWords) and self._query.settings.words:
+            # The index does not know in which field a word occurs, so the candidates have to be read.
+            unknown = [terms.marked(Kind.NO_WORDS), terms.marked(Kind.OTHER_WORDS)]
+            return Bounds(NONE, intersection(present, union(self._with_words(leaf.test.words.terms()), *unknown)))
         max_chars = leaf.test.max_chars
         may_be_long = max_chars is None or max_chars > self._query.value_chars
         unindexed = terms.marked(Kind.LONG_VALUE, leaf.field) if may_be_long else NONE

@@ -38,7 +38,9 @@ from replicad.query.event import (
     is_builtin_field,
     time_fields_with,
 )
+from replicad.query.formats.layers import MESSAGE_FIELDS
 from replicad.query.formats.parsed import Fields, RepeatedValues
+from replicad.query.text import Payload
 from replicad.query.words import spaced_words
 from replicad.services.search.index.splits import IndexLimits
 from replicad.wire.records import Record
@@ -88,6 +90,7 @@ class Kind(StrEnum):
     HAS_VALUE = "has value"  # the field has a value
     HAS_CHILD = "has child"  # a field nested under it has a value
     LONG_VALUE = "long value"  # one of the field's values is too long to be indexed
+    OTHER_WORDS = "other words"  # a message field has words that the payload lacks, for example from a header
     REPEATED_VALUE = "repeated value"  # one of them occurs several times, which a sum must not overlook
 
 
@@ -143,6 +146,7 @@ class DocumentFactory:
             terms.add_fields(fields, max_chars=self._limits.value_chars)
             if self._settings.words and len(event.payload.content) <= self._limits.words_bytes:
                 terms.add_text(event.payload.readings())
+                terms.check_messages(fields)
             else:
                 terms.mark(Kind.NO_WORDS)
 
@@ -197,6 +201,16 @@ class _Terms:
                 self._lines.append(line)
             key = key_of(Kind.ADDRESS if reading.isascii() else Kind.POSSIBLE_ADDRESS)
             self.values += [f"{key}{self._scope}{address.hex()}" for address in ipv4_in(reading)]
+
+    def check_messages(self, fields: Fields) -> None:
+        """Mark the record unless the words of its payload suffice to find those of its message fields."""
+        messages = [message for name in MESSAGE_FIELDS for message in fields.get(name, ())]
+        if not messages:
+            return
+        indexed = set(b" ".join(self._lines).split())
+        readings = (reading for message in messages for reading in Payload(message.encode(errors="replace")).readings())
+        if not all(indexed.issuperset(spaced_words(reading).split()) for reading in readings):
+            self.mark(Kind.OTHER_WORDS)
 
     def document(self) -> tantivy.Document:
         marks = f"{self._scope} ".join(self.mark_keys) + self._scope

@@ -21,7 +21,7 @@ from replicad.log.streams import Streams
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
 from replicad.query.event import BUILTIN_FIELDS, HEADER_PREFIX
-from replicad.query.preconditions import Need, need_of_value
+from replicad.query.preconditions import Precondition, has_any_value
 from replicad.services.search.engine.collectors import AnyMatch, FieldSummary, FirstMatch
 from replicad.services.search.queries.runner import SearchRunner
 from replicad.services.search.queries.threads import in_thread
@@ -42,7 +42,7 @@ COMPARED_CHARS = 64
 class UnmetPreconditions(NamedTuple):
     """The preconditions that no recent record satisfies."""
 
-    needs: Sequence[Need] = ()
+    preconditions: Sequence[Precondition] = ()
     searched_records: int = 0
     similar: Mapping[str, Sequence[str]] = {}  # suggestions by field; for an object, its nested fields
 
@@ -61,7 +61,7 @@ class RecentFields:
         self._runner = runner
         self._by_streams: dict[Streams, _FieldsOfStreams] = {}
 
-    async def unmet(self, needs: Sequence[Need], streams: Streams, share: Share) -> UnmetPreconditions:
+    async def unmet(self, needs: Sequence[Precondition], streams: Streams, share: Share) -> UnmetPreconditions:
         """Return the preconditions that no recent record in these streams satisfies. Raises ServiceError."""
         return await self._fields_of(streams).unmet(needs, share)
 
@@ -94,8 +94,8 @@ class _FieldsOfStreams:
         self._runtime = runtime
         self._is_limited = streams.is_limited
         self._collect = partial(runner.collect, streams=streams)
-        self._seen_at: dict[Need, int] = {}  # the offset of a record with the field
-        self._absences: dict[Need, _Absence] = {}
+        self._seen_at: dict[Precondition, int] = {}  # the offset of a record with the field
+        self._absences: dict[Precondition, _Absence] = {}
         self._begin_with_records = -1  # the log's start offset when these streams were last found to be non-empty
         self._empty_below = 0  # these streams contain no retained record below this offset
 
@@ -117,7 +117,7 @@ class _FieldsOfStreams:
         self._empty_below = left.start
         return None if left else False
 
-    async def unmet(self, needs: Sequence[Need], share: Share) -> UnmetPreconditions:
+    async def unmet(self, needs: Sequence[Precondition], share: Share) -> UnmetPreconditions:
         """Return the preconditions that no recent record satisfies. Raises ServiceError."""
         size = await self._runtime.visible_size("committed")
         recent = range(self._runtime.store.begin, size)
@@ -141,7 +141,7 @@ class _FieldsOfStreams:
         for need in missing:
             field = need.field
             _, similar, compared_size = absences[need]
-            if field not in similar_by_field and need in (HasField(field), need_of_value(field)):
+            if field not in similar_by_field and need in (HasField(field), has_any_value(field)):
                 # Refresh only occasionally, because a tail repeats this check for every page.
                 is_outdated = size - compared_size >= min(compared_size, COMPARE_AFTER_RECORDS)
                 if is_outdated and len(similar_by_field) < COMPARED_FIELDS:
@@ -163,7 +163,9 @@ class _FieldsOfStreams:
         summary, _ = await self._collect(FieldSummary(1), EVERYTHING, range(offset, offset + 1), share)
         return list(filter(parent.covers, summary.counts))[:MAX_SIMILAR]
 
-    async def _search(self, needs: list[Need], offsets: range, share: Share) -> tuple[list[Need], range]:
+    async def _search(
+        self, needs: list[Precondition], offsets: range, share: Share
+    ) -> tuple[list[Precondition], range]:
         """Cache the preconditions satisfied in a prefix of ``offsets``. Return the others and the remaining offsets."""
         while needs and offsets:
             first, offsets = await self._collect(FirstMatch(needs), Or(tuple(needs)), offsets, share)

@@ -135,14 +135,14 @@ def test_only_event_time_queries_are_rejected_while_nodes_differ(log: SearchedLo
 
 
 def test_the_explanation_names_the_kinds_of_conditions(log: SearchedLog) -> None:
-    def kinds(query: str) -> tuple[bool, bool, bool]:
+    def kinds(query: str) -> tuple[bool, bool]:
         request = ReadRequest(0, "committed", 1, 0, Filter(query=query, author="a", since_ms=1))
         explanation = log.responses(pb.ListResponse, request, range(1))[0].explanation
-        return explanation.uses_event_time, explanation.has_exact_values, explanation.has_arrival_range
+        return explanation.uses_event_time, explanation.has_exact_values
 
-    assert kinds("@undated:true code:>1") == (True, False, False)
-    assert kinds("code:1") == kinds("code:1*") == (False, True, False)
-    assert kinds("@time:2023-07-10") == (False, False, True)
+    assert kinds("@undated:true code:>1") == (True, False)
+    assert kinds("code:1") == kinds("code:1*") == (False, True)
+    assert kinds("message:word") == (False, False)
 
 
 def test_many_rows_come_in_several_responses(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from replicad.query.escapes import readings_of
 from replicad.query.formats.json_objects import MAX_CONTAINERS
 from replicad.services.search.engine.execution import SearchLimits
 from replicad.services.search.index import pacing
-from replicad.services.search.queries.responder import parse_search
+from replicad.services.search.queries.request import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

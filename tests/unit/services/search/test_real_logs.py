@@ -9,8 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from replicad.admin.erasure import Terms
+from replicad.client.cursor import Range
 from replicad.client.hints import explanation_of
+from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
+from replicad.query.canonical import canonical_query
+from replicad.query.parser import parse_query
 from replicad.services.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -157,3 +162,37 @@ def test_partial_results_have_a_hint(log: SearchedLog, query: str, match: object
     assert hint_codes(log, query, offsets=range(2, 4)) == []
     assert hint_codes(log, query, stream="a") == []
     assert hint_codes(log, f"{query} @author:other") == []
+
+
+def test_message_fields_match_words(log: SearchedLog) -> None:
+    colored = {"__CURSOR": "c", "MESSAGE": list(b"\x1b[1mFailed password")}
+    elsewhere = {"message": "404 in İstanbul", "note": FAILED}
+    post(log, f"{T} web-1 sshd[7]: {FAILED}", elsewhere, {"log": f"{FAILED}\n"}, colored, {"body": "-"})
+    log.add([(b"other words", {"message": "failed password"})])
+    log.build()
+    expected = {
+        'message:"Failed password"': [0, 5],
+        'NOT message:"Failed password"': [1, 2, 3, 4],
+        'log:"failed password" OR MESSAGE:failed': [2, 3],
+        'message:"password Failed" OR message:fail OR note:failed OR message:password*': [],
+        'message:="failed password"': [5],
+        "message:192.0.2.0/24 message:192.0.2.7": [0],
+        "message:istanbul message:404": [1],
+        "message:=404": [],
+        'body:"-"': [4],
+    }
+    check_matches(log, expected)
+    check_matches(log, {canonical_query(parse_query(query)): offsets for query, offsets in expected.items()})
+
+
+def test_erase_rejects_words_in_message_fields() -> None:
+    for query in ("message:secret", 'a:b NOT log:"two words"'):
+        with pytest.raises(BadRequest, match=":="):
+            Terms(Filter(query=query))
+    Terms(Filter(query='message:="secret" OR body:*secret*'))
+
+
+def test_rotated_files_are_listed_as_they_happened(log: SearchedLog) -> None:
+    days = [20, 21, 10, 11, 1, 2]
+    post(log, *(f"2025-03-{day:02}T09:30:00Z web-1 cron[7]: tick" for day in days))
+    assert [days[offset] for offset in log.timeline(Timeline(Range(0, newest_first=True, limit=2)))] == [21, 20]

@@ -32,7 +32,7 @@ from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
 from replicad.services.search.index.documents import WORDS
 from replicad.services.search.index.splits import BrokenSplit, IndexLimits, disk_bytes
 from replicad.services.search.process.pool import ProcessPool
-from replicad.services.search.queries.responder import parse_search
+from replicad.services.search.queries.request import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -28,7 +28,7 @@ from replicad.services.search.index.documents import WORDS
 from replicad.services.search.index.splits import IndexLimits
 from replicad.services.search.process import pool as process
 from replicad.services.search.queries import recent_fields
-from replicad.services.search.queries.responder import ParsedRequest, parse_search
+from replicad.services.search.queries.request import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -1,0 +1,116 @@
+"""Parse and authorize a search request, and derive what its hints have to look for."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from replicad.config.principals import Principal
+from replicad.log.streams import Streams
+from replicad.query.canonical import canonical_query
+from replicad.query.caveats import Caveat, caveats_of
+from replicad.query.conditions import (
+    Condition,
+    During,
+    HasId,
+    HasValue,
+    Leaf,
+    all_of,
+    flag,
+    leaves_of,
+    required_parts,
+    signed_leaves_of,
+)
+from replicad.query.event import ASSUMED_YEAR, BUILTIN_FIELDS, EVENT_TIME, STREAM, UNDATED
+from replicad.query.extract import group_names
+from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
+from replicad.query.parser import parse_query
+from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
+from replicad.query.tokens import excerpt
+from replicad.query.values import Equals
+from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
+from replicad.services.search.engine.collectors import (
+    Grouping,
+)
+from replicad.wire.hints import Hint
+from replicad.wire.public import ReadRequest
+
+MAX_HINTS = 4  # applies separately to syntax hints and type hints
+
+
+@dataclass(frozen=True, slots=True)
+class ParsedRequest:
+    """A parsed and authorized request."""
+
+    request: ReadRequest
+    streams: Streams  # from the filter, or else the caller's; also restricts the searches for hints
+    condition: Condition
+    grouping: Grouping
+    canonical: str
+    preconditions: list[Precondition]  # preconditions on the fields that the request refers to
+    hints: list[Hint]  # about likely mistakes in the filter
+    #: Matches undated records that satisfy the other conditions. None if the result does not depend on event time.
+    undated: Condition | None
+    query_leaves: list[Leaf]  # from the query string only, excluding other filter options
+    may_read_all: bool  # the principal is not stream-limited
+    caveats: tuple[Caveat, ...]
+
+    @property
+    def inspects_log(self) -> bool:
+        """Whether the unknown-field and empty-stream hints depend on records outside the requested offsets."""
+        return bool(self.preconditions) or self.request.filter.streams.is_limited
+
+    @property
+    def uses_event_time(self) -> bool:
+        """Whether the result can depend on the search.event_time setting."""
+        fields = {leaf.field for leaf in self.query_leaves if isinstance(leaf, HasValue | During)}
+        fields.update(self.grouping.value_fields, [self.grouping.time_field])
+        return self.request.event_order is not None or not fields.isdisjoint([EVENT_TIME, UNDATED, ASSUMED_YEAR])
+
+
+def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> ParsedRequest:
+    """Parse and authorize a request's filter. Raises BadRequest or Forbidden."""
+    match = request.filter
+    streams = authorized_streams(principal, match.streams)
+    condition = condition_of(match)
+    _authorize_condition(principal, condition)
+    grouping = Grouping(request.by, request.every_ms, CLOCK_FIELDS[match.clock], request.distinct, request.sum)
+
+    query_leaves = list(leaves_of(parse_query(match.query))) if match.query else []
+    hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
+    extracted = group_names(match.extract)
+    stored_by = [field for field in grouping.value_fields if field not in extracted]
+    leaves = [*map(has_any_value, stored_by), *query_leaves]
+    all_needs = dict.fromkeys(need for leaf in leaves for need in preconditions_of(leaf))
+    needs = [need for need in all_needs if need.field not in BUILTIN_FIELDS]
+
+    undated = None
+    if request.event_order or _has_event_range(condition) or (grouping.every_ms and grouping.time_field == EVENT_TIME):
+        others = [part for part in required_parts(condition) if not _has_event_range(part)]
+        undated = all_of([flag(UNDATED, True), *others])
+    canonical = canonical_query(all_of([streams_condition(streams), condition]))
+    may_read_all = not principal.streams.is_limited
+    caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None)
+    if request.offsets:  # the search that found these offsets has already produced the hints
+        return ParsedRequest(
+            request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all, ()
+        )
+    return ParsedRequest(
+        request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all, caveats
+    )
+
+
+def _authorize_condition(principal: Principal, condition: Condition) -> None:
+    """Raise Forbidden if the condition selects an ID or stream that the principal cannot read."""
+    for leaf, is_negated in signed_leaves_of(condition):
+        if is_negated:
+            continue
+        match leaf:
+            case HasId(record_id):
+                authorize_id(principal, record_id)
+            case HasValue(field, Equals(stream)) if field == STREAM and not principal.streams.includes(stream):
+                remedy = "request one of your own streams or use another token"
+                raise outside_of_streams(principal, f"{excerpt(stream)!r} is not included; {remedy}")
+
+
+def _has_event_range(condition: Condition) -> bool:
+    return any(isinstance(leaf, During) and leaf.field == EVENT_TIME for leaf in leaves_of(condition))
