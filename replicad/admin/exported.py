@@ -47,7 +47,8 @@ class ExportedProof:
             raise self.mismatch(f"its checkpoint does not match this log's first {tree.size} records")
 
     def mismatch(self, why: str) -> VerificationError:
-        return VerificationError("history", f"{self.name} comes from another history: {why}")
+        text = f"{self.name} comes from another history, either a fork or one that a restore abandoned"
+        return VerificationError("history", f"{text}: {why}")
 
 
 def compare_with_cluster(client: Client, trusted: Checkpoint, proofs: Sequence[ExportedProof]) -> None:

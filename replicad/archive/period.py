@@ -37,8 +37,8 @@ def check_archive(target: Target, archive: Archive, check: PeriodCheck, progress
         if current.flaw:
             report.inconclusive.append(f"{file.name.path}: query engines may read other rows: {current.flaw}")
         elif _has_records_in(check.period, target, file, from_offset=stops.get(file, 0)):
-            text = "queries also return records of this period that are not in the newest history"
-            report.inconclusive.append(f"{file.name.path}: {text}; a restore abandoned them, or they are forged")
+            text = "queries also return records of this period that are not connected to the newest history"
+            report.inconclusive.append(f"{file.name.path}: {text}, because of a restore, a missing file or a forgery")
     return report
 
 

@@ -241,7 +241,7 @@ class _DirectorySummary:
         if (verified := self.verified()) is None:
             if self.options.policies:
                 return "not verified"
-            return "signatures not verified: detecting a rewrite requires --policy or --tsa-ca"
+            return "signatures not verified, because no --policy was specified"
         point, when = verified
         _, cosigners, nodes = self.archive.proofs.points[point]
         line = f"verified up to offset {point.size - 1} ({when}), cosigned by {cosigners_text(cosigners, nodes)}"

@@ -69,7 +69,7 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
   links_down, indexed (records in the search index), consumers (master only),
   begin, keep_ms, expired_size, overdue (records), retention_waits,
-  timestamp_ms, timestamp_authority, timestamp_error (master only),
+  timestamp_ms, timestamp_authority (both master only), timestamp_error,
   successor, problems (reasons), condition, in_sync, can_restart, can_remove,
   progress (work, done, total, unit, remaining_ms); null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",

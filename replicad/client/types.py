@@ -217,4 +217,4 @@ class Status(NamedTuple):
     erasure_keys: tuple[str, ...] = ()  # the public keys whose erasure orders the node obeys
     timestamp_ms: int | None = None  # master only: time of the newest outside timestamp, or 0; None if not configured
     timestamp_authority: str = ""  # the subject of the certificate that signed it
-    timestamp_error: str = ""  # why the master's last attempt to obtain one failed
+    timestamp_error: str = ""  # why the master's last attempt to obtain one failed, or why a worker's would

@@ -17,6 +17,7 @@ import sys
 from http.client import HTTPException
 from pathlib import Path
 from urllib.error import HTTPError, URLError
+from urllib.parse import urlsplit
 from urllib.request import HTTPRedirectHandler, Request, build_opener
 
 from replicad import __version__
@@ -40,7 +41,7 @@ def request_token(url: str, ca_file: Path, digest: bytes) -> dict[str, object]:
     except OSError as exc:
         return {"error": f"cannot read timestamps.ca_file: {exc.strerror}"}
     except KeyFileError:
-        return {"error": "timestamps.ca_file does not contain PEM certificates"}
+        return {"error": f"timestamps.ca_file must contain 1 to {rfc3161.MAX_ROOTS} PEM certificates"}
     nonce = secrets.randbits(63)
     request = Request(url, rfc3161.make_request(digest, nonce), _HEADERS)  # noqa: S310 - the config allows only HTTP
     buffer = bytearray(rfc3161.MAX_TOKEN_BYTES)  # read() would ignore its limit after a negative chunk size
@@ -52,7 +53,8 @@ def request_token(url: str, ca_file: Path, digest: bytes) -> dict[str, object]:
         if (token.algorithm, token.digest, token.nonce) != ("sha256", digest, nonce):
             raise VerificationError("timestamp", "the token belongs to another request")
     except (OSError, HTTPException, ValueError, VerificationError) as exc:
-        return {"error": _error_text(exc)}
+        is_proxied = request.host != urlsplit(url).netloc
+        return {"error": _error_text(exc) + (" (through the proxy)" if is_proxied else "")}
     return {"token": encoded.hex(), "time_ms": token.time_ms, "authority": token.authority}
 
 

@@ -30,6 +30,7 @@ MAX_TOKEN_BYTES = 32 << 10  # public authorities' tokens have up to 7 KB
 # These two bound path building, which takes exponential time if certificates sign each other.
 _MAX_CERTIFICATES = 8
 _MAX_INTERMEDIATES = 4
+MAX_ROOTS = 32
 _MAX_ROOTS_BYTES = 4 << 20
 _MAX_NAME_CHARS = 200
 _SEQUENCE_TAG = 16
@@ -55,12 +56,19 @@ def read_roots(path: Path) -> Roots:
     with path.open("rb") as file:
         content = file.read(_MAX_ROOTS_BYTES)
     try:
-        return x509.load_pem_x509_certificates(content)
+        with warnings.catch_warnings(action="ignore"):
+            roots = x509.load_pem_x509_certificates(content)
     except (ValueError, x509.InvalidVersion) as exc:
         raise KeyFileError(
             f"{path} must contain the timestamp authority's root certificates in PEM format; "
             "to convert a DER file, run `openssl x509 -inform DER -in FILE`"
         ) from exc
+    if len(roots) > MAX_ROOTS:
+        raise KeyFileError(
+            f"{path} has {len(roots)} certificates, like a system's CA bundle, any of whose owners could forge "
+            f"timestamps; list only your authorities' roots, at most {MAX_ROOTS}"
+        )
+    return roots
 
 
 def make_request(digest: bytes, nonce: int) -> bytes:
@@ -92,7 +100,7 @@ def verify_token(token: bytes, roots: Roots) -> Token:
         roots: The trust anchors, which may be root or intermediate certificates.
 
     Raises:
-        VerificationError: The token is malformed, forged or not trusted. The message never quotes the token.
+        VerificationError: The token is malformed, forged or not trusted. Escape the message before display.
     """
     if len(token) > MAX_TOKEN_BYTES:
         raise _rejected("the token is too large")
@@ -101,8 +109,6 @@ def verify_token(token: bytes, roots: Roots) -> Token:
             return _verify(token, roots)
     except VerificationError:
         raise
-    except verification.VerificationError as exc:
-        raise _rejected("the certificate does not chain to a trusted root, or was not valid for timestamping") from exc
     except InvalidSignature as exc:
         raise _rejected("the token's signature is invalid") from exc
     except Exception as exc:  # parsing is lazy, and raises many unrelated types
@@ -202,7 +208,13 @@ def _check_path(certificate: x509.Certificate, others: list[x509.Certificate], r
     )
     verifier = builder.extension_policies(ca_policy=issuers, ee_policy=authority).build_client_verifier()
     # Self-issued certificates would not count toward the depth.
-    verifier.verify(certificate, [other for other in others if other.subject != other.issuer])
+    intermediates = [other for other in others if other.subject != other.issuer]
+    try:
+        verifier.verify(certificate, intermediates)
+    except verification.VerificationError as exc:
+        issuer = certificate.issuer.rfc4514_string()[:_MAX_NAME_CHARS]
+        why = "does not chain to a trusted root, or was not valid for timestamping"
+        raise _rejected(f"the certificate {why} (issuer: {issuer})") from exc
 
 
 def _require_only_timestamping(_policy: object, _certificate: object, usage: x509.ExtendedKeyUsage) -> None:

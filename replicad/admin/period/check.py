@@ -168,8 +168,9 @@ class PeriodCheck:
                 self._add_arrival(arrival)
         if len(self._pending_hashes) > MAX_PENDING_RECORDS * 5 // 4:
             arrivals = self._advance(self.size - MAX_PENDING_RECORDS)
-            if arrivals:  # if any of them is dated after its covering token, then so is the latest
-                self._pending_arrivals.appendleft(max(arrivals))
+            # If any of them is dated after its covering token, then so is the latest.
+            in_period = [arrival for arrival in arrivals if self.period.contains(arrival.time_ms)]
+            self._pending_arrivals.extendleft({max(group) for group in (arrivals, in_period) if group})
 
     def finish(self, other_orders: Iterable[Order] = ()) -> PeriodReport:
         """Return the report. ``other_orders`` authorize erasures in addition to the copy's erasure records."""
@@ -306,9 +307,10 @@ class PeriodCheck:
         self._report.offsets = range(earlier.start, offsets.stop) if earlier else offsets
 
     def _add_misdated(self, arrival: _Arrival, appended: Literal["after", "before"], timestamp_ms: int) -> None:
-        """Note a batch, unless both its claimed time and the timestamp are on the same side of the period."""
-        earlier_ms, later_ms = sorted((arrival.time_ms, timestamp_ms))
-        if later_ms < self.period.since_ms or earlier_ms > self.period.until_ms:
+        """Note a batch that claims to have arrived during the period, or that may really have."""
+        since_ms, until_ms, max_gap_ms = self.period
+        earliest_ms = timestamp_ms if appended == "after" else timestamp_ms - max_gap_ms
+        if not (self.period.contains(arrival.time_ms) or since_ms - max_gap_ms < earliest_ms < until_ms):
             return
         ranges = self._report.misdated
         misdated = Misdated(range(arrival.first_offset, arrival.end), arrival.time_ms, appended, timestamp_ms)

@@ -39,7 +39,7 @@ def _remedy(report: PeriodReport) -> str:
     if "start" in kinds:
         remedies.append("a period can start only after timestamps were enabled, and within the retained records")
     if "end" in kinds:
-        remedies.append("for a backup or an archive, set --until before its last timestamp")
+        remedies.append("a period must end before the last timestamp, so check --until")
     if kinds or report.misdated:
         remedies.append("an outage or a wrong clock looks the same as a rewrite, so ask for independent evidence")
     return "; ".join(remedies or report.inconclusive[:1])
@@ -50,7 +50,8 @@ def _lines(report: PeriodReport) -> Iterator[str]:
     yield from (f"timestamps: {count} by {authority}" for authority, count in report.authorities.items())
     yield from (f"ignored: {count_text(count, 'timestamp')}: {why}" for why, count in report.ignored.items())
     for kind, start_ms, end_ms, offsets in report.windows:
-        span = f"{_time(start_ms)} to {_time(end_ms)} ({_duration(end_ms - start_ms)})"
+        # Round outward, so that these times can be used to verify the periods on either side.
+        span = f"{_time(start_ms)} to {_time(end_ms + 999)} ({_duration(end_ms - start_ms)})"
         yield f"unprotected: {span}, {_offsets(offsets)}: {_REASONS[kind]}"
     for offsets, claimed_ms, appended, timestamp_ms in report.misdated:
         claim = f"claim arrival from {_time(claimed_ms)}, but were appended {appended} {_time(timestamp_ms)}"

@@ -7,7 +7,16 @@ from pathlib import Path
 from replicad.admin.period.check import PeriodCheck, PeriodReport
 from replicad.client import Client
 from replicad.client.archiving import stored_batches
-from replicad.errors import CorruptionError, OffsetExpired, PeerError, Unavailable, VerificationError
+from replicad.errors import (
+    CommandRejected,
+    CorruptionError,
+    ExitCode,
+    Forbidden,
+    OffsetExpired,
+    PeerError,
+    Unavailable,
+    VerificationError,
+)
 from replicad.log.body import decode_records
 from replicad.log.check import check_erased, check_records
 from replicad.log.checkpoint import cluster_of
@@ -35,7 +44,15 @@ def check_cluster(client: Client, check: PeriodCheck, progress: ReportProgress) 
     except PeerError as exc:
         raise VerificationError("record", f"a node sent invalid records: {exc}") from exc
     except OffsetExpired as exc:
-        raise Unavailable("retention deleted records before they were read; try again, or verify a backup") from exc
+        text = "retention deleted records before they were read"
+        raise CommandRejected(text, exit_code=ExitCode.TRY_AGAIN, remedy="try again, or verify a backup") from exc
+    except Forbidden as exc:
+        remedy = "use a token with the reader role that is not limited to streams"
+        raise CommandRejected("the token cannot read all records", exit_code=ExitCode.DENIED, remedy=remedy) from exc
+    except Unavailable as exc:
+        if exc.offset is None:
+            raise
+        raise VerificationError("record", f"no node sent intact records after offset {check.size}") from exc
     return check.finish()
 
 
@@ -65,6 +82,10 @@ def _add_next_batches(client: Client, check: PeriodCheck) -> None:
 def check_copy(path: Path, check: PeriodCheck, progress: ReportProgress) -> PeriodReport:
     """Read a backup or a stopped node's data directory. Raises VerificationError or DataDirectoryError."""
     from replicad.storage.verify import stored_claims, verify_directory  # noqa: PLC0415 - needs the server extra
+
+    if any(path.glob("log=*")):
+        remedy = f"run `replicad-archive verify {path}` with the same options"
+        raise CommandRejected(f"{path} is an archive", exit_code=ExitCode.USAGE, remedy=remedy)
 
     def visit(checked: CheckedRange) -> None:
         if not check.size:

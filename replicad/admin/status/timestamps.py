@@ -24,4 +24,7 @@ def timestamp_text(rows: Sequence[Row]) -> str:
         text = f"{period_text(age_s)} ago, by {status.timestamp_authority}"
     if status.timestamp_error:
         text += f"; the last attempt failed: {status.timestamp_error}"
+    for worker in statuses_of(rows):
+        if worker.timestamp_error and worker.node != status.node:
+            text += f"; on {worker.node}: {worker.timestamp_error}"
     return text

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -61,7 +62,7 @@ class TimestampService(Service):
     def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._newest: _Newest | None = None  # None unless this node is responsible for timestamps
-        self._error = ""  # why the last attempt failed
+        self._error = ""  # why the last attempt failed, or why a worker's would
 
     async def run(self) -> None:
         while True:
@@ -69,6 +70,10 @@ class TimestampService(Service):
             settings = self._node.config.timestamps
             if epoch and settings:
                 await self._run_until_changed(epoch, settings)
+            elif settings:  # a mistake on a worker would otherwise show only after a failover
+                with suppress(RuntimeError):  # the system's thread limit was reached
+                    is_readable = await asyncio.to_thread(os.access, settings.ca_file, os.R_OK)
+                    self._error = "" if is_readable else "cannot read timestamps.ca_file"
             await asyncio.sleep(_POLL_S)
 
     def problems(self) -> Iterator[Problem]:

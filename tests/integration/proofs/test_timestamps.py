@@ -76,7 +76,7 @@ def rotate_key(cluster: DevCluster, stopped: DevNode, *, until: int) -> None:
     reconfigure(cluster)
 
 
-def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Authority, tmp_path: Path) -> None:
+def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Authority, tmp_path: Path) -> None:  # noqa: PLR0915
     settings = {
         "timestamps": authority.settings,
         "erasure_keys": [KEY.public],
@@ -93,6 +93,10 @@ def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Autho
         client.add_consumer("gate", "start", plain=True)
         client.add_consumer("archive", "start")
         early = protected_since(client)
+        worker = next(node for node in cluster.nodes if node.name != client.status().master)
+        reconfigure(cluster, [worker], timestamps={"ca_file": "missing.pem"})
+        eventually_true(lambda: f"on {worker.name}: cannot read" in cli.run("status").out, what="the mistake is shown")
+        reconfigure(cluster, [worker], timestamps=authority.settings)
         (tmp_path / "expired").write_text(client.receipt(client.post("expires").id).text)
         expired_size = client.checkpoint().size
         archiver.succeeds("run", "--once", "archive")

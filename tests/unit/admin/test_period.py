@@ -182,6 +182,9 @@ CASES: dict[str, tuple[int, Callable[[], Log]]] = {
     "renewed tokens for an old size": (17, lambda: replayed(renewed=True)),
     "tokens for another cluster": (17, lambda: honest(MIDDLE).named(origin_of("other", 1, "a" * 16)).run(MIDDLE)),
     "erasure before the period": (0, lambda: erased("event-3")),
+    "dead clock after the period": (0, lambda: honest().post(event("boot"), time_ms=1000)),
+    "fast clock before the period": (0, lambda: honest(4).post(event("boot"), time_ms=at(10**6)).run(5)),
+    "dead clock during the period": (17, lambda: honest(MIDDLE).post(event("boot"), time_ms=1000).run(MIDDLE)),
     "gap after the period": (0, lambda: honest(UNTIL + 1).run(END)),
     "one token from the past": (0, lambda: with_one_token(at(-1000))),
     "one token from the future": (0, lambda: with_one_token(at(UNTIL))),
@@ -303,11 +306,11 @@ def test_report_names_the_exact_window(tmp_path: Path, capsys: pytest.CaptureFix
 
 def test_bounded_memory_does_not_hide_a_misdated_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(check, "MAX_PENDING_RECORDS", 2)
-    log = honest(MIDDLE).post(event("postdated"), time_ms=at(UNTIL))
+    log = honest(4).post(event("decoy"), time_ms=at(10**6)).post(event("postdated"), time_ms=at(MIDDLE))
     offset = log.size - 1
     for number in range(10):
-        log.post(event(f"filler-{number}"), time_ms=at(MIDDLE))
-    report = report_of(log.run(MIDDLE))
+        log.post(event(f"filler-{number}"), time_ms=at(4))
+    report = report_of(log.run(5))
     assert (report.windows, [misdated.offsets.start for misdated in report.misdated]) == ([], [offset])
 
 

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from replicad.errors import VerificationError
-from replicad.security.rfc3161 import Token, token_in, verify_token
+from replicad.errors import KeyFileError, VerificationError
+from replicad.security.rfc3161 import Token, read_roots, token_in, verify_token
 from tests.support.authority import TIMESTAMPING, Identity, identity, issue, new_authority
 
 DIGEST = b"d" * 32
@@ -71,6 +72,13 @@ def test_forgery_is_rejected(name: str) -> None:
     reason, forge = FORGERIES[name]
     with pytest.raises(VerificationError, match=reason):
         verify_token(forge(), ROOT.chain)
+
+
+def test_system_bundle_is_rejected(tmp_path: Path) -> None:
+    file = ROOT.write_root(tmp_path / "roots.pem")
+    file.write_bytes(file.read_bytes() * 140)
+    with pytest.raises(KeyFileError, match="140 certificates"):
+        read_roots(file)
 
 
 def test_rejection_by_the_authority_is_reported() -> None:
