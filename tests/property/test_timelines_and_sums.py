@@ -145,7 +145,7 @@ def test_array_elements_count_only_toward_their_own_group(log: SearchedLog) -> N
     add(log, {"shop": "s", "items": items}, {"shop": "s", "items": [{"sku": "a", "n": 1}]})
     log.build()
     rows = log.counts(Filter(), by=["shop", "items.sku"], sum="items.n").rows
-    assert [(row.values, row.sum) for row in rows] == [(("s", "b"), 7), (("s", None), 4), (("s", "a"), 3)]
+    assert [(*row.values, str(row.sum)) for row in rows] == [("s", "b", "7"), ("s", None, "4"), ("s", "a", "3")]
     add(log, {"items": items, "items.n": 9})
     with pytest.raises(BadRequest, match="cannot be assigned"):
         log.counts(Filter(), by="items.sku", sum="items.n")

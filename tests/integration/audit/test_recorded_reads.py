@@ -39,7 +39,7 @@ from tests.support.rawlog import RawLog
 from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PATIENCE_S, eventually
 
-TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser", "quiet", "till", "shipper")}
+TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser", "quiet", "till", "shipper", "analyst")}
 TUNING = READY_IMMEDIATELY | {
     "audit_reads_s": 0.1,
     "audit_known_reads_s": 0.3,
@@ -128,6 +128,18 @@ async def from_remote_host(address: str) -> AsyncIterator[str]:
         for task in relays:  # gRPC can keep a connection after its channel is closed
             task.cancel()
         await asyncio.gather(*relays, return_exceptions=True)
+
+
+async def test_timelines_and_sums_are_recorded(audited: DevCluster, admin: AsyncClient) -> None:
+    posted = await admin.post({"payroll": "may", "salary": 7}, write_concern="all")
+    async with AsyncClient(audited.master.address, token=TOKENS["analyst"], ca=audited.layout.ca_file) as analyst:
+        assert [record.id async for record in analyst.list(query="payroll:may", order="event")] == [posted.id]
+        await analyst.count("payroll:may", sum="salary")
+        await analyst.count("payroll:may", distinct="payroll")
+    # A record's key reveals its event time, so it counts as a read too.
+    sums = {"List calls": 2, "List records": 2, "Count calls": 2, "Count records": 2}
+    entries = await expect(admin, "analyst", sums)
+    assert {tuple(entry["filter"].get("count_by", ())) for entry in entries} == {(), ("salary",), ("payroll",)}
 
 
 async def test_a_caller_can_neither_forge_its_address_nor_hide_a_read(audited: DevCluster, admin: AsyncClient) -> None:

@@ -47,7 +47,7 @@ def check_mixed_queries(cluster: DevCluster, *clis: CommandLine) -> None:
             assert [(row["time"][4:10], row["count"]) for row in counts["rows"]] == [("-01-01", 1)]
             assert "stream typo contains no" in cli.run("count", "--stream", "typo", *options).err
 
-        assert count_in_parts(node.address, pb.Filter(query="user:anna")) == 1
+        assert count_in_parts(node.address, pb.Filter(query="user:anna", checks_query_version=True)) == 1
 
 
 def test_rolling_upgrade(tmp_path: Path) -> None:
@@ -69,6 +69,9 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
 
         new_cli.succeeds("post", "-w", "all", "user=Anna")
         check_mixed_queries(cluster, new_cli, old_cli)
+        for command in (["list", "--order=event"], ["count", "--sum=a"], ["count", "--distinct=a"]):
+            error = new_cli.fails(7, *command, f"--address={cluster.node('node-1').address}", "--timeout=3s")
+            assert "requires release 0.7" in error["message"]
 
         for member in cluster.nodes:
             edit_config(member, limits={"payload": "2MiB"})
