@@ -164,10 +164,12 @@ def _read_newest(store: Store, size: int) -> _Newest:
 
 async def _request(url: str, ca_file: str, digest: bytes, *, timeout_s: float) -> tuple[bytes, _Newest]:
     """Run :mod:`replicad.net.timestamp_request` and return the verified token. Raises Unavailable or OSError."""
-    task = json.dumps({"url": url, "ca_file": ca_file, "digest": digest.hex(), "timeout_s": timeout_s}).encode()
+    task = json.dumps({"url": url, "ca_file": ca_file, "digest": digest.hex(), "timeout_s": timeout_s})
     # asyncio's subprocesses would use fork() under uvloop, which is unsafe once gRPC has started its threads.
     command = [sys.executable, "-I", "-c", _PROGRAM, *sys.path]
-    start = partial(subprocess.Popen, command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    start = partial(
+        subprocess.Popen, command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+    )
     process = await asyncio.to_thread(start)
     try:
         output, _ = await asyncio.wait_for(asyncio.to_thread(process.communicate, task), _STARTUP_S + timeout_s)
