@@ -120,8 +120,9 @@ def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Autho
 
         def results(backup: str, *options: str) -> list[tuple[int, dict[str, Any]]]:
             if not (tmp_path / backup).exists():
-                assert cli.run("backup", f"--config={first.config_file}", f"--out={backup}").code == 0
+                # In this order, so that restoring the backup abandons no archived timestamp.
                 assert archiver.run("run", "--once", "archive").code == 0
+                assert cli.run("backup", f"--config={first.config_file}", f"--out={backup}").code == 0
             options = (f"--tsa-ca={authority.root_file}", "--output=json", *options)
             runs = [
                 cli.run("verify-period", *options),
