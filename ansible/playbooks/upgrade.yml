@@ -32,6 +32,15 @@
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
 
+    - name: Check that the target version accepts the configuration
+      ansible.builtin.assert:
+        that: replicad_upgrade_before.wanted is not match('0[.]6[.]') or replicad_host.config is not search('(?m)^timestamps:')
+        quiet: true
+        fail_msg: >-
+          Nothing was changed: release 0.6 does not start with outside timestamps configured. Unset
+          replicad_timestamp_urls and replicad_timestamp_ca_file, and run replicad.cluster.deploy first
+      when: replicad_downgrade | bool
+
     - name: Determine whether the node must be restarted
       ansible.builtin.set_fact:
         replicad_restart_needed: "{{ not replicad_upgrade_before.up_to_date }}"

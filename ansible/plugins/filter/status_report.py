@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterator, Mapping
 from ..module_utils.shapes import Peer, StatusRow, Survey
 
 NODE_COLUMNS = ("role", "state", "version", "size", "lag", "health")
+TIMESTAMP_OVERDUE = "timestamp_overdue"
 
 
 def status_report(
     peers: list[Peer], hosts: Mapping[str, Survey], nodes: list[StatusRow], *, disk_free_percent: int, error: str = ""
 ) -> dict[str, list[str]]:
-    """Return ``lines``, a table with one row per node, and ``problems``, including their remedies.
+    """Return ``lines``, a table with one row per node and any warning, and ``problems``, with their remedies.
 
     ``hosts`` maps each reachable host to its ``unit`` (ActiveState), ``status_text`` and ``free`` (percentage of free
     space on the data disk). ``nodes`` is the output of `replicad-cli status`, and ``error`` is that command's error
@@ -22,6 +23,7 @@ def status_report(
     by_name = {node["node"]: node for node in nodes}
     table: list[tuple[str, ...]] = [("node", *NODE_COLUMNS, "unit", "disk free", "cert expires", "note")]
     problems = []
+    warnings = []
     for peer in peers:
         name, host, node = peer["name"], hosts.get(peer["host"], {}), by_name.get(peer["name"], {})
         table.append((name, *_cells(host, node)))
@@ -31,10 +33,17 @@ def status_report(
             problems.append(f"{name}: missing from the cluster configuration; {remedy}")
     if not nodes:
         problems.append(f"cluster: {error or 'no node responded'}")
-    elif (verdict := nodes[0]["verdict"])["condition"] != "ok":
+    elif (verdict := nodes[0]["verdict"]).get("reason") == TIMESTAMP_OVERDUE:
+        # A third party must not be able to fail a playbook, or to hide the node problems that rank below this one.
+        warnings.append(f"WARNING - {verdict['summary']}; {verdict['remedy']}")
+        for node in nodes:
+            reasons = [reason for reason in node["problems"] or [] if reason != TIMESTAMP_OVERDUE]
+            problems += [f"{node['node']}: reports {reason}; run replicad-cli status" for reason in reasons]
+    elif verdict["condition"] != "ok":
         problems.append(f"cluster: {verdict['summary']}; {verdict['remedy']}")
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    return {"lines": ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table], "problems": problems}
+    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    return {"lines": lines + warnings, "problems": problems}
 
 
 def _cells(host: Survey, node: StatusRow) -> tuple[str, ...]:

@@ -48,6 +48,8 @@ class StatusRow(TypedDict, total=False):
     certificate_expires_ms: int
     erasures: int
     erasures_finished: int
+    timestamp_ms: int
+    timestamp_error: str
     progress: list[Progress]
     consumers: list[Json]
     verdict: dict[str, str]

@@ -27,6 +27,7 @@ description:
   - Fails without changing anything if the existing log is in a different directory.
 options:
   ca: {description: The contents of /etc/replicad/ca.crt., type: str}
+  timestamp_ca: {description: The contents of /etc/replicad/tsa.pem., type: str}
   tokens: {description: "The contents of /etc/replicad/tokens.yaml, which stores only hashes.", type: str}
   revoked:
     description: Fingerprints of credentials that other nodes have revoked, for this node's history.
@@ -48,11 +49,13 @@ files: {description: The files that were changed., type: list}
 """
 OPTIONS = {
     "ca": {"type": "str"},
+    "timestamp_ca": {"type": "str"},
     "tokens": {"type": "str", "no_log": True},  # Ansible writes the other options to the host's journal
     "revoked": {"type": "list", "elements": "str", "default": []},
     "config": {"type": "str"},
     "reload": {"type": "bool", "default": False},
 }
+TIMESTAMP_CA = "/etc/replicad/tsa.pem"
 DATA_DIR = "/var/lib/replicad"  # the unit's sandbox allows writes only there
 DROP_IN = f"/etc/systemd/system/{UNIT}.d/ansible-data-dir.conf"
 DROP_IN_TEXT = """\
@@ -72,6 +75,7 @@ def configure(
     config: str | None,
     reload: bool,
     revoked: Iterable[str] = (),
+    timestamp_ca: str | None = None,
 ) -> Json:
     if not (host.has_node or host.check_mode):
         raise ModuleError("replicad is not installed on this host; run replicad.cluster.deploy")
@@ -85,6 +89,8 @@ def configure(
     _extend_history(host, revoked)
     if ca is not None:
         files.write(CA, ca)
+    if timestamp_ca is not None:
+        files.write(TIMESTAMP_CA, timestamp_ca)
     if tokens is not None:
         files.write(TOKENS, tokens, group="replicad", mode=0o640, check=("replicad-cli", "tokens", "list", "--file"))
     _extend_history(host)

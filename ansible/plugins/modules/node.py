@@ -85,6 +85,7 @@ OPTIONS = {
     "sync_timeout": {"type": "int", "default": 600},
     **RESUME,
 }
+ENVIRONMENT = "/etc/replicad/node.env"  # systemd reads it only when the unit starts
 
 
 def node(
@@ -205,6 +206,9 @@ class _Node:
         if not restart and unit["ActiveState"] in (*RUNNING, "activating"):
             applied, reasons = reload(self._host, unit)
             self.actions += ["reloaded"] if applied else []
+            environment = self._host.path(ENVIRONMENT)
+            if environment.exists() and int(environment.stat().st_mtime) > unit["started_s"]:
+                reasons.append(f"{ENVIRONMENT} has changed")
         if reasons:
             had_master = self.drain(majority)
             self._start("restart", f"restarted: {'; '.join(reasons)}")

@@ -47,6 +47,7 @@ class Policy:
     generates: tuple[
         str, ...
     ] = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
+    writes_config: bool = False
     enables_erasure: bool = False
     updates_fleet: bool = True
 
@@ -56,15 +57,18 @@ POLICIES = {
         (*_ROLLING, rules.changed_nodes),
         warns=(rules.unsigned_orders,),
         generates=("operator", "archiver", "id_key"),
+        writes_config=True,
         enables_erasure=True,
     ),
-    "restore": Policy((*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver")),
+    "restore": Policy(
+        (*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver"), writes_config=True
+    ),
     "upgrade": Policy(_ROLLING, enables_erasure=True),
-    "rotate_keys": Policy((*_ROLLING, rules.changed_nodes)),
+    "rotate_keys": Policy((*_ROLLING, rules.changed_nodes), writes_config=True),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
-    "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,)),
-    "remove_worker": Policy((*_NODES, rules.wrong_log)),
+    "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,), writes_config=True),
+    "remove_worker": Policy((*_NODES, rules.wrong_log), writes_config=True),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
@@ -113,9 +117,13 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     )
     if not problems and rules.stale_tokens in policy.rejects:
         problems = list(rules.missing_tokens(site, generated))
+    if not problems and policy.writes_config:
+        problems = list(rules.unsupported_timestamps(site))
     if problems:
         raise ValueError("\n".join(problems))
     warnings = _apply(site, policy.warns)
+    if policy.writes_config:
+        warnings += rules.dropped_timestamps(site)
     warnings += [
         f"Cannot inspect {host}: {survey['error']}" for host, survey in site.surveys.items() if "error" in survey
     ]

@@ -26,6 +26,7 @@ class Settings:
     pki_ca_certificate: str = ""
     tokens: list[Json] = field(default_factory=list)
     former_nodes: list[Json] = field(default_factory=list)
+    timestamp_urls: list[str] = field(default_factory=list)
     erasure: bool = False
     erasure_keys: list[str] = field(default_factory=list)
     revoked_erasure_keys: list[str] = field(default_factory=list)

@@ -9,7 +9,7 @@ from pathlib import Path
 from ..filter.checks import listed
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
-from ..module_utils.host import OLDEST_RELEASE, is_supported
+from ..module_utils.host import OLDEST_RELEASE, is_supported, version_numbers
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
 from . import erasure_key, fleet
@@ -347,6 +347,23 @@ def old_releases(site: Site) -> Iterator[str]:
             old.add("0.5")
         if is_managed and old:
             yield f"{host} runs replicad {listed(old)}. Upgrade to {OLDEST_RELEASE} first, using its collection"
+
+
+def unsupported_timestamps(site: Site) -> Iterator[str]:
+    """Release 0.6 rejects a configuration with the timestamps section."""
+    versions = {host: survey["versions"].get("replicad") for host, survey in site.members.items()}
+    old = [host for host, version in versions.items() if version and version_numbers(version) < [0, 7]]
+    if old and site.settings.timestamp_urls:
+        yield (
+            f"Outside timestamps require replicad 0.7, which is not installed on {listed(old)}. Run"
+            " replicad.cluster.upgrade first, or unset replicad_timestamp_urls and replicad_timestamp_ca_file"
+        )
+
+
+def dropped_timestamps(site: Site) -> Iterator[str]:
+    """An outdated inventory would leave a permanent gap."""
+    if not site.settings.timestamp_urls and any("timestamps" in site.configs[host] for host in site.configured):
+        yield "This run turns off outside timestamps, because replicad_timestamp_urls is not set"
 
 
 def unusable_directories(site: Site) -> Iterator[str]:

@@ -40,6 +40,11 @@ replicad_tls_renew_days: 30
 # Clients.
 replicad_tokens: []
 
+# Outside timestamps.
+replicad_timestamp_urls: []
+replicad_timestamp_ca_file: ""
+replicad_timestamp_proxy: ""
+
 # Erasure.
 replicad_erasure: false
 replicad_erasure_keys: []

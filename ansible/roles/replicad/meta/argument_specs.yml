@@ -255,6 +255,21 @@ argument_specs:
         elements: str
         choices: [master, nodes, keys, tokens, logins, reads]
         default: []
+      replicad_timestamp_urls:
+        description: URLs of the RFC 3161 authorities that timestamp the log, tried in order. Set it for all nodes or none.
+        type: list
+        elements: str
+        default: []
+      replicad_timestamp_ca_file:
+        description: PEM file on the controller that contains the root certificates of those authorities.
+        type: str
+        default: ""
+      replicad_timestamp_proxy:
+        description: >-
+          HTTP proxy for reaching the authorities, such as http://proxy.example.org:3128. Changing it restarts the nodes
+          one at a time.
+        type: str
+        default: ""
       replicad_erasure:
         description: >-
           Whether to enable erasure by generating erasure.key in the fleet directory, unless the cluster already has an

@@ -13,11 +13,25 @@
   replicad.cluster.configure:
     ca: "{{ replicad_ca if replicad_key is defined else omit }}"
     tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_key is defined else omit }}"
+    timestamp_ca: >-
+      {{ lookup('ansible.builtin.file', replicad_timestamp_ca_file | expanduser | realpath, rstrip=false)
+         if replicad_timestamp_urls else omit }}
     revoked: "{{ replicad_preflight.revoked }}"
     config: >-
       {{ lookup('ansible.builtin.template', 'replicad.yaml.j2')
          | replicad.cluster.with_erasure_settings(replicad_preflight.erasure_keys, replicad_host.order_files) }}
     reload: "{{ replicad_reloads | default(false) }}"
+
+- name: Set or remove the proxy for outside timestamps
+  ansible.builtin.blockinfile:
+    path: /etc/replicad/node.env
+    block: |
+      http_proxy={{ replicad_timestamp_proxy }}
+      https_proxy={{ replicad_timestamp_proxy }}
+    state: "{{ 'present' if replicad_timestamp_proxy else 'absent' }}"
+    create: true
+    mode: "0600"
+  no_log: true # the URL may contain a password, and the file a token
 
 - name: Remove the copy of the log that a crash during seeding has left
   ansible.builtin.import_tasks: remove_seed_copy.yml

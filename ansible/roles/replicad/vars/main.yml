@@ -16,7 +16,8 @@ replicad_other_hosts: "{{ groups['replicad'] | reject('in', ansible_play_batch) 
 replicad_inventory_problems: >-
   {{ groups | replicad.cluster.group_problems
      + (replicad_token_problems if replicad_checks_tokens else [])
-     + (replicad_peers | replicad.cluster.variable_problems(replicad_checked) if replicad_checks_variables else []) }}
+     + (replicad_peers | replicad.cluster.variable_problems(replicad_checked) if replicad_checks_variables else [])
+     + (replicad_timestamp_problems if replicad_checks_variables else []) }}
 replicad_checks_tokens: "{{ 'replicad' in group_names and replicad_playbook | default('') != 'backup' }}"
 replicad_checks_variables: >-
   {{ replicad_checks_tokens and replicad_playbook | default('') not in ['tokens', 'status', 'decommission'] }}
@@ -24,6 +25,10 @@ replicad_token_problems: >-
   {{ replicad_tokens | replicad.cluster.principal_problems(
        groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_tokens', default=[]))
      + groups | replicad.cluster.journal_problems(hostvars) }}
+replicad_timestamp_problems: >-
+  {{ replicad_timestamp_urls | replicad.cluster.timestamp_problems(
+       ca_file=replicad_timestamp_ca_file, proxy=replicad_timestamp_proxy,
+       urls_by_host=groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_timestamp_urls', default=[])) }}
 replicad_checked:
   node: "{{ replicad_node }}"
   failover: "{{ replicad_failover }}"
@@ -118,6 +123,7 @@ replicad_config_options:
   reflection: "{{ replicad_reflection | bool }}"
   metrics: "{{ {'listen': replicad_metrics_listen} if replicad_metrics_listen_address else {} }}"
   audit: "{{ {'events': replicad_audit_events} if replicad_audit_events else {} }}"
+  timestamps: "{{ {'urls': replicad_timestamp_urls, 'ca_file': '/etc/replicad/tsa.pem'} if replicad_timestamp_urls else {} }}"
 
 # The node's record in the fleet directory.
 replicad_node_info: "{{ replicad_fleet_dir | replicad.cluster.fleet_node(replicad_node) }}"
