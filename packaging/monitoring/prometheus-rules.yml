@@ -2,6 +2,7 @@
 # Prometheus alerting rules for replicad; see docs/operate/alerts.md.
 #
 # Scrape each cluster as one job whose name contains "replicad", and label its gateway targets with component="gateway".
+# Scrape the node exporters of auditor hosts in a second such job, with component="auditor".
 #
 # Order matters: causes precede their effects, and "unless ALERTS" suppresses an effect while its cause is pending or
 # firing.
@@ -11,7 +12,7 @@ groups:
       # If Prometheus cannot reach the master but the workers can, ReplicadNodeDown fires instead.
       - alert: ReplicadAcceptsNoPosts
         expr: |
-          group by (job) (up{job=~".*replicad.*", component!~"gateway|count"})
+          group by (job) (up{job=~".*replicad.*", component!~"gateway|count|auditor"})
           unless on (job) (replicad_accepts_posts == 1 unless on (job, instance) replicad_problem{reason="not_callable"} == 1)
           unless on (job) (replicad_has_master == 1 unless on (job) replicad_is_master == 1)
         for: 1m
@@ -65,8 +66,52 @@ groups:
           summary: An erasure in {{ $labels.job }} has not finished, so the content may still be readable.
           description: Run `replicad-cli status` to see which node or archive it is waiting for.
 
+      # A gap becomes permanent after 15 minutes. The second case covers a master that has stopped trying, for example
+      # because the setting was removed.
+      - alert: ReplicadTimestampOverdue
+        expr: |
+          (
+            group by (job) (replicad_problem{reason="timestamp_overdue"} == 1)
+            or time() - max by (job) (max_over_time(replicad_outside_timestamp_seconds[1d])) > 600
+            and on (job) replicad_is_master == 1
+          )
+          unless on (job) ALERTS{alertname="ReplicadAcceptsNoPosts"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has had no outside timestamp for ten minutes."
+          description: >-
+            Run `replicad-cli status` for the last error. Fix it or add another authority, because auditors cannot verify
+            the period of a gap.
+
+      # The unit leaves the failed state during each run, which the range bridges. "for" tolerates one failed run, as
+      # during a key rotation. A rewrite fails every run.
+      - alert: ReplicadAuditorCheckFailed
+        expr: max_over_time(node_systemd_unit_state{component="auditor", name="replicad-checkpoint.service", state="failed"}[4m]) == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: The auditor host {{ $labels.instance }} cannot confirm that the log is unchanged.
+          description: >-
+            Run `journalctl -u replicad-checkpoint` on that host. Exit code 10 means that the log may have been rewritten, and
+            14 that the keys or voters have changed.
+
+      # Also fires if the host or its exporter is down, or if the timer does not exist.
+      - alert: ReplicadAuditorSilent
+        expr: |
+          up{job=~".*replicad.*", component="auditor"}
+          unless on (job, instance) abs(time() - node_systemd_timer_last_trigger_seconds{name="replicad-checkpoint.timer"}) < 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The auditor host {{ $labels.instance }} is not checking the log, or Prometheus cannot scrape it.
+          description: Run `systemctl status replicad-checkpoint.timer prometheus-node-exporter` on that host, and check its clock.
+
       - alert: ReplicadNodeDown
-        expr: up{job=~".*replicad.*", component!~"gateway|count"} == 0 and on (job) up{component!~"gateway|count"} == 1
+        expr: up{job=~".*replicad.*", component!~"gateway|count|auditor"} == 0 and on (job) up{component!~"gateway|count|auditor"} == 1
         for: 5m
         labels:
           severity: warning
@@ -126,7 +171,7 @@ groups:
       - alert: ReplicadNodeProblem
         expr: |
           max_over_time(
-            replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_pending"}[1m]
+            replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_pending|timestamp_overdue"}[1m]
           ) == 1
           unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)
           unless (

@@ -128,3 +128,69 @@ tests:
       - {series: 'replicad_problem{job="replicad",instance="a",reason="erasure_untrusted"}', values: 1x10}
     promql_expr_test:
       - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeProblem"}', value: 1}]}
+
+  - name: outside timestamps continue after a failover
+    interval: 1m
+    input_series:
+      - {series: 'replicad_is_master{job="replicad",instance="a"}', values: 1x6 0x13}
+      - {series: 'replicad_is_master{job="replicad",instance="b"}', values: 0x6 1x13}
+      - {series: 'replicad_outside_timestamp_seconds{job="replicad",instance="a"}', values: 0x4 300x1 stale}
+      - {series: 'replicad_outside_timestamp_seconds{job="replicad",instance="b"}', values: _x7 420x4 720x4 1020x3}
+    promql_expr_test:
+      - {eval_time: 20m, expr: *fired}
+
+  - name: the timestamp authority has never responded
+    interval: 1m
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="timestamp_overdue"}', values: 0x9 1x10}
+    promql_expr_test:
+      - {eval_time: 11m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadTimestampOverdue"}', value: 1}]}
+      - {eval_time: 20m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadTimestampOverdue"}', value: 1}]}
+
+  - name: the timestamps setting is removed
+    interval: 1m
+    input_series:
+      - {series: 'replicad_is_master{job="replicad",instance="a"}', values: 1x20}
+      - {series: 'replicad_outside_timestamp_seconds{job="replicad",instance="a"}', values: 0x2 stale}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired}
+      - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadTimestampOverdue"}', value: 1}]}
+
+  - name: one auditor check fails during a key rotation
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad-auditors",instance="x",component="auditor"}', values: 1x30}
+      - series: 'node_systemd_timer_last_trigger_seconds{job="replicad-auditors",instance="x",component="auditor",name="replicad-checkpoint.timer"}'
+        values: 0+60x30
+      - series: 'node_systemd_unit_state{job="replicad-auditors",instance="x",component="auditor",name="replicad-checkpoint.service",state="failed"}'
+        values: 0x4 1x5 0x19
+    promql_expr_test:
+      - {eval_time: 30m, expr: *fired}
+
+  - name: every auditor check fails after running for two minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad-auditors",instance="x",component="auditor"}', values: 1x14}
+      - series: 'node_systemd_timer_last_trigger_seconds{job="replicad-auditors",instance="x",component="auditor",name="replicad-checkpoint.timer"}'
+        values: 0x4 300x4 600x4
+      - series: 'node_systemd_unit_state{job="replicad-auditors",instance="x",component="auditor",name="replicad-checkpoint.service",state="failed"}'
+        values: 1x2 0x1 1x2 0x1 1x2 0x1
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadAuditorCheckFailed"}', value: 1}]}
+
+  - name: the auditor's timer stops
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad-auditors",instance="x",component="auditor"}', values: 1x20}
+      - series: 'node_systemd_timer_last_trigger_seconds{job="replicad-auditors",instance="x",component="auditor",name="replicad-checkpoint.timer"}'
+        values: 0x20
+    promql_expr_test:
+      - {eval_time: 14m, expr: *fired}
+      - {eval_time: 15m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadAuditorSilent"}', value: 1}]}
+
+  - name: the auditor host is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad-auditors",instance="x",component="auditor"}', values: 0x10}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadAuditorSilent"}', value: 1}]}

@@ -44,6 +44,9 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
         "ReplicadLogForked",
         "ReplicadErasurePending",
         "ReplicadRecordsErased",
+        "ReplicadTimestampOverdue",
+        "ReplicadAuditorCheckFailed",
+        "ReplicadAuditorSilent",
     )
     assert {*re.findall(r"Replicad\w+", " ".join(faults + days + delivered)), *simulated} == set(ALERTS)
     for name in simulated:
