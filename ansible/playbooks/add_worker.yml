@@ -108,3 +108,6 @@
 
 - name: Add the node to the Prometheus targets
   ansible.builtin.import_playbook: parts/prometheus.yml
+
+- name: Show the step for the auditor hosts
+  ansible.builtin.import_playbook: parts/auditor_step.yml

@@ -78,3 +78,6 @@
           again, run replicad.cluster.add_worker. Keep {{ replicad_fleet_dir | default(inventory_dir ~ '/fleet') }}/nodes:
           its public keys are needed to verify the log.
       run_once: true
+
+- name: Show the step for the auditor hosts
+  ansible.builtin.import_playbook: parts/auditor_step.yml

@@ -104,3 +104,9 @@
 
 - name: Show the client connection settings
   ansible.builtin.import_playbook: parts/connect.yml
+
+- name: Show the step for the auditor hosts
+  ansible.builtin.import_playbook: parts/auditor_step.yml
+  vars:
+    replicad_auditor_step: >-
+      The auditor hosts will raise an alarm, because the log has a new ID. See "Add an auditor host" in docs/operate/fleet.md

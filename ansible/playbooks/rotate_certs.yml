@@ -94,3 +94,9 @@
         name: replicad.cluster.replicad_pki
         tasks_from: renew_finish
       when: replicad_pki_ca_stage | default('') | length > 0
+
+- name: Show the step for the auditor hosts
+  ansible.builtin.import_playbook: parts/auditor_step.yml
+  vars:
+    replicad_auditor_step: To copy ca.crt to the auditor hosts, run replicad.cluster.auditors now
+  when: replicad_pki_ca_stage | default('') in ['trust', 'drop']

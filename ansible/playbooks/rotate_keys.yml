@@ -140,3 +140,6 @@
 
 - name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
+
+- name: Show the step for the auditor hosts
+  ansible.builtin.import_playbook: parts/auditor_step.yml

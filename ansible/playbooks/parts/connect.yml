@@ -27,3 +27,8 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: connect
+
+    - name: Show how the log is protected against rewrites
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: protection

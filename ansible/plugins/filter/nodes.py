@@ -23,6 +23,7 @@ METRICS_PORT = 9469
 PRIORITY = 1
 GATEWAY_PORT = 8443
 
+NODE_EXPORTER_PORT = 9100
 CONNECT_TIMEOUT_S = 5
 
 MASTER = "replicad_master"
@@ -100,6 +101,11 @@ def gateways(groups: Groups, hostvars: HostVars) -> list[str]:
         if not has_own_tls and on_network(variables.get("replicad_gateway_listen_address", "::")):
             found.append(f"{_address(host, variables)}:{variables.get('replicad_gateway_port', GATEWAY_PORT)}")
     return found
+
+
+def auditor_exporters(groups: Groups, hostvars: HostVars) -> list[str]:
+    """Return HOST:PORT for the node exporter on each auditor host."""
+    return [f"{_address(host, hostvars[host])}:{NODE_EXPORTER_PORT}" for host in groups.get("replicad_auditors", ())]
 
 
 def unreachable(addresses: Sequence[str]) -> list[str]:
@@ -223,6 +229,7 @@ class FilterModule:
             "rolling_order": rolling_order,
             "leading_host": leading_host,
             "gateways": gateways,
+            "auditor_exporters": auditor_exporters,
             "unreachable": unreachable,
             "config_entries": config_entries,
             "node_names": node_names,

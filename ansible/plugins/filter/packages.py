@@ -18,6 +18,7 @@ GROUP_PACKAGES = {
     "replicad": ("replicad", "replicad-cli"),
     "replicad_gateways": ("replicad-gateway",),
     "replicad_archivers": ("replicad-archive",),
+    "replicad_auditors": ("replicad-cli",),
 }
 
 
@@ -49,7 +50,8 @@ def package_plan(
     """
     is_upgrade = state == "latest"
     needed = {name for group in groups for name in GROUP_PACKAGES.get(group, ())}
-    packages = [name for names in GROUP_PACKAGES.values() for name in names if name in {*needed, *host["unpacked"]}]
+    known = dict.fromkeys(name for names in GROUP_PACKAGES.values() for name in names)
+    packages = [name for name in known if name in {*needed, *host["unpacked"]}]
     plan = Plan(
         packages,
         missing=[name for name in packages if name not in host["versions"]],

@@ -36,6 +36,9 @@ def status_report(
     elif (verdict := nodes[0]["verdict"]).get("reason") == TIMESTAMP_OVERDUE:
         # A third party must not be able to fail a playbook, or to hide the node problems that rank below this one.
         warnings.append(f"WARNING - {verdict['summary']}; {verdict['remedy']}")
+        warnings.append(
+            "While timestamps are overdue, this report omits warnings about failover, consumers and the archive."
+        )
         for node in nodes:
             reasons = [reason for reason in node["problems"] or [] if reason != TIMESTAMP_OVERDUE]
             problems += [f"{node['node']}: reports {reason}; run replicad-cli status" for reason in reasons]

@@ -50,7 +50,7 @@ has_log: {description: Whether the data directory contains a log., type: bool}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
 principals: {description: "The name of each installed token, by fingerprint.", type: dict}
 revoked: {description: "The fingerprints of revoked tokens, CAs and erasure keys.", type: list}
-clients: {description: "Credential fingerprints for the gateway, archiver and journal uploader.", type: dict}
+clients: {description: "Credential fingerprints for the gateway, archiver, auditor and journal uploader.", type: dict}
 client_addresses: {description: The node addresses that the gateway and the archiver use., type: dict}
 data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
 archive_dir_problem: {description: Why the archiver cannot use O(archive_dir); returned only if it is set., type: str}
@@ -106,6 +106,7 @@ def _clients(host: Host) -> dict[str, str]:
     clients = {
         "gateways": credentials.bundle_fingerprint(host.text("/etc/replicad-gateway/ca.crt")),
         "archivers": credentials.bundle_fingerprint(host.text("/etc/replicad-archive/ca.crt")),
+        "auditors": credentials.bundle_fingerprint(host.text("/etc/replicad-checkpoint/ca.crt")),
     }
     if match := re.search(
         "URL=https://journal:([^@]+)@", host.text("/etc/systemd/journal-upload.conf.d/replicad.conf")

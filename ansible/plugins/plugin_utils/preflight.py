@@ -25,7 +25,7 @@ from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, eras
 from ..module_utils.data_dir import UNKNOWN_LOG
 from . import erasure_key, fleet
 from . import site_checks as rules
-from .site import Site, is_generated
+from .site import AUDITOR, Site, is_generated
 
 Rule = Callable[[Site], Iterable[str]]
 
@@ -44,9 +44,8 @@ class Policy:
 
     rejects: tuple[Rule, ...] = ()
     warns: tuple[Rule, ...] = ()
-    generates: tuple[
-        str, ...
-    ] = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
+    # Which of "operator", "archiver", AUDITOR, "journals" and "id_key" it creates if they are missing.
+    generates: tuple[str, ...] = ()
     writes_config: bool = False
     enables_erasure: bool = False
     updates_fleet: bool = True
@@ -71,6 +70,9 @@ POLICIES = {
     "remove_worker": Policy((*_NODES, rules.wrong_log), writes_config=True),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
+    "auditors": Policy(
+        (*_CLIENTS, rules.undeployed_cluster, rules.misplaced_auditors), generates=("operator", AUDITOR)
+    ),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
     "decommission": Policy(
         (

@@ -15,6 +15,8 @@ from ..module_utils.erasures import erasure_keys_in
 from ..module_utils.shapes import Groups, HostVars, Json, Survey
 from . import fleet
 
+AUDITOR = "auditor-host"  # the principal of the auditor hosts; "auditor" is likely to be taken by a person
+
 
 @dataclass(frozen=True)
 class Settings:
@@ -144,6 +146,8 @@ class Site:
         files = {"operator": Path(self.settings.operator_token_file)}
         if self.group("archivers"):
             files["archiver"] = self.directory / "archiver.secret"
+        if self.group("auditors"):
+            files[AUDITOR] = self.directory / "auditor.token"
         for host in self.group("journals"):
             files[journal_name(host)] = Path(journal_token_file(host, self.directory))
         return files
@@ -202,4 +206,4 @@ class Site:
 
 def is_generated(principal: str) -> bool:
     """Return whether the playbooks generate the tokens of principals with this name."""
-    return principal in ("operator", "archiver") or principal.startswith("journal-")
+    return principal in ("operator", "archiver", AUDITOR) or principal.startswith("journal-")

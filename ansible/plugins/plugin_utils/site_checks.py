@@ -7,13 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
+from ..filter.nodes import parse_config
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
 from ..module_utils.host import OLDEST_RELEASE, is_supported, version_numbers
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
 from . import erasure_key, fleet
-from .site import Site, is_generated
+from .site import AUDITOR, Site, is_generated
 
 GUIDE = "docs/operate/fleet.md"
 SEPARATE = (
@@ -68,7 +69,8 @@ def _other_hosts(site: Site) -> Iterator[str]:
 def mixed_fleet_directories(site: Site) -> Iterator[str]:
     """A dedicated gateway does not see the replicad group's variables, and could get another cluster's secrets."""
     directories = {}
-    clients = [host for host in (*site.group("gateways"), *site.group("archivers")) if host in site.in_run]
+    groups = ("gateways", "archivers", "auditors")
+    clients = [host for group in groups for host in site.group(group) if host in site.in_run]
     for host in (*site.nodes, *clients):
         variables = site.hostvars[host]
         directories[Path(variables.get("replicad_fleet_dir", f"{variables.get('inventory_dir')}/fleet"))] = host
@@ -111,10 +113,11 @@ def missing_tokens(site: Site, generated: set[str]) -> Iterator[str]:
     in_use = set() if site.settings.new_fleet else set(site.installed_principals.values())
     missing = [name for name, path in site.token_files.items() if name in in_use and not path.exists()]
     if names := set(missing) - generated:
-        playbooks = {"journals" if name.startswith("journal-") else "deploy" for name in missing if name != "operator"}
+        delivered_by = {"archiver": "deploy", AUDITOR: "auditors"}
+        playbooks = {delivered_by.get(name, "journals") for name in missing if name != "operator"}
         revoke = "run replicad.cluster.tokens -e replicad_new_fleet=true"
-        if len(playbooks) > 1:  # neither playbook can deliver all of the new tokens
-            remedy = f"To replace them, {revoke}, then deploy, then journals"
+        if len(playbooks) > 1:  # no single playbook can deliver all of the new tokens
+            remedy = f"To replace them, {revoke}, then {', then '.join(sorted(playbooks))}"
         else:
             remedy = (
                 f"To replace them, run replicad.cluster.{listed(playbooks) or 'tokens'}. To only revoke them, {revoke}"
@@ -218,7 +221,7 @@ def changed_id_key(site: Site) -> Iterator[str]:
 
 
 def foreign_clients(site: Site) -> Iterator[str]:
-    """A gateway, archiver or journal uploader serves one cluster, so a second inventory must not take it over."""
+    """A client service, such as a gateway, serves one cluster, so a second inventory must not take it over."""
     known = site.known_secrets() | site.revoked | set(site.installed_principals)
     known |= {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
     for host in site.in_run:
@@ -237,6 +240,26 @@ def moved_clients(site: Site) -> Iterator[str]:
         for group, addresses in site.reached.get(host, {}).get("client_addresses", {}).items():
             if host in site.group(group) and known.isdisjoint(addresses) and not site.settings.new_fleet:
                 yield _stale(site, f"the nodes that {host} uses ({listed(addresses)})")
+
+
+def misplaced_auditors(site: Site) -> Iterator[str]:
+    """An auditor host is useful only if root on the nodes cannot change its saved checkpoint."""
+    if not site.group("auditors"):
+        yield f"The replicad_auditors group is empty. Add a host that is not a node; see {GUIDE}"
+    for host in site.group("auditors"):
+        # The configuration reveals a node that the inventory lists under a second name.
+        config = parse_config(site.reached.get(host, {}).get("config", ""))
+        if host in site.nodes or config in site.configs.values():
+            yield (
+                f"{host} is a node, so anyone who can rewrite the log could also replace its saved checkpoint. Put"
+                " another host in replicad_auditors"
+            )
+
+
+def undeployed_cluster(site: Site) -> Iterator[str]:
+    """An auditor host needs a log to check."""
+    if site.is_new:
+        yield "The cluster has not been deployed. Run replicad.cluster.deploy first"
 
 
 def expected_log(site: Site) -> str:

@@ -157,6 +157,8 @@ def test_every_playbook_starts_with_the_preflight_check() -> None:
 
 
 def test_healthy_cluster_passes_without_changes(cluster: Cluster) -> None:
+    cluster.groups["replicad_auditors"] = ["web"]
+    cluster.install_tokens("auditors")
     for playbook in preflight.POLICIES:
         assert cluster.check(playbook) == preflight.Outcome(warnings=[], revoked=[])
 
@@ -530,3 +532,34 @@ def test_deploy_warns_about_unsigned_orders(cluster: Cluster) -> None:
     assert cluster.check("deploy").warnings == []
     file.write_text("{}\n")
     assert "on n2 are not signed yet" in cluster.check("deploy").warnings[0]
+
+
+def test_auditor_must_not_be_a_node(cluster: Cluster) -> None:
+    cluster.rejects("auditors", "group is empty")
+    cluster.hosts["web"] = cluster.hosts["n1"]
+    for host in ("n1", "web"):
+        cluster.groups["replicad_auditors"] = [host]
+        cluster.rejects("auditors", f"{host} is a node")
+        cluster.check("deploy")
+
+
+def test_only_the_auditors_playbook_replaces_their_token(cluster: Cluster) -> None:
+    cluster.groups["replicad_auditors"] = ["web"]
+    cluster.install_tokens("auditors")
+    (cluster.fleet / "auditor.token").unlink()
+    cluster.rejects("deploy", "run replicad.cluster.auditors")
+    assert cluster.install_tokens("auditors").revoked
+
+
+def test_timestamps_require_the_upgrade_first(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster.hosts["n2"], "packages", lambda: {"replicad": ("installed", "0.6.0-1")})
+    for playbook in ("deploy", "add_worker", "rotate_keys"):
+        cluster.rejects(playbook, "not installed on n2", timestamp_urls=["http://tsa"])
+    cluster.check("upgrade", timestamp_urls=["http://tsa"])
+
+
+def test_turning_off_timestamps_is_reported(cluster: Cluster) -> None:
+    config = cluster.hosts["n1"].path("/etc/replicad.yaml")
+    config.write_text(config.read_text() + "timestamps: {urls: [http://tsa]}\n")
+    assert "turns off outside timestamps" in cluster.check("deploy").warnings[0]
+    assert cluster.check("deploy", timestamp_urls=["http://tsa"]).warnings == []

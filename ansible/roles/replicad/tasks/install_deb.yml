@@ -6,7 +6,8 @@
   ansible.builtin.debug:
     msg: >-
       replicad {{ replicad_plan.installed }} stays installed although replicad_deb_dir contains
-      {{ replicad_plan.version }}. Run replicad.cluster.upgrade to change the version
+      {{ replicad_plan.version }}. To change the version, run
+      replicad.cluster.{{ 'auditors -e replicad_package_state=latest' if 'replicad_auditors' in group_names else 'upgrade' }}
   when: replicad_plan.files == []
 
 - name: Install the files

@@ -74,6 +74,9 @@ replicad_operator_token: >-
 replicad_archiver_secret: "{{ replicad_fleet_dir }}/archiver.secret"
 replicad_has_archiver_token: "{{ groups['replicad_archivers'] | default([]) != [] and replicad_archiver_secret is exists }}"
 replicad_archiver_token: "rpcd_{{ lookup('ansible.builtin.file', replicad_archiver_secret) | trim }}"
+replicad_auditor_hosts: "{{ groups['replicad_auditors'] | default([]) }}"
+replicad_auditor_token_file: "{{ replicad_fleet_dir }}/auditor.token"
+replicad_has_auditor_token: "{{ replicad_auditor_hosts != [] and replicad_auditor_token_file is exists }}"
 
 # The gateways' ID key, which is empty if the cluster does not have one.
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"

@@ -34,7 +34,7 @@
     state: directory
     mode: "0755"
 
-# Prometheus picks up changes to the next three files without a reload.
+# Prometheus picks up changes to the next four files without a reload.
 - name: Write the token
   ansible.builtin.copy:
     content: "{{ replicad_prometheus_token }}\n"
@@ -55,6 +55,12 @@
   ansible.builtin.template:
     src: targets.yml.j2
     dest: "{{ replicad_prometheus_prefix }}.targets.yml"
+    mode: "0644"
+
+- name: Write the auditor targets
+  ansible.builtin.template:
+    src: auditors.yml.j2
+    dest: "{{ replicad_prometheus_prefix }}.auditors.yml"
     mode: "0644"
 
 - name: Install the alerting rules
