@@ -13,10 +13,12 @@ import pytest
 import yaml
 
 from replicad import __version__
+from tests.packaging import tampering
 from tests.packaging.lab import Lab, ssh_options
 from tests.packaging.labctl import root_of
 from tests.packaging.repository import EXAMPLE_URL, serve
 from tests.packaging.user import DIST, clone_in, readme_block, readme_command, run
+from tests.support.authority import Authority, running_authority
 from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
 
@@ -41,6 +43,12 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         made.remove()
 
 
+@pytest.fixture
+def authority(lab: Lab, tmp_path: Path) -> Iterator[Authority]:
+    with running_authority(tmp_path / "authority", host=f"{lab.subnet}.1") as running:
+        yield running
+
+
 def with_addresses(lab: Lab, text: str) -> str:
     """Replace the names of the hosts in the documentation with their addresses."""
     for name, host in lab.hosts.items():
@@ -48,11 +56,13 @@ def with_addresses(lab: Lab, text: str) -> str:
     return text
 
 
-def prepare(lab: Lab, controller: Path, inventory: str, *, releases: Sequence[str]) -> str:
+def prepare(lab: Lab, authority: Authority, controller: Path, inventory: str, *, releases: Sequence[str]) -> str:
     """Boot the inventory's hosts without replicad, write hosts.yml, and return a command that sets up SSH access."""
     names = re.findall(r"^ +([\w-]+): \{ansible_host", inventory, re.MULTILINE)
     for name, release in zip(names, releases, strict=True):
         lab.lay_out(lab.add(name), root_of(release)).boot(lab.bridge)
+    inventory = inventory.replace("http://tsa.example.org", authority.url)
+    shutil.copy(authority.root_file, controller / "tsa.pem")
     (controller / "hosts.yml").write_text(with_addresses(lab, inventory))
     ssh = " ".join(ssh_options(lab.directory / "id"))
     return f"export ANSIBLE_HOME={lab.directory}/ansible ANSIBLE_SSH_ARGS='{ssh}'"
@@ -61,27 +71,31 @@ def prepare(lab: Lab, controller: Path, inventory: str, *, releases: Sequence[st
 def check_that_all_hosts_store_a_post(lab: Lab, controller: Path) -> None:
     token = (controller / "fleet/operator.token").read_text().strip()
     cli = f"AUTH_TOKEN={token} replicad-cli --ca /root/ca.crt --address"
-    *_, desk = lab.hosts.values()
+    nodes = [host for name, host in lab.hosts.items() if name.startswith("node-")]
+    desk = nodes[-1]
     desk.write("/root/ca.crt", (controller / "fleet/ca.crt").read_text())
     desk.ssh(f"{cli} {desk.address}:50052 post --write-concern all --timeout 60s 'on all hosts'")
-    for host in lab.hosts.values():
+    for host in nodes:
         assert "on all hosts" in desk.output(f"{cli} {host.address}:50052 list --level local")
 
 
 def tutorial_as_a_script() -> str:
-    """Return all commands of the tutorial. A reader repeats a search until the entry has arrived."""
+    """Return all commands of the tutorial. A reader repeats a command until the entry or timestamp has arrived."""
     blocks = re.findall(r"^```sh\n(.*?)^```$", (ROOT / TUTORIAL).read_text(), re.DOTALL | re.MULTILINE)
     repeated = r"for _ in $(seq 120); do \g<0> | grep . && break; sleep 1; done"
-    return re.sub(r"^replicad-cli list .*$", repeated, "".join(blocks), flags=re.MULTILINE)
+    script = re.sub(r"^replicad-cli list .*$", repeated, "".join(blocks), flags=re.MULTILINE)
+    retried = r"for _ in $(seq 33); do \g<0> && break; sleep 10; done; \g<0>"
+    return re.sub(r"^replicad-cli verify-period .*$", retried, script, flags=re.MULTILINE)
 
 
-def test_tutorial_from_bare_hosts_to_verified_entry(lab: Lab, tmp_path: Path) -> None:
+@pytest.mark.timeout(3600)
+def test_tutorial_from_bare_hosts_to_detected_rewrite(lab: Lab, authority: Authority, tmp_path: Path) -> None:
     clone = clone_in(tmp_path)
     (clone / "build/roots").mkdir(parents=True)
     for root in (ROOT / "build/roots").glob("build-bookworm-*"):  # saves a minute
         shutil.copy(root, clone / "build/roots")
     inventory = readme_block("ansible_host", page=TUTORIAL)
-    access = prepare(lab, clone, inventory, releases=("bookworm", "bookworm", "trixie"))
+    access = prepare(lab, authority, clone, inventory, releases=("bookworm", "bookworm", "trixie", "trixie"))
 
     said = run(f"cd clone; {access}\n{with_addresses(lab, tutorial_as_a_script())}", tmp_path)
 
@@ -97,11 +111,19 @@ def test_tutorial_from_bare_hosts_to_verified_entry(lab: Lab, tmp_path: Path) ->
     check_that_all_hosts_store_a_post(lab, clone)
     assert run("git -C clone status --porcelain", tmp_path) == ""
 
+    exports = with_addresses(lab, readme_block("export ", page=TUTORIAL)).removesuffix("replicad-cli status\n")
+    site = tampering.Deployment(lab, clone, f"{access}\n. .venv-ansible/bin/activate\n{exports}")
+    jobs = tampering.redeploy_with_monitoring_and_proxy(site, authority.url)
+    tampering.check_key_rotation(site)
+    with tampering.monitoring(tmp_path / "prometheus", jobs) as prometheus:
+        tampering.check_silence_alert(site, prometheus)
+        tampering.check_rewrite_is_caught(site, prometheus)
 
-def test_the_guides_continue_where_the_readme_ends(lab: Lab, tmp_path: Path) -> None:
+
+def test_the_guides_continue_where_the_readme_ends(lab: Lab, authority: Authority, tmp_path: Path) -> None:
     clone = clone_in(tmp_path)
     shutil.copytree(ROOT / "build/deb", clone / "build/deb")
-    access = prepare(lab, clone, readme_block("ansible_host", page="README.md"), releases=["bookworm"] * 3)
+    access = prepare(lab, authority, clone, readme_block("ansible_host", page="README.md"), releases=["bookworm"] * 3)
     deployed = run(f"cd clone; {access}\n{readme_block('ansible-playbook', page='README.md')}", tmp_path)
     assert not WARNING.search(deployed.partition("PLAY [")[2]), deployed
     check_that_all_hosts_store_a_post(lab, clone)
@@ -136,7 +158,7 @@ def test_the_guides_continue_where_the_readme_ends(lab: Lab, tmp_path: Path) -> 
     assert follow("git status --porcelain") == ""
 
 
-def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, tmp_path: Path) -> None:
+def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, authority: Authority, tmp_path: Path) -> None:
     shutil.copy(DIST / f"replicad-cluster-{__version__}.tar.gz", tmp_path)
     shutil.copy(DIST / f"replicad-{__version__}-py3-none-any.whl", tmp_path)
     section = (ROOT / COLLECTION).read_text().partition("\n## Work outside the clone\n")[2].partition("\n## ")[0]
@@ -149,7 +171,7 @@ def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, tmp_pat
         repository.publish_release()
         shutil.copy(repository.directory / "replicad.asc", tmp_path)
         inventory = (tmp_path / EXAMPLE).read_text().replace(EXAMPLE_URL, repository.url)
-        access = prepare(lab, tmp_path, inventory, releases=("bookworm", "trixie", "trixie"))
+        access = prepare(lab, authority, tmp_path, inventory, releases=("bookworm", "trixie", "trixie"))
         deploy = readme_command("    ansible-playbook replicad.cluster.deploy", page=COLLECTION)
         run(f"{access}; {home}; . .venv-ansible/bin/activate; {deploy}", tmp_path)
     check_that_all_hosts_store_a_post(lab, tmp_path)

@@ -21,6 +21,11 @@ replicad:
     # Record who reads the log and who changes the cluster.
     replicad_audit_events: [master, nodes, keys, tokens, logins, reads]
 
+    # Have an outside authority timestamp the log, so that even root on the nodes cannot rewrite it undetected. Replace
+    # the placeholder, and save the authority's root certificate as tsa.pem; see docs/operate/timestamps.md.
+    replicad_timestamp_urls: [http://tsa.example.org]
+    replicad_timestamp_ca_file: "{{ inventory_dir }}/tsa.pem"
+
     # Clients and their roles. Generate an entry with `replicad-cli tokens create` and apply it with the `tokens`
     # playbook. The `operator` principal always exists, and its token is stored in fleet/operator.token.
     # replicad_tokens:
@@ -44,6 +49,11 @@ replicad:
 # replicad_archivers:
 #   hosts:
 #     node-3:
+
+# Optional: hosts that check the log for rewrites. See "Add an auditor host" in docs/operate/fleet.md.
+# replicad_auditors:
+#   hosts:
+#     audit-1: {ansible_host: audit-1.example.org}
 
 # Optional: hosts that run Prometheus. See "Monitoring" in README.md.
 # replicad_scrapers:

@@ -6,7 +6,8 @@
   gather_facts: false
   vars:
     readme: "{{ lookup('ansible.builtin.file', lab_project ~ '/README.md').partition('\n## Deploy\n')[2] }}"
-    readme_inventory: "{{ readme | regex_findall('(?s)```yaml\n(replicad:.*?)```') | first }}"
+    # As the README suggests for a trial. tests/packaging/test_collection.py deploys it with an authority.
+    readme_inventory: "{{ readme | regex_findall('(?s)```yaml\n(replicad:.*?)```') | first | regex_replace(' +replicad_timestamp_.*\n', '') }}"
     readme_deploy: "{{ readme | regex_findall('(?m)^ansible-playbook .*') | first }}"
     readme_post_and_list: "{{ readme | regex_findall('(?m)^replicad-cli post .*') | first }}"
     # A new terminal, without Molecule's settings.
@@ -44,10 +45,11 @@
       register: deployed
       changed_when: false
 
-    - name: Check that it changed nothing and printed no warnings
+    - name: Check that it changed nothing and reported only the missing protection
       ansible.builtin.assert:
         that:
           - deployed.stdout | regex_findall('changed=([0-9]+) ') == ['0', '0', '0']
+          - deployed.stdout is search('NOT PROTECTED')
           - deployed.stderr == ''
           - deployed.stdout is not search('warning', ignorecase=true)
         fail_msg: "{{ deployed.stdout ~ deployed.stderr }}"

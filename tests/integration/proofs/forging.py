@@ -10,7 +10,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from replicad.dev import DevNode
-from replicad.dev.layout import CLUSTER
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.record import Messages, parse_leaf
@@ -46,7 +45,8 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
         elif ids[0] != without:
             payloads = [payload.replace(b" 100 ", b" 900 ") for payload in records.payloads]
             parts = [Part(Messages(ids, payloads, [], 0), leaves[0].author)]
-            appends.append(_sealer_of(forger).seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms))
+            sealer = _sealer_of(forger, meta["cluster"])
+            appends.append(sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms))
     with TemporaryDirectory() as directory:
         with closing(SqliteStore(Path(directory), cluster=meta["cluster"], node=meta["node"])) as store:
             store.set_promise(state.promised_epoch, state.promised_to, state.membership)
@@ -55,9 +55,9 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
     set_checkpoint(file, meta.get(CHECKPOINT_KEY))
 
 
-def _sealer_of(node: DevNode) -> Sealer:
+def _sealer_of(node: DevNode, cluster: str) -> Sealer:
     signer = load_signer(node.config_file.with_name("key"), node.name)
-    return Sealer(CLUSTER, signer.name, signer.sign, os.urandom)
+    return Sealer(cluster, signer.name, signer.sign, os.urandom)
 
 
 def set_checkpoint(file: Path, note: str | None) -> None:
