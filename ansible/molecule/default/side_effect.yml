@@ -6,8 +6,9 @@
   gather_facts: false
   vars:
     readme: "{{ lookup('ansible.builtin.file', lab_project ~ '/README.md').partition('\n## Deploy\n')[2] }}"
+    readme_example: "{{ readme | regex_findall('(?s)```yaml\n(replicad:.*?)```') | first }}"
     # As the README suggests for a trial. tests/packaging/test_collection.py deploys it with an authority.
-    readme_inventory: "{{ readme | regex_findall('(?s)```yaml\n(replicad:.*?)```') | first | regex_replace(' +replicad_timestamp_.*\n', '') }}"
+    readme_inventory: "{{ readme_example | regex_replace(' +replicad_timestamp_.*\n', '') }}"
     readme_deploy: "{{ readme | regex_findall('(?m)^ansible-playbook .*') | first }}"
     readme_post_and_list: "{{ readme | regex_findall('(?m)^replicad-cli post .*') | first }}"
     # A new terminal, without Molecule's settings.

@@ -77,8 +77,9 @@ def commands(page: Path) -> Iterator[list[str]]:
 def test_every_command_on_a_page_has_valid_options(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands are parsed here; tests/integration/docs/test_readme.py runs those that need one machine only."""
     monkeypatch.delattr(OutputPath, "convert")  # output directories exist only on the reader's machine
+    variables = {"$offset": "0", "$start": "1h", "$end": "now"}
     for arguments in commands(page):
-        parse_command(["0" if argument == "$offset" else argument for argument in arguments])
+        parse_command([variables.get(argument, argument) for argument in arguments])
 
 
 def parse_command(arguments: list[str]) -> None:
