@@ -34,14 +34,8 @@ def status_report(
     if not nodes:
         problems.append(f"cluster: {error or 'no node responded'}")
     elif (verdict := nodes[0]["verdict"]).get("reason") == TIMESTAMP_OVERDUE:
-        # A third party must not be able to fail a playbook, or to hide the node problems that rank below this one.
+        # A third party must not be able to fail a playbook. This verdict ranks last, so it hides no other.
         warnings.append(f"WARNING - {verdict['summary']}; {verdict['remedy']}")
-        warnings.append(
-            "While timestamps are overdue, this report omits warnings about failover, consumers and the archive."
-        )
-        for node in nodes:
-            reasons = [reason for reason in node["problems"] or [] if reason != TIMESTAMP_OVERDUE]
-            problems += [f"{node['node']}: reports {reason}; run replicad-cli status" for reason in reasons]
     elif verdict["condition"] != "ok":
         problems.append(f"cluster: {verdict['summary']}; {verdict['remedy']}")
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]

@@ -21,6 +21,7 @@ from collections.abc import Iterable, Sequence
 from replicad.admin.status import retention
 from replicad.admin.status.failover import failover_of
 from replicad.admin.status.rows import Condition, Row, newest_master, open_master, statuses_of
+from replicad.admin.status.timestamps import timestamp_overdue
 from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Status
 from replicad.core.effects import Obstacle
@@ -262,6 +263,8 @@ def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | Non
         for problem in row.problems:
             if problem.reason == Reason.LINK_DOWN and not row.links_down:
                 continue  # the link has recovered, or the peer is down
+            if problem.reason == Reason.TIMESTAMP_OVERDUE:
+                continue  # checked last
             if problem.reason == Reason.RETENTION_WAITS:
                 continue  # checked separately, after the consumer problems that may cause it
             if problem.reason == Reason.ROLLED_BACK and row.has_problem(*_OBSTACLES_TO_CATCHING_UP):
@@ -349,6 +352,7 @@ _CHECKS = (
     retention.archive_not_awaited,
     retention.consumer_late,
     retention.retention_waits,
+    timestamp_overdue,  # last, so that a third party cannot hide any other warning
 )
 
 

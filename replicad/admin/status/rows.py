@@ -21,6 +21,7 @@ UNKNOWN_NAME = "?"  # shown for an unreachable address that is not in any config
 
 #: Problems omitted from a node's note.
 _SHOWN_ELSEWHERE = (
+    Reason.TIMESTAMP_OVERDUE,
     Reason.LINK_DOWN,  # ``links_down`` is more recent
     Reason.NOT_LISTED,  # already in the node's ``detail``, which also names the peers
     Reason.RETENTION_WAITS,  # cluster-wide, so shown on a separate line

@@ -4,8 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replicad.admin.status.rows import Row, open_master, statuses_of
+from replicad.admin.status.rows import Condition, Row, open_master, statuses_of
+from replicad.admin.status.verdict import Verdict
+from replicad.client.types import Status
+from replicad.core.health import Reason
 from replicad.text.units import period_text
+
+
+def timestamp_overdue(master: Status, _rows: Sequence[Row]) -> Verdict | None:
+    for problem in master.problems:
+        if problem.reason == Reason.TIMESTAMP_OVERDUE:
+            return Verdict(Condition.WARNING, problem.reason, f"The log has had {problem.text}", problem.remedy)
+    return None
 
 
 def timestamp_text(rows: Sequence[Row]) -> str:

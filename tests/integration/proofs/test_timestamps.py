@@ -232,9 +232,11 @@ def test_hostile_authority_causes_only_a_warning(authority: Authority, tmp_path:
             eventually_true(partial(posts_and_reports, text), what=f"the master reports {text!r}")
         has_ended.set()
         [row] = cli.objects("status")
-        assert (row["verdict"]["condition"], row["problems"]) == ("warning", ["timestamp_overdue"])
+        assert (row["verdict"]["condition"], row["verdict"]["reason"]) == ("warning", "timestamp_overdue")
         assert "secret-account" not in str(row) + cluster.master.log_file.read_text()
         assert client.count(headers=TIMESTAMPS).total == 0
+        client.add_consumer("late", "start", warn_after_s=0.001)
+        eventually_true(lambda: cli.objects("status")[0]["verdict"]["reason"] == "consumer_late", what="it ranks last")
 
         reconfigure(cluster, timestamps={"urls": [hostile.url, authority.url]})
         eventually_true(lambda: client.status().timestamp_ms, what="the second authority is used")
