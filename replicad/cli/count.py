@@ -59,7 +59,7 @@ Examples:
   # Show the ten users who were denied access most often
   replicad-cli count 'code:(401 OR 403)' --by user.name --top 10
 
-  # Show the addresses that tried the most accounts
+  # Show the addresses that failed to log in to the most accounts
   replicad-cli count event.outcome:failure --by source.ip --distinct user.name --top 10
 
   # Show the addresses that downloaded the most

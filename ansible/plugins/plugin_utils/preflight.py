@@ -25,7 +25,7 @@ from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, eras
 from ..module_utils.data_dir import UNKNOWN_LOG
 from . import erasure_key, fleet
 from . import site_checks as rules
-from .site import Site, is_generated
+from .site import AUDITOR, Site, is_generated
 
 Rule = Callable[[Site], Iterable[str]]
 
@@ -44,9 +44,9 @@ class Policy:
 
     rejects: tuple[Rule, ...] = ()
     warns: tuple[Rule, ...] = ()
-    generates: tuple[
-        str, ...
-    ] = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
+    # Which of "operator", "archiver", AUDITOR, "journals" and "id_key" it creates if they are missing.
+    generates: tuple[str, ...] = ()
+    writes_config: bool = False
     enables_erasure: bool = False
     updates_fleet: bool = True
 
@@ -56,17 +56,23 @@ POLICIES = {
         (*_ROLLING, rules.changed_nodes),
         warns=(rules.unsigned_orders,),
         generates=("operator", "archiver", "id_key"),
+        writes_config=True,
         enables_erasure=True,
     ),
-    "restore": Policy((*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver")),
+    "restore": Policy(
+        (*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver"), writes_config=True
+    ),
     "upgrade": Policy(_ROLLING, enables_erasure=True),
-    "rotate_keys": Policy((*_ROLLING, rules.changed_nodes)),
+    "rotate_keys": Policy((*_ROLLING, rules.changed_nodes), writes_config=True),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
-    "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,)),
-    "remove_worker": Policy((*_NODES, rules.wrong_log)),
+    "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,), writes_config=True),
+    "remove_worker": Policy((*_NODES, rules.wrong_log), writes_config=True),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
+    "auditors": Policy(
+        (*_CLIENTS, rules.undeployed_cluster, rules.misplaced_auditors), generates=("operator", AUDITOR)
+    ),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
     "decommission": Policy(
         (
@@ -113,9 +119,13 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     )
     if not problems and rules.stale_tokens in policy.rejects:
         problems = list(rules.missing_tokens(site, generated))
+    if not problems and policy.writes_config:
+        problems = list(rules.unsupported_timestamps(site))
     if problems:
         raise ValueError("\n".join(problems))
     warnings = _apply(site, policy.warns)
+    if policy.writes_config:
+        warnings += rules.dropped_timestamps(site)
     warnings += [
         f"Cannot inspect {host}: {survey['error']}" for host, survey in site.surveys.items() if "error" in survey
     ]
