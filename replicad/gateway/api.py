@@ -9,14 +9,13 @@ Throughout the package, ``peer`` is the client address in gRPC peer format.
 
 from __future__ import annotations
 
-import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from importlib.resources import files
 from itertools import chain
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import yaml
 from aiohttp import web
@@ -25,6 +24,7 @@ from replicad import __version__
 from replicad.client.hints import Explanation, explanation_json
 from replicad.client.read.cursors import Search
 from replicad.client.read.reading import Explainer, record_with_id
+from replicad.client.read.timeline import GROUP_BYTES
 from replicad.config.role import Role
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
@@ -44,7 +44,7 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
-from replicad.gateway.limits import TokenLimits
+from replicad.gateway.limits import Reservation, TokenLimits
 from replicad.gateway.logins import Logins, require_role
 from replicad.gateway.metrics import METRICS, GatewayMeter
 from replicad.gateway.page import page_files
@@ -56,9 +56,11 @@ from replicad.gateway.problems import (
     problem_json,
     service_error,
 )
+from replicad.gateway.progress import Progress
 from replicad.gateway.responses import in_chunks, send, send_json, send_metrics, text_response, write, write_all
 from replicad.gateway.search_results import (
     RecordFormat,
+    RecordPage,
     count_parts,
     events_of,
     explanation_headers,
@@ -70,6 +72,7 @@ from replicad.gateway.settings import Settings
 from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
+from replicad.gateway.timeline import timeline_page
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.streams import Streams, id_in_stream
@@ -77,7 +80,6 @@ from replicad.process import exposition
 from replicad.text.csv_text import csv_head, fields_csv
 from replicad.text.json_text import to_json
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.public import record_of
 from replicad.wire.record_text import CSV_HEAD, record_csv, record_parts
 from replicad.wire.records import Record
 from replicad.wire.v1.log_pb2 import PrincipalResponse
@@ -85,6 +87,7 @@ from replicad.wire.v1.log_pb2 import PrincipalResponse
 STATUS_TIMEOUT_S = 3.0  # short token verification timeout, so that status requests report outages quickly
 
 NEXT_OFFSET = "Replicad-Next-Offset"  # set on a CSV page if more records may follow
+NEXT_CURSOR = "Replicad-Next-Cursor"  # likewise, in event time order
 BEGIN = "Replicad-Begin"  # set on CSV pages and event streams if retention has deleted older records
 
 _RECORD = "/v1/records/"  # followed by a record ID
@@ -95,6 +98,7 @@ _GET = ("GET", "HEAD")
 _PROBE = (*_GET, "OPTIONS")  # HAProxy health checks use OPTIONS by default
 
 Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
+_LongQuery = Callable[[Progress, Reservation], Coroutine[Any, Any, web.StreamResponse]]
 
 
 class _Route(NamedTuple):
@@ -268,58 +272,70 @@ class Api:
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send one page of records, as JSON or CSV."""
         token = requests.token_of(request)
-        query, is_csv, columns, with_fields = requests.list_options(request)
+        query, is_csv, columns, with_fields, timeline = requests.list_options(request)
 
         async def send_page() -> web.StreamResponse:
-            page = await self._cluster.list_records(token, query)
-            explanation = await page_explanation(query, page, partial(self._cluster.list_records, token))
+            response = await self._cluster.list_records(token, query)
+            explanation = await page_explanation(query, response, partial(self._cluster.list_records, token))
+            page = RecordPage.of(response, explanation)
             if is_csv:
-                return await _send_csv(request, page, explanation, columns)
-            parts_of = record_format(explanation, with_fields=with_fields)
-            return await send_json(request, _page_parts(page, explanation, parts_of))
+                return await _send_csv(request, page, columns)
+            return await send_json(request, _page_parts(page, with_fields=with_fields))
 
-        async with self._limits.admitted(request, token, peer, self._page_bytes):
-            return await self._limits.time_slice(token).run(send_page())
+        if timeline is None:
+            async with self._limits.admitted(request, token, peer, self._page_bytes):
+                return await self._limits.time_slice(token).run(send_page())
+
+        async def send_timeline(progress: Progress, memory: Reservation) -> web.StreamResponse:
+            reserve = partial(memory.hold, max(self._page_bytes, GROUP_BYTES), timeout_s=TIMEOUT_S)
+            page = await progress.run(
+                timeline_page(self._cluster, token, timeline, report=progress.report, reserve_memory=reserve)
+            )
+            if is_csv:
+                return await _send_csv(request, page, columns)
+            return await progress.send_result(_page_parts(page, with_fields=with_fields))
+
+        return await self._run_long_query(request, token, peer, send_timeline)
 
     async def _count(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve the number of matching records, optionally grouped by field values or time."""
         token = requests.token_of(request)
         options = requests.count_options(request)
-        if options.is_prometheus:
-            call = partial(self._cluster.count, token)
-            return await self._send_counted(request, token, peer, partial(count_metrics, call, options))
-        return await self._send_counted(request, token, peer, partial(count_parts, self._cluster, token, options))
+
+        async def send_counts(progress: Progress, _: Reservation) -> web.StreamResponse:
+            if options.is_prometheus:
+                metrics = await progress.run(count_metrics(partial(self._cluster.count, token), options))
+                return await send_metrics(request, metrics)
+            parts = await progress.run(count_parts(self._cluster, token, options, progress.report))
+            return await progress.send_result(parts)
+
+        return await self._run_long_query(request, token, peer, send_counts)
 
     async def _fields(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve the fields found in the most recent matching records."""
         token = requests.token_of(request)
         query = requests.fields_request(request)
-        return await self._send_counted(request, token, peer, partial(fields_parts, self._cluster, token, query))
 
-    async def _send_counted(
-        self, request: web.BaseRequest, token: str, peer: str, count: Callable[[], Awaitable[Iterator[str] | bytes]]
+        async def send_fields(progress: Progress, _: Reservation) -> web.StreamResponse:
+            return await progress.send_result(await progress.run(fields_parts(self._cluster, token, query)))
+
+        return await self._run_long_query(request, token, peer, send_fields)
+
+    async def _run_long_query(
+        self, request: web.BaseRequest, token: str, peer: str, respond: _LongQuery
     ) -> web.StreamResponse:
-        """Run the aggregation function ``count`` and send its result: JSON fragments, or metrics as bytes.
-
-        If the aggregation times out, the request fails rather than returning a partial result.
-        """
-        deadline = asyncio.get_running_loop().time() + self._tuning.count_s
-
-        async def count_and_send() -> web.StreamResponse:
-            try:
-                async with asyncio.timeout_at(deadline):
-                    parts = await count()
-            except TimeoutError as exc:
-                raise Unavailable(
-                    f"the query timed out after {self._tuning.count_s:g} s; narrow the query or the time range, or use"
-                    " replicad-cli, which has no such limit"
-                ) from exc
-            if isinstance(parts, bytes):
-                return await send_metrics(request, parts)
-            return await send_json(request, parts)
-
-        async with self._limits.admitted(request, token, peer), self._limits.count(token, peer, deadline=deadline):
-            return await self._limits.time_slice(token).run(count_and_send())
+        """Run a query that may search the whole log, once one of the token's count slots is free."""
+        progress = Progress(request, is_reported=requests.wants_progress(request), timeout_s=self._tuning.count_s)
+        try:
+            async with (
+                self._limits.admitted(request, token, peer) as memory,
+                self._limits.count(token, peer, deadline=progress.start_by),
+            ):
+                return await self._limits.time_slice(token).run(respond(progress, memory))
+        except Exception as exc:
+            if not progress.has_sent_status:
+                raise
+            return await progress.send_error(service_error(exc))
 
     async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve the record identified by the URL path."""
@@ -508,40 +524,43 @@ def _route_of(path: str) -> str:
     return path
 
 
-async def _send_csv(
-    request: web.BaseRequest, page: pb.ListResponse, explanation: Explanation, columns: Sequence[str]
-) -> web.StreamResponse:
+async def _send_csv(request: web.BaseRequest, page: RecordPage, columns: Sequence[str]) -> web.StreamResponse:
     """Send a page of results as CSV. The page metadata goes in HTTP headers because CSV has no place for it."""
-    headers = {**HEADERS, **explanation_headers(explanation), "Content-Type": "text/csv; charset=utf-8"}
+    headers = {**HEADERS, **explanation_headers(page.explanation), "Content-Type": "text/csv; charset=utf-8"}
     if page.begin:
         headers[BEGIN] = str(page.begin)
     if page.has_more:
         headers[NEXT_OFFSET] = str(page.next_offset)
+    if page.next_cursor:
+        headers[NEXT_CURSOR] = page.next_cursor
     response = web.StreamResponse(headers=headers)
     if request.method != "HEAD":
         await write_all(request, response, _csv_chunks(page, columns))
     return await send(request, response)
 
 
-def _csv_chunks(page: pb.ListResponse, columns: Sequence[str]) -> Iterator[bytes]:
+def _csv_chunks(page: RecordPage, columns: Sequence[str]) -> Iterator[bytes]:
     """Return the CSV header and one row per record, restricted to ``columns`` if any are specified."""
     if not columns:
-        lines = map(record_csv, map(record_of, page.records))
+        lines = map(record_csv, page.records)
         return in_chunks(chain([CSV_HEAD], lines))
     # Other requests can only run between chunks. Even a short row can be slow to build, so emit one chunk per row.
     field_lines = (fields_csv(event.cells(columns)) for event in events_of(page))
     return map(str.encode, chain([csv_head(columns)], field_lines))
 
 
-def _page_parts(page: pb.ListResponse, explanation: Explanation, parts_of: RecordFormat) -> Iterator[str]:
+def _page_parts(page: RecordPage, *, with_fields: bool) -> Iterator[str]:
     """Yield a page of results as JSON fragments, to avoid holding the whole document in memory."""
+    parts_of = record_format(page.explanation, with_fields=with_fields)
     yield '{"records":['
     for index, record in enumerate(page.records):
         if index:
             yield ","
-        yield from parts_of(record_of(record))
+        yield from parts_of(record)
     yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)},'
-    yield f'"explanation":{to_json(explanation_json(explanation))},'
+    if page.next_cursor:
+        yield f'"next_cursor":{to_json(page.next_cursor)},'
+    yield f'"explanation":{to_json(explanation_json(page.explanation))},'
     yield f'"size":{page.size},"begin":{page.begin}}}'
 
 

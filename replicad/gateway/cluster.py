@@ -176,6 +176,10 @@ class ClusterClient:
         """Return a page of records. Raises ServiceError."""
         return await self._nodes.page(request, token=token)
 
+    def read(self, token: str, cursor: Search) -> RecordBatches:
+        """Yield a batch of records, which may be empty, for each response to the cursor. Raises ServiceError."""
+        return self._nodes.read(cursor, token=token)
+
     async def count(self, token: str, request: pb.CountRequest) -> pb.CountResponse:
         """Send one Count RPC, which may stop before the end of the requested offset range. Raises ServiceError."""
         return await self._nodes.search(rpcs.COUNT, request, token=token)

@@ -188,6 +188,19 @@ paths:
       parameters:
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/before"
+        - name: order
+          in: query
+          description: >-
+            `event` sorts by event time, then by offset. Each page then searches the whole range, with the time limit
+            of a count, and is continued with `cursor`. The `local` level is rejected.
+          schema: {type: string, enum: [arrival, event], default: arrival}
+        - name: cursor
+          in: query
+          description: >-
+            With `order=event`, the previous page's `next_cursor` or Replicad-Next-Cursor header. The filters, `from`,
+            `before` and `newest_first` must stay the same.
+          schema: {type: string}
+        - $ref: "#/components/parameters/progress"
         - name: newest_first
           in: query
           description: >-
@@ -228,7 +241,7 @@ paths:
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
-          description: The records that match all filters, in offset order or newest first.
+          description: The records that match all filters, in the requested order.
           headers:
             Replicad-Query: {$ref: "#/components/headers/Query"}
             Replicad-Clock: {$ref: "#/components/headers/Clock"}
@@ -237,6 +250,7 @@ paths:
             Replicad-Hints: {$ref: "#/components/headers/Hints"}
           content:
             application/json: {schema: {$ref: "#/components/schemas/Page"}}
+            application/jsonl: {schema: {type: string}}
             text/csv: {schema: {type: string}}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -254,12 +268,15 @@ paths:
           description: >-
             `prometheus` returns gauges, with the values of the `by` fields copied into labels. A stale count then fails
             with 503, and only the total is returned if grouping exceeds the size limits or 10 s. `top` defaults to 100
-            and cannot exceed 1000, and `every`, `buckets` and `rarest` are rejected.
+            and cannot exceed 1000, and `every`, `buckets`, `rarest`, `distinct` and `sum` are rejected.
           schema: {type: string, enum: [json, prometheus], default: json}
         - name: by
           in: query
           description: Group by one or two fields, returning one row per value or pair of values.
           schema: {type: array, maxItems: 2, items: {type: string, minLength: 1}}
+        - {name: distinct, in: query, description: Count this field's distinct values in each row and rank by that number., schema: {type: string, minLength: 1}}
+        - {name: sum, in: query, description: Sum this field in each row and rank by the sum. Cannot be combined with `distinct`., schema: {type: string, minLength: 1}}
+        - $ref: "#/components/parameters/progress"
         - {name: top, in: query, description: Return only the N most frequent values. Requires `by`., schema: {type: integer, minimum: 1, maximum: 100000}}
         - name: rarest
           in: query
@@ -277,7 +294,7 @@ paths:
           in: query
           description: >-
             Choose the bucket width automatically (minimum one second) so that the matches span at most this many
-            buckets. Cannot be combined with `every` or `by`.
+            buckets. Cannot be combined with `every`, `by`, `distinct` or `sum`.
           schema: {type: integer, minimum: 2, maximum: 1000}
         - {name: level, in: query, schema: {type: string, enum: [committed, linearizable], default: committed}}
         - $ref: "#/components/parameters/from"
@@ -300,6 +317,7 @@ paths:
           description: The counts.
           content:
             application/json: {schema: {$ref: "#/components/schemas/Counts"}}
+            application/jsonl: {schema: {type: string}}
             text/plain: {schema: {type: string}}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -640,6 +658,13 @@ components:
         403.
 
   parameters:
+    progress:
+      name: progress
+      in: query
+      description: >-
+        For JSON counts and `order=event`. Respond with JSON lines: any number of `{"progress":0.25}`, each of which
+        restarts the 30 s timeout, followed by either the result or `{"problem":{...}}`.
+      schema: {type: boolean, default: false}
     from:
       name: from
       in: query
@@ -904,7 +929,8 @@ components:
       required: [records, next_offset, has_more, stale, size, begin, explanation]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next_offset: {type: integer, format: int64, description: "Pass as `from` to fetch the next page, or as `before` with `newest_first`."}
+        next_offset: {type: integer, format: int64, description: "Pass as `from` to fetch the next page, or as `before` with `newest_first`. Always -1 with `order=event`."}
+        next_cursor: {type: string, description: "With `order=event`, pass as `cursor` to fetch the next page. Absent on the last page."}
         has_more: {type: boolean, description: False if this is the last page.}
         stale:
           type: boolean
@@ -950,7 +976,7 @@ components:
         rows:
           type: array
           description: >-
-            Sorted by bucket (oldest first), then by descending frequency. Rows with a count of 0 are omitted.
+            Sorted by bucket (oldest first), then by descending count, distinct count or sum. Rows with a count of 0 are omitted.
           items:
             type: object
             required: [time, values, count]
@@ -961,6 +987,11 @@ components:
                 description: One value per `by` field, or null for records without that field.
                 items: {type: string, nullable: true}
               count: {type: integer, format: int64}
+              distinct: {type: integer, description: The number of distinct values of `distinct_field`.}
+              sum: {type: string, description: "The exact decimal sum of `sum_field`, as a string to prevent rounding."}
+        distinct_field: {type: string, description: The request's `distinct`.}
+        sum_field: {type: string, description: The request's `sum`.}
+        not_numbers: {type: integer, format: int64, description: How many values the sums omit because they are not numbers.}
         distinct: {type: integer, description: "The number of distinct `values`, including those excluded by `top` or `rarest`."}
         missing:
           type: integer

@@ -18,10 +18,11 @@ import base64
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
-from urllib.parse import unquote
+from urllib.parse import unquote, urlencode
 
 from aiohttp import web
 
@@ -50,6 +51,7 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Request, checked_name, place_of
 from replicad.wire.filters import Filter
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
+from replicad.wire.timeline import ORDERS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_SELECTED = 16  # limit on id= selectors, and separately on header= selectors; each costs a lookup per entry
@@ -80,6 +82,14 @@ class _Selectors(NamedTuple):
     options: dict[str, str]  # all other query parameters
 
 
+class TimelineOptions(NamedTuple):
+    """A request for a page in event time order."""
+
+    range: Range
+    cursor: str | None  # from the previous page
+    selection: str  # the parameters that must be the same for all pages
+
+
 class ListOptions(NamedTuple):
     """A request for a page of records, plus the response format."""
 
@@ -87,6 +97,7 @@ class ListOptions(NamedTuple):
     is_csv: bool
     columns: list[str]  # CSV columns; empty for whole records
     with_fields: bool  # include each record's fields (JSON only)
+    timeline: TimelineOptions | None  # replaces ``request`` if order=event
 
 
 class CountOptions(NamedTuple):
@@ -308,8 +319,8 @@ def _pointer(option: str, text: str) -> Pointer:
 
 def list_options(request: web.BaseRequest) -> ListOptions:
     """Parse the parameters that select and format a page of records."""
-    which = ("from", "before", "newest_first", "scan", "limit", "level", "min_offset")
-    how = ("format", "fields", "with_fields")
+    which = ("from", "before", "newest_first", "scan", "limit", "level", "min_offset", "order", "cursor")
+    how = ("format", "fields", "with_fields", "progress")
     options, record_filter = _options_and_filter(request, *which, *how, repeatable=("field",))
     level = LEVEL_NUMBERS.get(options.get("level", "committed"))
     if level is None:
@@ -319,6 +330,7 @@ def list_options(request: web.BaseRequest) -> ListOptions:
         raise BadRequest(f"format {page_format[:32]!r} is unknown; use json or csv")
     if page_format == "csv" and wants_fields(request):
         raise BadRequest("the `with_fields` parameter applies only to JSON; use `fields` to select CSV columns")
+    timeline = _timeline_options(request, options, record_filter)
     query = pb.ListRequest(
         from_offset=_number(options, "from"),
         before_offset=_number(options, "before"),
@@ -332,7 +344,42 @@ def list_options(request: web.BaseRequest) -> ListOptions:
     columns = _columns(options, request.query.getall("field", []))
     if record_filter.extract and page_format == "csv" and not columns:
         raise BadRequest("CSV includes the groups of `extract` only as columns; list their names in `fields`")
-    return ListOptions(query, page_format == "csv", columns, wants_fields(request))
+    return ListOptions(query, page_format == "csv", columns, wants_fields(request), timeline)
+
+
+def _timeline_options(request: web.BaseRequest, options: Mapping[str, str], match: Filter) -> TimelineOptions | None:
+    order = options.get("order", "arrival")
+    if order not in ORDERS:
+        raise BadRequest(f"order {order[:32]!r} is unknown; use {' or '.join(ORDERS)}")
+    has_progress = wants_progress(request)
+    if order == "arrival":
+        if "cursor" in options or has_progress:
+            raise BadRequest("`cursor` and `progress` require order=event; in arrival order, use `next_offset`")
+        return None
+    if "-1" in (options.get("from"), options.get("before")):
+        raise BadRequest("order=event cannot continue from an offset; pass the page's `next_cursor` as `cursor`")
+    read_range = replace(
+        _committed_range(options, match),
+        order=order,
+        newest_first=_flag(options, "newest_first"),
+        limit=_number(options, "limit", least=1, most=PAGE_RECORDS) or PAGE_RECORDS,
+    )
+    selecting = (*_FILTERS, "header", "from", "before", "newest_first")
+    selection = urlencode(sorted((name, value) for name, value in request.query.items() if name in selecting))
+    return TimelineOptions(read_range, options.get("cursor"), selection)
+
+
+def wants_progress(request: web.BaseRequest) -> bool:
+    """Return whether progress reports should precede the result."""
+    is_wanted = _flag(request.query, "progress")
+    if is_wanted and request.query.get("format", "json") != "json":
+        raise BadRequest("the `progress` parameter applies only to JSON; remove it or `format`")
+    return is_wanted
+
+
+def _no_order(request: web.BaseRequest) -> None:
+    if "order" in request.query:
+        raise BadRequest("event streams and evidence files are always in offset order; omit `order` or use /v1/records")
 
 
 def wants_fields(request: web.BaseRequest) -> bool:
@@ -360,6 +407,7 @@ def _columns(options: Mapping[str, str], exact_names: list[str]) -> list[str]:
 
 def tail_range(request: web.BaseRequest) -> Range:
     """Return the range of records to stream. Last-Event-ID takes precedence over ``from``."""
+    _no_order(request)
     options, record_filter = _options_and_filter(request, "from", "with_fields")
     start = _number(options, "from")
     last_received = _number(request.headers, "Last-Event-ID")  # sent by clients when they reconnect
@@ -371,7 +419,12 @@ def tail_range(request: web.BaseRequest) -> Range:
 
 def evidence_range(request: web.BaseRequest) -> Range:
     """Return the range of records to export as evidence."""
+    _no_order(request)
     options, record_filter = _options_and_filter(request, "from", "before", "limit", "level", "min_offset", "scan")
+    return _committed_range(options, record_filter)
+
+
+def _committed_range(options: Mapping[str, str], record_filter: Filter) -> Range:
     start = _number(options, "from")
     end = _number(options, "before")
     return Range(
@@ -394,7 +447,7 @@ def tail_duration_s(request: web.BaseRequest) -> float:
 def count_options(request: web.BaseRequest) -> CountOptions:
     """Parse the parameters of a count query."""
     known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset", "format")
-    options, record_filter = _options_and_filter(request, *known, repeatable=("by",))
+    options, record_filter = _options_and_filter(request, *known, "distinct", "sum", "progress", repeatable=("by",))
     count_format = options.get("format", "json")
     if count_format not in ("json", "prometheus"):
         raise BadRequest(f"format {count_format[:32]!r} is unknown; use json or prometheus")
@@ -406,10 +459,17 @@ def count_options(request: web.BaseRequest) -> CountOptions:
             "`buckets` cannot be combined with `every`, `by`, `top` or `rarest`; specify a fixed bucket width "
             "instead, such as every=1h"
         )
+    if "distinct" in options or "sum" in options:
+        if is_prometheus:  # its fallback for too many groups, the number of records, could not stand in for them
+            raise BadRequest("format=prometheus does not support `distinct` or `sum`; use format=json")
+        if "buckets" in options:
+            raise BadRequest("`buckets` cannot be combined with `distinct` or `sum`; specify a width, such as every=1h")
     count_request = counting.count_request(
         record_filter,
         by=request.query.getall("by", None),
         every=options.get("every"),
+        distinct=options.get("distinct"),
+        sum=options.get("sum"),
         level=options.get("level", "committed"),
         scan=_flag(options, "scan"),
         from_offset=_number(options, "from"),

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
+from typing import NamedTuple
 from urllib.parse import quote
 
 from replicad.client.hints import (
@@ -39,17 +40,56 @@ MAX_VALUE_CHARS = 4_000_000  # total for all rows; below the client library's li
 HEADER_BYTES = 1400  # limit for each of the query and hint headers; nginx rejects response heads over 4 KiB
 
 RecordFormat = Callable[[Record], Iterator[str]]  # serializes a record as JSON fragments
+ReportProgress = Callable[[float], Awaitable[None]]  # receives the fraction of the range that has been searched
 
 _PLAIN_IN_HEADER = " !\"#$&'()*,/:;<=>?@[\\]^`{|}"  # excludes "+", which some decoders treat as a space
 _JSON = json.JSONEncoder(separators=(",", ":"))
 
 
-async def count_parts(cluster: ClusterClient, token: str, options: CountOptions) -> Iterator[str]:
+class RecordPage(NamedTuple):
+    """A page of records in either order; see the Page schema in openapi.yaml."""
+
+    records: Iterable[Record]
+    explanation: Explanation
+    next_offset: int
+    has_more: bool
+    stale: bool
+    size: int
+    begin: int
+    next_cursor: str | None = None
+
+    @classmethod
+    def of(cls, page: pb.ListResponse, explanation: Explanation) -> RecordPage:
+        records = map(record_of, page.records)
+        return cls(records, explanation, page.next_offset, page.has_more, page.stale, page.size, page.begin)
+
+
+def probe_reader(cluster: ClusterClient, token: str, report: ReportProgress) -> ReadPage:
+    """Return the reader for hint probes. They count as progress, so that they cannot time out a finished search."""
+
+    async def read_page(request: pb.ListRequest) -> pb.ListResponse:
+        await report(1)
+        return await cluster.list_records(token, request)
+
+    return read_page
+
+
+async def count_parts(
+    cluster: ClusterClient, token: str, options: CountOptions, report: ReportProgress
+) -> Iterator[str]:
     """Run a count query to completion and return the result as JSON fragments. Raises ServiceError."""
     request = options.request
     match = Filter.decode(request.filter)
-    call = partial(cluster.count, token)
-    read_page = partial(cluster.list_records, token)
+
+    async def call(part: pb.CountRequest) -> pb.CountResponse:
+        response = await cluster.count(token, part)
+        if response.has_more:
+            start = max(request.from_offset, response.begin)
+            end = min(part.before_offset or MAX_INT64, response.size)
+            await report((response.next_offset - start) / max(1, end - start))
+        return response
+
+    read_page = probe_reader(cluster, token, report)
     if options.buckets:
         counts = await count_in_buckets(request, call, buckets=options.buckets)
     else:
@@ -98,14 +138,14 @@ async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_
     return with_hints(explanation, hints)
 
 
-def events_of(page: pb.ListResponse) -> Iterator[Event]:
+def events_of(page: RecordPage) -> Iterator[Event]:
     """Parse a page's records into events, using the same event time fields as the node.
 
     Parsing can be slow, so callers should yield to the event loop after each event.
     """
     time_fields = time_fields_with(page.explanation.event_time_fields)
     for record in page.records:
-        yield Event(record_of(record), time_fields)
+        yield Event(record, time_fields)
 
 
 def record_format(explanation: Explanation | None, *, with_fields: bool) -> RecordFormat:

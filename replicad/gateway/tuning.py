@@ -42,7 +42,7 @@ class GatewayTuning:
     streams: int = 256
     #: Maximum open event streams per token.
     token_streams: int = 64
-    #: Concurrent count and field queries per token; additional queries wait. The web UI runs three at a time.
+    #: Concurrent count, field and event order queries per token; others wait. The web UI runs three at a time.
     token_counts: int = 3
     #: Concurrent evidence exports per token. Each holds two copies of a page and runs up to 32 RPCs at once.
     token_exports: int = 2
@@ -54,7 +54,7 @@ class GatewayTuning:
     # --- RPCs to the nodes ---
     #: Default RPC timeout, including retries.
     call_s: float = TIMEOUT_S
-    #: Total timeout for a count or field query, including time spent queued.
+    #: Total timeout for a count, field or event order query, including time spent queued. See progress.py.
     count_s: float = 30.0
     #: Health check timeout, after which the node is considered down and its RPCs are aborted.
     health_check_s: float = 3.0

@@ -152,6 +152,11 @@ async def test_every_response_format_includes_explanation(http: HttpClient) -> N
     assert (top["total"], top["rows"]) == (3, [{"time": None, "values": ["anna", run], "count": 2}])
     rarest = (await http.get(f"/v1/count?{options}&by=user.name&rarest=1")).json
     assert rarest["rows"] == [{"time": None, "values": ["=bo"], "count": 1}]
+    distinct = (await http.get(f"/v1/count?{options}&distinct=user.name")).json
+    assert distinct["rows"] == [{"time": None, "values": [], "count": 3, "distinct": 2}]
+    summed = (await http.get(f"/v1/count?{options}&sum=user.name")).json
+    assert (summed["rows"][0]["sum"], summed["not_numbers"]) == ("0", 3)
+    assert (await http.get("/v1/count?sum=n&format=prometheus")).status == 400
     days = (await http.get(f"/v1/count?{options}&every=1d")).json
     assert [row["time"] for row in days["rows"]] == [f"2023-05-0{day}T00:00:00.000Z" for day in (1, 2, 3)]
     assert (await http.get(f"/v1/count?{options}&buckets=3")).json["rows"] == days["rows"]
@@ -175,6 +180,34 @@ async def test_every_response_format_includes_explanation(http: HttpClient) -> N
         assert "use the 'event' clock" in by_arrival["explanation"]["notes"][0]
         hint = by_arrival["explanation"]["hints"][0]
         assert (hint["code"], hint["values"]) == ("other_clock", {"clock": "event"})
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+async def test_event_order_is_stable_across_pages(http: HttpClient, newest_first: bool) -> None:
+    run = new_id()
+
+    async def post(day: int) -> tuple[int, int]:
+        posted = await http.post(json.dumps({"time": f"2023-05-0{day}T10:00:00Z"}), {"Replicad-Headers": f"run={run}"})
+        return day, posted.json["offset"]
+
+    keys = [await post(day) for day in (5, 9, 5, 1, 5, 5)]
+    url = f"/v1/records?header=run={run}&since=1h&order=event&newest_first={str(newest_first).lower()}"
+    url += "&level=linearizable&limit=2"
+    pages = [(await http.get(url)).json]
+    await post(2 if newest_first else 8)  # would belong on the last page
+    while pages[-1]["has_more"]:
+        pages.append((await http.get(f"{url}&cursor={pages[-1]['next_cursor']}")).json)
+    expected = [offset for _, offset in sorted(keys, reverse=newest_first)]
+    assert [record["offset"] for page in pages for record in page["records"]] == expected
+
+    second = f"{url}&cursor={pages[0]['next_cursor']}"
+    async with http.session.get(f"{second}&format=csv", headers=basic(TOKEN)) as table:
+        assert [int(line.split(",")[0]) for line in (await table.text()).splitlines()[1:]] == expected[2:4]
+        assert table.headers["Replicad-Next-Cursor"] == pages[1]["next_cursor"]
+        by_offset = f"{url}&from={table.headers['Replicad-Next-Offset']}"
+    for invalid in (by_offset, f"{second}&q=a", second[:-1], "/v1/evidence?order=event", "/v1/stream?order=event"):
+        assert (await http.get(invalid)).status == 400, invalid
+    assert (await http.get(f"{url}&from={1 << 40}")).json["records"] == []
 
 
 @pytest.mark.parametrize("path", ["/v1/records", "/v1/stream", "/v1/count", "/v1/fields"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
@@ -55,4 +56,4 @@ async def test_list_stream_and_count_fail_on_old_nodes(
 
     node.unary = lambda _: grpc.StatusCode.UNIMPLEMENTED
     with pytest.raises(Unavailable, match=r"older than 0\.6"):
-        await count_parts(cluster, "token", requests.count_options(request))
+        await count_parts(cluster, "token", requests.count_options(request), AsyncMock())

@@ -44,6 +44,11 @@ def test_a_token_at_the_cut_of_a_long_header_is_not_stored() -> None:
         f"format=csv&fields={'a,' * 64}a",
         "q=",
         "clock=x",
+        "order=x",
+        "cursor=1",
+        "progress=true",
+        "order=event&level=local",
+        "order=event&format=csv&progress=true",
     ],
 )
 def test_an_option_of_a_list_is_never_ignored(options: str) -> None:
@@ -51,7 +56,7 @@ def test_an_option_of_a_list_is_never_ignored(options: str) -> None:
         requests.list_options(make_mocked_request("GET", f"/v1/records?{options}"))
 
 
-@pytest.mark.parametrize("option", ["every=1h", "by=a", "top=3", "rarest=3"])
+@pytest.mark.parametrize("option", ["every=1h", "by=a", "top=3", "rarest=3", "distinct=a", "sum=a"])
 def test_buckets_exclude_other_groupings(option: str) -> None:
     with pytest.raises(BadRequest, match="cannot be combined"):
         requests.count_options(make_mocked_request("GET", f"/v1/count?buckets=9&{option}"))

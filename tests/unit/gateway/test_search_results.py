@@ -12,7 +12,7 @@ from urllib.parse import unquote
 
 import pytest
 
-from replicad.client.hints import Explanation
+from replicad.client.hints import Explanation, explanation_of
 from replicad.errors import BadRequest, ErrorVariant, RateLimited, Unavailable
 from replicad.gateway.api import _csv_chunks
 from replicad.gateway.buckets import count_in_buckets
@@ -21,6 +21,7 @@ from replicad.gateway.limits import TokenLimits
 from replicad.gateway.requests import CountOptions
 from replicad.gateway.search_results import (
     MAX_VALUE_CHARS,
+    RecordPage,
     count_parts,
     explanation_headers,
     page_explanation,
@@ -62,7 +63,7 @@ async def test_the_values_of_a_count_are_bounded() -> None:
     )
     options = CountOptions(pb.CountRequest(by=["a"]), top=1, buckets=None)
     with pytest.raises(BadRequest, match="characters of field values"):
-        await count_parts(Mock(count=AsyncMock(return_value=response)), "token", options)
+        await count_parts(Mock(count=AsyncMock(return_value=response)), "token", options, AsyncMock())
 
 
 async def test_the_counts_of_one_token_leave_room_for_others() -> None:
@@ -119,7 +120,9 @@ async def test_the_headers_of_a_stale_page_say_so() -> None:
 def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:
     records = [pb.Record(payload=b'{"created": "2023-07-10"}'), pb.Record(payload=b"{}")]
     page = pb.ListResponse(records=records, explanation=pb.Explanation(query_version=1, event_time_fields=["created"]))
-    assert len(list(_csv_chunks(page, ["created"]))) == 1 + len(records)
+    assert len(list(_csv_chunks(RecordPage.of(page, explanation_of(page.explanation)), ["created"]))) == 1 + len(
+        records
+    )
 
 
 @pytest.mark.parametrize("padding", [0, 200_000])
@@ -141,7 +144,8 @@ def test_a_record_has_its_fields_as_a_query_sees_them(padding: int) -> None:
 
 def test_the_column_with_the_payload_cannot_be_forged() -> None:
     page = pb.ListResponse(records=[pb.Record(payload=b'{"@payload":1}'), pb.Record(payload=b"\xff")])
-    assert list(_csv_chunks(page, ["@payload"]))[1:] == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
+    chunks = _csv_chunks(RecordPage.of(page, Explanation("*", "arrival")), ["@payload"])
+    assert list(chunks)[1:] == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
 
 
 def test_a_stream_does_not_wait_for_nodes_that_differ_in_the_time_of_events() -> None:
