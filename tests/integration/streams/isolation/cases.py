@@ -29,6 +29,7 @@ OTHER_CONSUMERS = ("archive", "payroll")  # these names exist only in the first 
 LAST_WORD = "finis"  # payload of the record that ends a scene in each of OWN_STREAMS
 
 _BUCKET_DAYS = 3650  # wide enough that both logs' arrival times fall into the same bucket
+_APRIL_2020_MS = 1_585_699_200_000  # between the event times in scenes.py
 _READER = {Role.READER}
 _WRITER = {Role.WRITER}
 _EITHER = _READER | _WRITER
@@ -95,9 +96,24 @@ def search_requests(search: Search, start: int) -> dict[Rpc[Any, Any], Any]:
     }
 
 
+def _order_and_measure_requests(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
+    """Return requests for event order, records by offset, distinct counts and sums."""
+    lists = [pb.ListRequest(offsets=sorted(set(stage.offsets[:-1])), filter=pb.Filter(include_system=True))]
+    counts = []
+    after = pb.EventOrder(after=pb.EventKey(time_ms=_APRIL_2020_MS))
+    for scan in (False, True):
+        common: dict[str, Any] = {"from_offset": stage.start, "scan": scan}
+        lists.append(pb.ListRequest(**common, event_order=after, limit=2))
+        lists.append(pb.ListRequest(**common, event_order=pb.EventOrder(), limit=9, newest_first=True))
+        counts.append(pb.CountRequest(**common, by=["@author"], distinct="verb"))
+        counts += [pb.CountRequest(**common, by=["verb"], sum=field) for field in ("code", "salary")]
+    return {rpcs.LIST: lists, rpcs.COUNT: counts}
+
+
 def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
     """Return the requests for each method."""
     searches = [search_requests(search, stage.start) for search in [Search({}), *stage.scene.searches]]
+    further = _order_and_measure_requests(stage)
     frame = stage.messages("frame")
     without_fields: list[Rpc[Any, Any]] = [
         *(rpcs.STATUS, rpcs.FULL_STATUS, rpcs.PRINCIPAL, rpcs.POLICY),
@@ -110,7 +126,7 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         **{rpc: [rpc.request()] for rpc in without_fields},
         rpcs.LIST_STORED: [rpcs.LIST_STORED.request(blocks=True)],
         rpcs.TAIL_STORED: [rpcs.TAIL_STORED.request(blocks=True)],
-        **{rpc: [requests[rpc] for requests in searches] for rpc in searches[0]},
+        **{rpc: [requests[rpc] for requests in searches] + further.get(rpc, []) for rpc in searches[0]},
         rpcs.OUTCOME: [pb.OutcomeRequest(id=record_id) for record_id in stage.ids],
         rpcs.RECEIPT: [
             *(pb.ReceiptRequest(id=record_id) for record_id in stage.ids),
@@ -159,6 +175,8 @@ def _search_cases(stage: Stage) -> dict[str, HttpCase]:
     lists = [f"{start}&format=csv", f"{start}&format=csv&fields=verb,salary,@stream", f"{start}&with_fields=true"]
     counts = [f"{start}&buckets=12&clock=event&since=2020-01-01&until=2021-01-01", f"{start}&by=verb&top=2"]
     counts.append(f"{start}&by=verb&rarest=2")
+    counts += [f"{start}&by=@author&distinct=verb", f"{start}&by=verb&sum=salary"]
+    lists += [f"{start}&order=event&limit=3", f"{start}&order=event&newest_first=true&format=csv&q=verb:*"]
     fields = ["limit=20"]
     for search in stage.scene.searches:
         query = filter_query(search)

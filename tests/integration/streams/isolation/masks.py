@@ -14,6 +14,7 @@ from replicad.wire.evidence import is_evidence
 _FIELDS = frozenset({"time", "Date", "root", "key_id", "public_keys", "consistency_proof"})
 #: These fields are removed entirely, because protobuf omits a field whose value happens to be 0.
 _MEASUREMENTS = frozenset({"lag_ms", "uptime_ms", "heard_ms", "scrubbed_ms", "rss_bytes", "Content-Length"})
+_YEAR_2025_MS = 1_735_689_600_000
 #: Patterns to mask within text formats.
 _PARTS = {
     "hash": re.compile(r"^[\w+/]{43}=$", re.M),
@@ -31,11 +32,15 @@ def masked(value: Any) -> Any:
         return _masked_text(value)
     if not isinstance(value, dict):
         return value
-    fields = {}
+    fields: dict[str, Any] = {}
     for name, field in value.items():
         is_clock = name == "time_ms" and "node" in value  # in a count response, time_ms is a bucket's start
         if name in _FIELDS or is_clock:
             fields[name] = f"<{name}>"
+        elif name == "key_times_ms":  # undated records are sorted by their arrival time
+            fields[name] = [time_ms if int(time_ms) < _YEAR_2025_MS else "<time>" for time_ms in field]
+        elif name in ("next_cursor", "Replicad-Next-Cursor") and isinstance(field, str):
+            fields[name] = field.split("-")[1:-1]  # without such a time and the checksum
         elif name not in _MEASUREMENTS:
             fields[name] = masked(field)
     return fields
