@@ -1,7 +1,7 @@
 // Gateway API client. All URLs are relative, so the UI also works under a reverse proxy's path prefix.
 
 const RESPONSE_TIMEOUT_MS = 25_000; // the gateway times out after 20 s
-const COUNT_TIMEOUT_MS = 35_000; // the gateway allows count queries 30 s
+const COUNT_TIMEOUT_MS = 35_000; // the gateway allows count queries 30 s between progress reports
 const IDLE_TIMEOUT_MS = 15_000; // for event streams; the gateway sends a keep-alive about once per second
 // Browsers open at most six connections per host. Leave enough free for status, table and record requests.
 const PARALLEL_COUNTS = 2;
@@ -87,10 +87,37 @@ export function parse(text) {
 /** Fetch and parse JSON. Throws Problem. */
 export const get = (path, query, signal) => getText(path, query, signal, parse);
 
-/** Like get(), but with the longer timeout and limited concurrency that count and field queries need. */
-export async function getCounted(path, query, signal) {
+/** Fetch a field list, which has the timeout of a count. */
+export const getFields = (query, signal) => queued(() => getText("v1/fields", query, signal, parse, COUNT_TIMEOUT_MS));
+
+/** Fetch a count; see getWithProgress(). */
+export const getCount = (...request) => queued(() => getWithProgress("v1/count", ...request));
+
+/** Like get(), but wait for as long as the search advances. `onProgress` receives the fraction that is done. */
+export async function getWithProgress(path, query, signal, onProgress = () => {}) {
+  const end = new AbortController();
+  let silence = setTimeout(() => end.abort(), COUNT_TIMEOUT_MS);
+  let last = { progress: 0 };
+  try {
+    const batches = getLines(path, [...query, ["progress", true]], AbortSignal.any([signal, end.signal]), () => {});
+    for await (const lines of batches) {
+      clearTimeout(silence);
+      silence = setTimeout(() => end.abort(), COUNT_TIMEOUT_MS);
+      if (!lines.length || signal.aborted) continue;
+      last = parse(lines.at(-1));
+      if ("progress" in last) onProgress(last.progress);
+    }
+  } finally {
+    clearTimeout(silence);
+  }
+  if (signal.aborted || "progress" in last) throw new Problem(0, "the response was interrupted");
+  if (last.problem) throw new Problem(last.problem.status, last.problem.detail);
+  return last;
+}
+
+async function queued(request) {
   while (runningCounts.size >= PARALLEL_COUNTS) await Promise.race(runningCounts).catch(() => {});
-  const count = getText(path, query, signal, parse, COUNT_TIMEOUT_MS).finally(() => runningCounts.delete(count));
+  const count = request().finally(() => runningCounts.delete(count));
   runningCounts.add(count);
   return count;
 }
@@ -99,10 +126,16 @@ export async function getCounted(path, query, signal) {
 export const streamsOf = (response) => response.explanation?.streams?.join(",") ?? "";
 const streamsIn = (headers) => headers.get("Replicad-Streams") ?? "";
 
-/** Fetch a CSV page. Return its text, its streams and the next offset (null on the last page). Throws Problem. */
+/** Fetch a CSV page. Return its text, its streams and the paging fields of a JSON page. Throws Problem. */
 export function getCsv(path, query, signal) {
-  const pageOf = (text, headers) => ({ text, streams: streamsIn(headers), next: headers.get("Replicad-Next-Offset") });
-  return getText(path, query, signal, pageOf);
+  const pageOf = (text, headers) => ({
+    text,
+    streams: streamsIn(headers),
+    has_more: headers.has("Replicad-Next-Offset"),
+    next_offset: headers.get("Replicad-Next-Offset"),
+    next_cursor: headers.get("Replicad-Next-Cursor"),
+  });
+  return getText(path, query, signal, pageOf, COUNT_TIMEOUT_MS);
 }
 
 /** Fetch a response body and pass it through `convert`. Throws Problem. */

@@ -1,6 +1,7 @@
 // The context view: records that arrived before and after a given record, ignoring the query and time range.
 
-import { retentionText, showFailure, showHints, showScope } from "./explanation.js";
+import { showFailure, showScope } from "./explanation.js";
+import { retentionText, showHints } from "./hints.js";
 import { Question } from "./question.js";
 import { minOffsetFor, requireLinkedRecord } from "./record.js";
 import { goTo } from "./state.js";

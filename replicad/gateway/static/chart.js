@@ -6,6 +6,7 @@
 import { currentState, searchFor } from "./state.js";
 import { $, countText, element, numberText, setText } from "./text.js";
 import { DAY_MS, MINUTE_MS, aheadMs, isoText, timeText, wallText } from "./times.js";
+import { shortLine } from "./widgets.js";
 
 const BAR_PX = 7; // minimum bar width
 const MIN_BARS = 24;
@@ -20,6 +21,7 @@ const DAY_FORMAT = new Intl.DateTimeFormat("en-US", { month: "short", day: "nume
 
 const plot = $("bars");
 let bars = []; // { startMs, sinceMs, untilMs, count }; the time range may clip the first and last bar
+let series = []; // if the chart is split: { value, counts }, with counts keyed by a bar's startMs
 let everyMs = 0;
 let countedMs = 0;
 let cursor = null; // bar index
@@ -27,6 +29,7 @@ let anchor = null;
 let isDragging = false;
 
 const clamped = (value, least, most) => Math.min(Math.max(value, least), most);
+const sumOf = (numbers) => numbers.reduce((sum, number) => sum + number, 0);
 const widerThan = (ms) => WIDTHS_MS.find((width) => width > ms) ?? 2 * ms;
 export const mostBars = () => clamped(Math.floor($("chart").clientWidth / BAR_PX), MIN_BARS, MAX_BARS);
 
@@ -58,6 +61,7 @@ addEventListener("resize", drawChart);
 /** Plot a count result that was requested at `requestedMs`, or clear the chart with null. */
 export function setChart(response, requestedMs = 0) {
   bars = [];
+  series = [];
   countedMs = requestedMs;
   if (response?.rows.length) fillBars(response);
   const most = Math.max(...bars.map((bar) => bar.count));
@@ -68,6 +72,25 @@ export function setChart(response, requestedMs = 0) {
   setText($("chart-note"), "");
   unselect();
   drawChart();
+}
+
+/** Return the count parameters that produce one bucket for each bar. */
+export const chartBuckets = () => ({ every: `${everyMs / 1000}s`, ...rangeOf(bars) });
+
+/** Divide the bars among the values in a list of { value, rows }, whose rows were counted with chartBuckets(). */
+export function setSeries(counted) {
+  series = counted.map(({ value, rows }) => {
+    return { value, counts: new Map(rows.map((row) => [Date.parse(row.time), row.count])) };
+  });
+  bars.forEach((bar, index) => plot.children[index].style.setProperty("--fill", series.length ? stackOf(bar) : ""));
+}
+
+function stackOf(bar) {
+  const heights = series.map(({ counts }) => counts.get(bar.startMs) ?? 0);
+  const whole = Math.max(1, bar.count, sumOf(heights)); // a record with several values is in several series
+  const topOf = (index) => (100 * sumOf(heights.slice(0, index + 1))) / whole;
+  const stops = heights.map((_, index) => `var(--series-${index}) 0 ${topOf(index)}%`);
+  return `linear-gradient(to top, ${stops.join(", ")}, var(--series-other) 0)`;
 }
 
 /** Redraw the parts that depend on the time zone or chart width. */
@@ -169,7 +192,11 @@ function showSelection() {
 function selectionText(selected, zone) {
   const count = selected.reduce((sum, bar) => sum + bar.count, 0);
   const times = `${timeText(selected[0].sinceMs, zone)} to ${timeText(selected.at(-1).untilMs, zone)}`;
-  return `${times}: ${countText(count, "record")}`;
+  const parts = series.flatMap(({ value, counts }) => {
+    const part = sumOf(selected.map((bar) => counts.get(bar.startMs) ?? 0));
+    return part ? [`${shortLine(value)}: ${numberText(part)}`] : [];
+  });
+  return [`${times}: ${countText(count, "record")}`, ...parts].join(" · ");
 }
 
 function captionText(zone) {
@@ -179,7 +206,10 @@ function captionText(zone) {
 }
 
 function zoom() {
-  const selected = selectedBars();
-  const { untilMs } = selected.at(-1);
-  searchFor({ since: isoText(selected[0].sinceMs), until: untilMs < END_MS ? isoText(untilMs) : "" });
+  searchFor(rangeOf(selectedBars()));
+}
+
+function rangeOf(someBars) {
+  const { untilMs } = someBars.at(-1);
+  return { since: isoText(someBars[0].sinceMs), until: untilMs < END_MS ? isoText(untilMs) : "" };
 }

@@ -12,8 +12,9 @@ const MAX_VALUES = 50; // per field
 const MAX_VALUE_CHARS = 100;
 const BUILTIN_FIELDS = ["@author", "@id", "@stream", "@format", "@time", "@event_time"];
 const FLAGS = ["@system", "@encrypted", "@erased", "@unparsed", "@undated"];
+const MESSAGE_FIELDS = ["message", "MESSAGE", "log", "body"]; // in these, only := compares the whole value
 const TERM = new RegExp(String.raw`${REGEX_TERM}|(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+`, "gs"); // a quote may be open
-const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::=?(?<value>.*))?$/s;
+const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::(?<exact>=?)(?<value>.*))?$/s;
 const OPERATOR = /^(?:AND|OR|NOT|TO)$/;
 const LINE_BREAK = /[\r\n]/; // <input> strips line breaks
 
@@ -73,8 +74,9 @@ function offersAtCursor({ isExplicit = false } = {}) {
       return { label: field, hint, text: `${quotedName(field)}:`, start: end - parts.name.length, end };
     });
   }
+  const operator = MESSAGE_FIELDS.includes(name) && !parts.exact ? "=" : "";
   return bestOf([...(valuesByField.get(name) ?? [])], unquoted(parts.value)).map((value) => {
-    return { label: value, hint: "", text: `${quotedValue(value)} `, start: end - parts.value.length, end };
+    return { label: value, hint: "", text: `${operator}${quotedValue(value)} `, start: end - parts.value.length, end };
   });
 }
 

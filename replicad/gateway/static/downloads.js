@@ -51,20 +51,20 @@ async function downloadCsv(question, signal, showProgress) {
   const times = currentState().clock === "event" ? ["@event_time", "@undated"] : ["@time"];
   const columns = ["@offset", ...times, ...currentColumns()];
   const parts = [];
-  let before = question.size;
+  let page = null;
   let chars = 0;
   let count = 0;
-  while (before !== null && chars < MAX_CHARS) {
+  while ((!page || page.has_more) && chars < MAX_CHARS) {
     showProgress(count);
-    const page = await question.csv({ field: columns, before }, signal);
+    page = await question.csv({ field: columns, ...question.positionAfter(page) }, signal);
     const lines = page.text.slice(page.text.indexOf("\n") + 1);
     parts.push(parts.length ? lines : BYTE_ORDER_MARK + page.text); // decoding stripped the original mark
-    before = page.next;
     chars += lines.length;
     count += lines.split("\n").length - 1;
   }
   let rest = "";
-  if (before !== null) rest = " (newest only). To export the rest, use shorter time ranges";
+  const end = question.order.oldestFirst ? "oldest" : "newest";
+  if (page.has_more) rest = ` (${end} only). To export the rest, use shorter time ranges`;
   else if (count < (question.total ?? 0)) rest = DELETED;
   const name = rest ? "records-incomplete.csv" : "records.csv";
   save(name, parts);

@@ -1,34 +1,17 @@
 // Show how the node interpreted a search, or why it failed. These messages can quote untrusted record content.
 
-import { goTo, searchFor } from "./state.js";
+import { clearHints } from "./hints.js";
+import { goTo } from "./state.js";
 import { $, element, oneLine, setText, visible } from "./text.js";
-import { button } from "./widgets.js";
 
 const CONTEXT_CHARS = 60; // query characters shown on each side of an error
 // For author=x the node suggests author:x, which would match a payload field that the sender controls.
 const METADATA_TERM = /(?:^|\s)(?:author|id)=/;
 const METADATA_TERM_REMEDY = ". To match the record's author or ID, use @author: or @id:";
 
-const hintsBySource = new Map();
-
-// These hints are based on the newest records only, so another page of results can refute them.
-const isTentative = ({ code }) => code === "unknown_field" || code === "wrong_type";
-
-/** Return a key that identifies a hint, ignoring details that vary between responses. */
-function subjectOf(hint) {
-  if (isTentative(hint)) return JSON.stringify([hint.code, hint.values.field, hint.values.type]);
-  return hint.code === "records_deleted" ? hint.code : hint.text;
-}
-
-const distinct = (hints) => [...new Map(hints.map((hint) => [subjectOf(hint), hint])).values()];
-
-/** Return the text of a page's hint about deleted records, if any. */
-export const retentionText = (page) => page.explanation?.hints.find(({ code }) => code === "records_deleted")?.text;
-
 /** Clear the previous search's explanation and errors. */
 export function clearExplanation() {
-  hintsBySource.clear();
-  $("notes").replaceChildren();
+  clearHints();
   setText($("failure"), "");
   showScope("");
   $("explanation").hidden = true;
@@ -47,29 +30,6 @@ export function showScope(streams) {
   const noun = /[,*]/.test(streams) ? "streams" : "stream";
   const names = oneLine(streams.replaceAll(",", ", "));
   setText($("scope"), streams && `Only records in ${noun} ${names} are shown and counted.`);
-}
-
-/** Merge the hints of two pages. A tentative hint is kept only if both pages report it. */
-export function mergeHints(earlier, later) {
-  const subjects = new Set(later.map(subjectOf));
-  const kept = earlier.filter((hint) => !isTentative(hint) || subjects.has(subjectOf(hint)));
-  return distinct([...kept, ...later.filter((hint) => !isTentative(hint))]);
-}
-
-/** Replace the hints from one source, such as "rows" or "chart". A hint reported by several sources is shown once. */
-export function showHints(source, hints) {
-  hintsBySource.set(source, hints);
-  const all = distinct([...hintsBySource.values()].flat());
-  const texts = all.map(({ text }) => oneLine(text));
-  const shown = [...$("notes").children].map((item) => item.firstChild.textContent);
-  if (texts.join("\n") !== shown.join("\n")) $("notes").replaceChildren(...all.map(hintItem));
-}
-
-function hintItem({ code, text, values }) {
-  const item = element("li", "", oneLine(text));
-  const clock = code === "other_clock" && values.clock;
-  if (clock) item.append(" ", button("link", () => searchFor({ clock }), "Switch the clock"));
-  return item;
 }
 
 /** Show why a search failed. */

@@ -1,26 +1,28 @@
-// The field sidebar. Expanding a field shows its most or least frequent values across all matches.
+// The field sidebar. Expanding a field ranks its values across all matches, by frequency or by a *measure*: the
+// distinct count or sum of another field.
 //
 // Names and values are untrusted.
 
 import { rememberField } from "./completion.js";
-import { showHints } from "./explanation.js";
+import { showHints } from "./hints.js";
 import { filterButtons, narrowed, quotedName } from "./query.js";
 import { SUMMARY, isOwnField } from "./sources.js";
 import { currentState, goTo, toggled } from "./state.js";
 import { columnButton, currentColumns, tableEntries } from "./table.js";
-import { $, countText, element, numberText, setText, visible } from "./text.js";
+import { $, countText, decimalText, element, numberText, progressText, setText, visible } from "./text.js";
 import { button, keepingFocus, remark, shortLine } from "./widgets.js";
 
 const VALUES = 10;
 const SAMPLE = 500; // recent matches to sample for field names, in addition to the loaded rows
 const MAX_LISTED = 200; // a longer list makes the page slow
+const MEASURE = /^(?<kind>distinct|sum):(?<field>.+)$/s;
 const ALWAYS_LISTED = ["@author", "@stream"];
 
 let question = null;
 let sampled = [];
 let limitation = ""; // explains why the list may be incomplete
 let drawn = ""; // last rendered content; a needless redraw would cancel a click in progress
-const panels = new Map(); // for each open field: { element, isRare, counting }
+const panels = new Map(); // for each open field: { element, isRare, measure, menu, split, counting }
 
 $("skip-fields").addEventListener("click", () => ($("rows").querySelector("button") ?? $("scroller")).focus());
 $("field-filter").addEventListener("input", showFields);
@@ -69,10 +71,12 @@ export function showFields() {
   const unlisted = others.length - listed.length;
   setText($("fields-state"), unlisted ? `${countText(unlisted, "more field")}: type to filter by name.` : limitation);
   $("reset-columns").hidden = !state.column.length;
+  for (const [name, panel] of panels) panel.split.ariaPressed = state.split === name;
   const content = JSON.stringify([columns, listed, state.by]);
   if (content === drawn) return;
   drawn = content;
   keepingFocus($("fields"), () => {
+    for (const panel of panels.values()) fillMenu(panel, knownFields(state));
     $("column-fields").replaceChildren(...columns.map((name) => fieldItem(name, state)));
     $("other-fields").replaceChildren(...listed.map((name) => fieldItem(name, state)));
   });
@@ -95,15 +99,34 @@ function fieldItem(name, state) {
 
 function toggleField(name) {
   const { by, rare } = currentState();
-  goTo({ by: toggled(by, name), rare: rare.filter((other) => other !== name) }, { replace: true });
+  const reset = { rare: rare.filter((other) => other !== name), measure: otherMeasures(name) };
+  goTo({ by: toggled(by, name), ...reset }, { replace: true });
+}
+
+const measurePrefix = (name) => `${encodeURIComponent(name.toWellFormed())}:`;
+const otherMeasures = (name) => currentState().measure.filter((entry) => !entry.startsWith(measurePrefix(name)));
+
+/** Return an open field's measure, such as "sum:bytes", or "" if its values are ranked by frequency. */
+function measureOf(name) {
+  const prefix = measurePrefix(name);
+  const measure = currentState().measure.find((entry) => entry.startsWith(prefix))?.slice(prefix.length) ?? "";
+  return MEASURE.test(measure) ? measure : "";
+}
+
+function fillMenu({ menu, measure }, names) {
+  const fields = new Set(names.slice(0, MAX_LISTED));
+  if (measure) fields.add(measure.match(MEASURE).groups.field);
+  const options = (kind, label) => [...fields].map((name) => new Option(label + shortLine(name), `${kind}:${name}`));
+  menu.replaceChildren(new Option("Records", ""), ...options("distinct", "Distinct "), ...options("sum", "Sum of "));
+  menu.value = measure;
 }
 
 function updatePanels({ by, rare }) {
   for (const [name, panel] of panels) {
-    if (!by.includes(name) || panel.isRare !== rare.includes(name)) closePanel(name);
+    if (!by.includes(name) || panel.isRare !== rare.includes(name) || panel.measure !== measureOf(name)) closePanel(name);
   }
   for (const name of by) {
-    if (question && !panels.has(name)) openPanel(name, rare.includes(name));
+    if (question && !panels.has(name)) openPanel(name, rare.includes(name), measureOf(name));
   }
 }
 
@@ -114,31 +137,58 @@ function closePanel(name) {
   drawn = "";
 }
 
-async function openPanel(name, isRare) {
+function panelControls(name, isRare, measure) {
+  const change = (changes) => goTo(changes, { replace: true });
+  const order = button("rare", () => change({ rare: toggled(currentState().rare, name) }), bottomText(measure));
+  order.ariaLabel = `${order.textContent} values of ${shortLine(name)}`;
+  order.ariaPressed = isRare;
+  const split = button("split", () => change({ split: currentState().split === name ? "" : name }), "Split chart");
+  split.ariaLabel = `Split chart by ${shortLine(name)}`;
+  const menu = element("select", "");
+  menu.ariaLabel = `Rank ${shortLine(name)} by`;
+  menu.title = menu.ariaLabel;
+  menu.addEventListener("change", () => {
+    change({ measure: [...otherMeasures(name), menu.value && measurePrefix(name) + menu.value] });
+  });
+  return { order, split, menu };
+}
+
+const bottomText = (measure) => (measure ? "Lowest" : "Rarest");
+
+async function openPanel(name, isRare, measure) {
   const state = element("span", "hint", "Counting…");
   state.role = "status";
-  const order = button("rare", () => goTo({ rare: toggled(currentState().rare, name) }, { replace: true }), "Rarest");
-  order.ariaLabel = `Rarest values of ${shortLine(name)}`;
-  order.ariaPressed = isRare;
+  const { order, split, menu } = panelControls(name, isRare, measure);
   const list = element("ul", "values");
   const counting = new AbortController();
-  panels.set(name, { element: element("div", "top", element("div", "bar", state, order), list), isRare, counting });
+  const panel = element("div", "top", menu, element("div", "bar", state, order), list, split);
+  panels.set(name, { element: panel, isRare, measure, menu, split, counting });
   drawn = "";
   const signal = question.signalWith(counting.signal);
   try {
     // Request one extra row, because one may represent records without a value.
-    const response = await question.count({ by: name, [isRare ? "rarest" : "top"]: VALUES + 1 }, signal);
+    const request = { by: name, [isRare ? "rarest" : "top"]: VALUES + 1 };
+    if (measure) {
+      const { kind, field } = measure.match(MEASURE).groups;
+      request[kind] = field;
+    }
+    const response = await question.count(request, signal, (part) => setText(state, progressText("Counting", part)));
     const rows = response.rows.filter((row) => row.values[0] !== null).slice(0, VALUES);
     const distinct = response.distinct - (response.missing ? 1 : 0);
-    const end = isRare ? "Rarest" : "Top";
+    const end = isRare ? bottomText(measure) : "Top";
     setText(state, (rows.length < distinct ? `${end} ${VALUES} of ` : "") + countText(distinct, "value"));
-    for (const { values: [value], count } of rows) {
+    for (const row of rows) {
+      const [value] = row.values;
       const label = value ? shortLine(value) : remark("empty");
-      list.append(valueItem(label, count, response.total, filterButtons(name, value, coversSystem(response))));
+      const item = measure ? measuredItem(label, row, rows) : valueItem(label, row.count, response.total);
+      item.append(...filterButtons(name, value, coversSystem(response)));
+      list.append(item);
     }
     rememberField(name, rows.map((row) => row.values[0]));
     showHints(`values of ${name}`, response.explanation.hints);
-    if (response.missing) await listMissing(list, name, response, signal);
+    if (!response.missing) return;
+    if (measure) list.after(element("p", "hint", `Omits ${countText(response.missing, "record")} without a value.`));
+    else await listMissing(list, name, response, signal);
   } catch (error) {
     if (!signal.aborted) setText(state, `Not counted: ${visible(error.message)}.`);
   }
@@ -167,9 +217,22 @@ function coversSystem({ explanation }) {
 }
 
 function valueItem(content, count, total, buttons = []) {
+  const detail = `${((100 * count) / total).toPrecision(3)}% of matches`;
+  return element("li", "", shareOf(content, numberText(count), count / total, detail), ...buttons);
+}
+
+/** Render a distinct count or sum. Its bar is relative to the largest in `rows`, because there is no total. */
+function measuredItem(content, row, rows) {
+  const amountOf = ({ sum, distinct }) => sum ?? String(distinct);
+  const sizeOf = (other) => Math.abs(Number(amountOf(other)));
+  const part = sizeOf(row) / (Math.max(...rows.map(sizeOf)) || 1);
+  return element("li", "", shareOf(content, decimalText(amountOf(row)), part, countText(row.count, "record")));
+}
+
+function shareOf(content, amount, part, detail) {
   const label = element("bdi", "value", content);
-  const share = element("span", "share", label, " ", element("span", "", numberText(count)));
-  share.title = `${label.textContent}: ${((100 * count) / total).toPrecision(3)}% of matches`;
-  share.style.setProperty("--part", count / total);
-  return element("li", "", share, ...buttons);
+  const share = element("span", "share", label, " ", element("span", "amount", amount));
+  share.title = `${label.textContent}: ${detail}`;
+  share.style.setProperty("--part", part);
+  return share;
 }

@@ -5,7 +5,8 @@
 // log. This bounds the load on both the browser and the gateway.
 
 import { parse, tail } from "./api.js";
-import { showFailure, showHints, showScope } from "./explanation.js";
+import { showFailure, showScope } from "./explanation.js";
+import { showHints } from "./hints.js";
 import { marksOf } from "./marks.js";
 import { Question } from "./question.js";
 import { goTo } from "./state.js";

@@ -4,13 +4,14 @@
 
 import { mostBars } from "./chart.js";
 import { searchFor } from "./state.js";
-import { $, countText } from "./text.js";
+import { $, countText, progressText, setText } from "./text.js";
 import { DAY_MS, isoText } from "./times.js";
 import { button } from "./widgets.js";
 
 const GAP_MS = 5 * 366 * DAY_MS; // old events are outliers if they are followed by a gap this long
 const OLD_PART = 0.25; // and make up at most this fraction of the matches
 
+const showProgress = (part) => setText($("chart-note"), progressText("Counting without outliers", part));
 const startOf = (row) => Date.parse(row.time);
 
 /** Return the counts to plot and show links to the omitted matches. Bounds set by the user are never narrowed. */
@@ -19,7 +20,7 @@ export async function withoutOutliers(question, whole) {
   const bounds = {};
 
   async function narrow(bound, when, omittedRange) {
-    const narrower = await question.count({ buckets: mostBars(), ...bounds, ...bound });
+    const narrower = await question.count({ buckets: mostBars(), ...bounds, ...bound }, question.signal, showProgress);
     if (!narrower.total) return;
     const text = `Not in the chart: ${countText(response.total - narrower.total, "record")} dated ${when}`;
     $("outliers").append(button("link", () => searchFor(omittedRange), text));

@@ -6,7 +6,8 @@
 // 3. A response that covers different streams than the first one is an error.
 // 4. All requests share one abort signal, so starting a new search cancels them all.
 
-import { Problem, gatewayNow, get, getCounted, getCsv, getLines, streamsOf } from "./api.js";
+import { Problem, gatewayNow, get, getCount, getCsv, getFields, getLines, getWithProgress, streamsOf } from "./api.js";
+import { orderOf } from "./state.js";
 import { resolved } from "./times.js";
 
 /** Convert an object to query parameter pairs, omitting null and "". Arrays become repeated parameters. */
@@ -24,7 +25,9 @@ export class Question {
   #filters;
 
   /** Build the filters from the UI state. */
-  constructor({ q = "", stream, system, since = "", until = "", clock = "" }, signal) {
+  constructor(state, signal) {
+    const { q = "", stream, system, since = "", until = "", clock = "" } = state;
+    this.order = orderOf(state);
     this.signal = signal;
     this.hasRange = Boolean(since || until);
     this.#filters = {
@@ -42,9 +45,21 @@ export class Question {
     return pairsOf({ ...this.#filters, ...further });
   }
 
+  /** Return the parameters that select the page after `page` in the user's order, or the first page for null. */
+  positionAfter(page) {
+    const { byEvent, oldestFirst } = this.order;
+    if (byEvent) return { order: "event", newest_first: !oldestFirst, cursor: page?.next_cursor ?? null };
+    if (oldestFirst) return { newest_first: false, from: page?.next_offset ?? null };
+    return { before: page?.next_offset ?? this.size };
+  }
+
   /** Fetch a page of records with their fields, newest first by default. All fetch methods throw Problem. */
-  async page(further, signal = this.signal) {
-    const page = await get("v1/records", this.#pinned({ newest_first: true, with_fields: true, ...further }), signal);
+  async page(further, signal = this.signal, onProgress) {
+    const options = { newest_first: true, with_fields: true, ...further };
+    // A cursor pins the log size itself, and requires the same range as the first page.
+    const page = further.order
+      ? await getWithProgress("v1/records", this.parameters(options), signal, onProgress)
+      : await get("v1/records", this.#pinned(options), signal);
     this.#checkStreams(streamsOf(page));
     this.size ??= page.size;
     return page;
@@ -63,15 +78,15 @@ export class Question {
   }
 
   /** Return a count of the matches. */
-  async count(further, signal = this.signal) {
-    const response = await getCounted("v1/count", this.#pinned(further), signal);
+  async count(further, signal = this.signal, onProgress) {
+    const response = await getCount(this.#pinned(further), signal, onProgress);
     this.#checkStreams(streamsOf(response));
     return response;
   }
 
   /** Return the fields of the newest matches. */
   async fields(limit) {
-    const response = await getCounted("v1/fields", this.#pinned({ limit, before: null }), this.signal);
+    const response = await getFields(this.#pinned({ limit, before: null }), this.signal);
     return response.fields;
   }
 

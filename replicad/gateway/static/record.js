@@ -9,7 +9,7 @@ import { indented, kindOf, marked } from "./payload.js";
 import { showProof } from "./proof.js";
 import { filterButtons } from "./query.js";
 import { isOwnField, isSystem } from "./sources.js";
-import { currentState, goTo, saveRecordTime, urlOf } from "./state.js";
+import { currentState, goTo, orderOf, saveRecordTime, urlOf } from "./state.js";
 import { columnButton, focusRow, tableEntries, tableMarks } from "./table.js";
 import { $, countText, element, hexDump, oneLine, setText, visible, withVisibleEnds } from "./text.js";
 import { timeText } from "./times.js";
@@ -56,7 +56,7 @@ new MutationObserver(() => {
 
 /** Return the parameter that makes a node wait for a record, unless it may not exist (as with a bad link). */
 export function minOffsetFor(offset) {
-  const exists = offset < lastCommitted() || offset < seenEnd || offset <= tableEntries()[0]?.offset;
+  const exists = offset < lastCommitted() || offset < seenEnd || tableEntries().some((row) => offset <= row.offset);
   return exists ? { min_offset: offset } : {};
 }
 
@@ -95,10 +95,10 @@ function showSteps() {
   $("record-older").ariaDisabled = !neighbor(1);
 }
 
-/** Return the entry `rows` rows below the open record, if both are in the table. */
+/** Return the entry that is `rows` rows older than the open record, if both are in the table. */
 function neighbor(rows) {
   const index = tableEntries().findIndex((entry) => String(entry.offset) === openOffset);
-  return index < 0 ? undefined : tableEntries()[index + rows];
+  return index < 0 ? undefined : tableEntries()[orderOf(currentState()).oldestFirst ? index - rows : index + rows];
 }
 
 function step(rows) {

@@ -8,12 +8,15 @@ import { showFields } from "./fields.js";
 import { showLive } from "./live.js";
 import { showOpenRecord } from "./record.js";
 import { showMatches } from "./search.js";
+import { showSplit } from "./split.js";
 import { clearTable, showTable } from "./table.js";
 import { $, setText } from "./text.js";
 
 const VIEWS = { matches: showMatches, live: showLive, around: showAround };
 // The state keys that require reloading the rows when they change.
-const SEARCH_KEYS = ["q", "stream", "system", "since", "until", "clock", "live", "around", "around_time"];
+const SEARCH_KEYS = [
+  "q", "stream", "system", "since", "until", "clock", "order", "oldest", "live", "around", "around_time",
+];
 
 let viewState = null; // the state from which the current view was started
 let running = new AbortController(); // aborts the current view's requests
@@ -32,6 +35,7 @@ export function showRecords(state, isNewSearch) {
   showTable();
   showFields();
   drawChart();
+  if (viewOf(state) === "matches") showSplit();
 }
 
 function viewOf(state) {

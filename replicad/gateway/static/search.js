@@ -1,11 +1,12 @@
-// Search results, newest first. Nodes limit the work done per request, so a search can take several requests.
+// Search results. Nodes limit the work done per request, so a search can take several requests.
 //
 // Counting starts once the first page has pinned the log size, and never delays the rows.
 
 import { entryOf } from "./cells.js";
 import { offerDownloads } from "./downloads.js";
-import { mergeHints, showFailure, showHints, showScope, showCanonicalQuery } from "./explanation.js";
+import { showFailure, showScope, showCanonicalQuery } from "./explanation.js";
 import { listFields, setFieldsQuestion, showFields } from "./fields.js";
+import { mergeHints, showHints } from "./hints.js";
 import { marksOf } from "./marks.js";
 import { Question } from "./question.js";
 import { goTo } from "./state.js";
@@ -72,8 +73,8 @@ class Search {
     showState("Searching…", "Stop");
     try {
       while (this.#hasMore && tableEntries().length < wanted && !signal.aborted) {
-        const position = { before: this.#last?.next_offset ?? null, limit: wanted - tableEntries().length };
-        this.#take(await this.#question.page(position, signal));
+        const position = { ...this.#question.positionAfter(this.#last), limit: wanted - tableEntries().length };
+        this.#take(await this.#question.page(position, signal, showProgress));
       }
     } catch (error) {
       if (!signal.aborted) failure = error;
@@ -115,25 +116,31 @@ class Search {
       offerDownloads(question);
     }
     showFields();
-    if (page.next_offset < question.size) {
-      const percent = ((question.size - page.next_offset) * 100n) / question.size;
-      setText($("rows-progress"), `Searched ${percent}% of the log.`);
+    if (page.has_more && !question.order.byEvent) {
+      const below = Number(page.next_offset - page.begin) / Number(question.size - page.begin);
+      showProgress(question.order.oldestFirst ? below : 1 - below);
     }
   }
 
   #resultText() {
     const count = tableEntries().length;
+    const end = this.#question.order.oldestFirst ? "earliest" : "latest";
+    const clock = this.#question.order.byEvent ? "event" : "arrival";
     const sentences = [];
     if (!count) sentences.push(this.#hasMore ? "No matches yet." : "No matching records.");
-    else if (this.#hasMore) sentences.push(`Showing the latest ${numberText(count)} matches by arrival time.`);
-    else sentences.push(`Found ${countText(count, "record")}, latest arrival first.`);
-    if (this.#hasMore && isTableFull()) sentences.push("To see older matches, narrow the search or download the CSV.");
+    else if (this.#hasMore) sentences.push(`Showing the ${end} ${numberText(count)} matches by ${clock} time.`);
+    else sentences.push(`Found ${countText(count, "record")}, ${end} ${clock} first.`);
+    if (this.#hasMore && isTableFull()) sentences.push("To see more matches, narrow the search or download the CSV.");
     if (this.#last?.stale) sentences.push("The node is not in sync, so newer records may be missing.");
     if (!this.#hasMore && this.#last.begin) {
       sentences.push(`Records below offset ${this.#last.begin} have been deleted and were not searched.`);
     }
     return sentences.join(" ");
   }
+}
+
+function showProgress(part) {
+  setText($("rows-progress"), `Searched ${Math.floor(100 * part)}% of the log.`);
 }
 
 function showState(text, action) {

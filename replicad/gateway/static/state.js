@@ -22,10 +22,14 @@ export function currentState() {
     since: text("since"), // an age or a timestamp, in UTC by default
     until: text("until"),
     clock: valid("clock", /^(?:arrival|event)$/),
+    order: valid("order", /^event$/), // see orderOf()
+    oldest: text("oldest") === "true",
     zone: valid("zone", /^local$/),
     column: list("column").slice(0, MAX_COLUMNS), // chosen automatically if empty
     by: list("by").slice(-MAX_OPEN_FIELDS), // the fields whose values are shown
     rare: list("rare"), // the subset of `by` that shows the rarest values
+    measure: list("measure"), // for fields in `by`: "FIELD:distinct:OTHER" or "FIELD:sum:OTHER", with FIELD URL-encoded
+    split: text("split"), // the field by which the chart is split
     live: text("live") === "true" && !text("until"), // an end time would hide every new record
     around: valid("around", OFFSET), // show the records around this offset instead of search results
     record: valid("record", OFFSET), // the record that is open
@@ -34,6 +38,13 @@ export function currentState() {
     around_time: text("around_time"),
     record_time: text("record_time"),
   };
+}
+
+/** Return the order of the rows. Only search results can be sorted, and only by a time that the table shows. */
+export function orderOf({ order, oldest, clock, live, around }) {
+  const isSortable = !live && !around;
+  const byEvent = isSortable && order === "event" && clock === "event";
+  return { isSortable, byEvent, oldestFirst: isSortable && oldest };
 }
 
 /** Return the URL for a full or partial state. */

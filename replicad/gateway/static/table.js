@@ -1,11 +1,11 @@
-// The record table, newest first. Shared by the search, live and context views.
+// The record table. Shared by the search, live and context views.
 
 import { entryOf, fieldParts, summaryParts, timeCell } from "./cells.js";
 import { rememberField } from "./completion.js";
 import { NO_MARKS } from "./marks.js";
 import { filterButtons } from "./query.js";
 import { SUMMARY, canBeColumn, defaultColumns, isFailure, isOwnField } from "./sources.js";
-import { MAX_COLUMNS, currentState, goTo } from "./state.js";
+import { MAX_COLUMNS, currentState, goTo, orderOf } from "./state.js";
 import { $, element } from "./text.js";
 import { button, iconButton, keepingFocus, shortLine } from "./widgets.js";
 
@@ -70,7 +70,7 @@ export function setMarks(newMarks) {
   marks = newMarks;
 }
 
-/** Append records (newest first), or prepend them if `areNewer`. Only the first `keep` rows are retained. */
+/** Append records, or prepend them if `areNewer`. Only the first `keep` rows are retained. */
 export function addRecords(records, { areNewer = false, keep = Infinity } = {}) {
   if (!records.length) return;
   const added = records.map(entryOf);
@@ -90,8 +90,12 @@ export function showTable() {
   if (layout() !== drawnLayout) {
     drawnLayout = layout();
     const time = `${state.clock === "event" ? "Happened" : "Arrived"} (${state.zone || "UTC"})`;
-    const fixed = [element("th", "", "Record"), element("th", "clock", time, areTimesUnsorted() ? ", unsorted" : "")];
-    fixed[0].ariaSort = "descending";
+    const fixed = [
+      sortingCell("", "Record", { byEvent: false }),
+      sortingCell("clock", time + (areTimesUnsorted() ? ", unsorted" : ""), { byEvent: state.clock === "event" }),
+    ];
+    const { byEvent, oldestFirst } = orderOf(state);
+    fixed[byEvent || state.clock !== "event" ? 1 : 0].ariaSort = oldestFirst ? "ascending" : "descending";
     keepingFocus($("scroller"), () => {
       $("titles").replaceChildren(...fixed, ...currentColumns().map(titleCell));
       body.replaceChildren(...rowsOf(entries));
@@ -100,14 +104,25 @@ export function showTable() {
   for (const row of body.rows) row.classList.toggle("is-open", row.dataset.offset === state.record);
 }
 
+/** Return a header that selects its order, or reverses it if it is already selected. */
+function sortingCell(className, title, { byEvent }) {
+  const order = orderOf(currentState());
+  if (!order.isSortable) return element("th", className, title);
+  const oldest = order.byEvent === byEvent && !order.oldestFirst;
+  const control = button("sort", () => goTo({ order: byEvent ? "event" : "", oldest }), title);
+  control.title = `Sort by ${byEvent ? "event" : "arrival"} time, ${oldest ? "oldest" : "newest"} first`;
+  return element("th", className, control);
+}
+
 function layout() {
   const { clock, zone, column } = currentState();
-  return JSON.stringify([clock, zone, column, currentColumns(), areTimesUnsorted()]);
+  return JSON.stringify([clock, zone, column, currentColumns(), areTimesUnsorted(), orderOf(currentState())]);
 }
 
 /** Return whether the table shows event times and the events arrived out of order. */
 function areTimesUnsorted() {
   const times = entries.map((entry) => entry.eventMs ?? entry.arrivalMs);
+  if (orderOf(currentState()).oldestFirst) times.reverse();
   return currentState().clock === "event" && times.some((ms, index) => ms < times[index + 1]);
 }
 

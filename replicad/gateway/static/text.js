@@ -44,6 +44,11 @@ export const numberText = (value) => (value === null ? "–" : NUMBERS.format(va
 
 export const countText = (count, noun) => `${numberText(count)} ${noun}${Number(count) === 1 ? "" : "s"}`;
 
+export const progressText = (activity, part) => `${activity}… ${Math.floor(100 * part)}%`;
+
+/** Group the digits of a decimal string, which a Number might round. */
+export const decimalText = (text) => text.replace(/\d+/, (digits) => numberText(BigInt(digits)));
+
 export function durationText(ms) {
   if (ms === null) return "–";
   const [unit, unitMs] = UNITS.find(([, each]) => ms >= 2 * each) ?? ["s", 1000];

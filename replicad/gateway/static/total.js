@@ -1,10 +1,11 @@
 // Match counts inside and outside the selected time range.
 
 import { mostBars, setChart } from "./chart.js";
-import { showHints } from "./explanation.js";
+import { countHintedRecords, showHints } from "./hints.js";
 import { withoutOutliers } from "./outliers.js";
+import { setSplitQuestion } from "./split.js";
 import { searchFor } from "./state.js";
-import { $, numberText, setText, visible } from "./text.js";
+import { $, numberText, progressText, setText, visible } from "./text.js";
 
 const OUTSIDE_TIMEOUT_MS = 10_000; // the user may have set a range precisely because counting everything is slow
 
@@ -19,6 +20,7 @@ export function showNoTotal(why) {
   $("outside").hidden = true;
   $("outliers").replaceChildren();
   setChart(null);
+  setSplitQuestion(null);
 }
 
 /** Count a search's matches for the total and the chart. */
@@ -26,12 +28,15 @@ export async function countMatches(question) {
   showNoTotal("Counting…");
   $("outside").hidden = !question.hasRange;
   try {
-    const response = await question.count({ buckets: mostBars() });
+    const showProgress = (part) => setText($("total"), progressText("Counting", part));
+    const response = await question.count({ buckets: mostBars() }, question.signal, showProgress);
     question.total = response.total;
     setText($("total"), matchesText(response.total));
     showHints("chart", response.explanation.hints);
     setChart(await withoutOutliers(question, response), question.requestedMs);
+    setSplitQuestion(question);
     if (question.hasRange) await countOutside(question, response.total);
+    if (!question.signal.aborted) countHintedRecords(question);
   } catch (error) {
     if (question.signal.aborted) return;
     setText($("total"), "Not counted");

@@ -128,6 +128,55 @@ def test_the_rarest_values_are_one_click_away(page: Browser, site: Site) -> None
     assert page.value("document.activeElement.ariaLabel") == "Rarest values of n"
 
 
+def test_headers_sort_the_rows_and_the_csv(page: Browser, site: Site, tmp_path: Path) -> None:
+    query = post_marked(site, [{"time": f"2023-05-0{day}T10:00:00Z", "n": day} for day in (2, 3, 1)])
+    change_requests(page, "url.replace(/limit=[0-9]+/, 'limit=2').replace('format=csv', 'format=csv&limit=2')")
+    visit(page, q=query, clock="event", column="n", oldest="true")
+    page.wait_for("#rows-state", "earliest arrival first")
+    assert column(page, "n") == ["2", "3", "1"]
+    activate(page, "Happened (UTC), unsorted")
+    page.wait_for("#rows-state", "latest event first")
+    assert column(page, "n") == ["3", "2", "1"]
+    activate(page, "Happened (UTC)")
+    page.wait_for("#rows-state", "earliest event first")
+    assert column(page, "n") == [line[-1] for line in downloaded_csv(page, tmp_path)[1:]] == ["1", "2", "3"]
+
+
+def test_values_are_measured_and_split_the_chart(page: Browser, site: Site) -> None:
+    events = [("a", 1), ("a", 1), ("a", 1), ("b", 2**53 + 1), ("b", "many")]
+    visit(page, q=post_marked(site, [{"ip": ip, "n": n} for ip, n in events]), by="ip")
+    activate(page, "Split chart by ip")
+    page.wait_for(".series")
+    assert page.texts(".series") == ["a 3", "b 2"]
+    Select(page.find(".top select")).select_by_value("distinct:n")
+    page.wait_for(".values", "b 2a 1")
+    Select(page.find(".top select")).select_by_value("sum:n")
+    page.wait_for(".values", "b 9,007,199,254,740,993a 3")
+    page.wait_for("#hints-toggle", "1 warning")
+
+
+def test_hints_count_and_link_to_their_records(page: Browser, site: Site) -> None:
+    visit(page, q=post_marked(site, [SYSLOG + "cron[7]: started", "undated", "undated"]), clock="event")
+    page.wait_for("#notes", "1 record with an assumed year")
+    assert page.texts("#hints-toggle, .has-warnings, #notes .detail") == ["2 notes"]
+    activate(page, "2 records without an event time")
+    wait_for_total(page, 2)
+    page.find("#query").send_keys(" message:starte", Keys.ARROW_DOWN, Keys.ENTER)
+    assert str(page.find("#query").get_property("value")).endswith(' message:="started" ')
+
+
+def test_a_slow_count_shows_progress_and_a_late_error(page: Browser, site: Site) -> None:
+    page.value("""void (window.trueFetch ??= fetch, fetch = async (url, options) => url.includes("v1/count")
+        ? new Response(new ReadableStream({ start: (body) => window.counted = body })) : trueFetch(url, options))""")
+    visit(page, q=post_marked(site, ["one"]))
+    page.wait_for("#total", "Counting")
+    send = "counted.enqueue(new TextEncoder().encode(JSON.stringify(arguments[0]) + '\\n'))"
+    page.value(send, {"progress": 0.25})
+    page.wait_for("#total", "25%")
+    page.value(f"({send}, counted.close())", {"problem": {"status": 503, "detail": "no node"}})
+    page.wait_for("#chart-note", "no node")
+
+
 def test_records_without_a_value_are_counted_apart(page: Browser, site: Site) -> None:
     values = [{"n": number} for number in range(12)] * 4
     query = post_marked(site, [*values, {}, {"n": None}, {"n": {"inner": 1}}])
@@ -239,7 +288,7 @@ def test_field_hint_is_shown_once_and_cleared_by_page_without_it(page: Browser, 
         unknown = [pb.UnknownField(name=name, searched_records=records) for name in names]
         return list(map(hint_json, explanation_of(pb.Explanation(unknown_fields=unknown)).hints))
 
-    script = """return import(new URL("explanation.js", document.querySelector("script[type=module]").src))
+    script = """return import(new URL("hints.js", document.querySelector("script[type=module]").src))
         .then(({ mergeHints }) => mergeHints(...arguments))"""
     wrong_type = hint_json(HintCode.WRONG_TYPE.hint("no number", field="n", type="number"))
     merged = page.driver.execute_script(script, [*hints(5, "a", "b"), wrong_type], [*hints(9, "a", "c"), wrong_type])
@@ -555,7 +604,7 @@ def test_all_views_are_accessible_and_fit(page: Browser, site: Site, width: int,
     query = post_marked(site, [{"user": "bo", "outcome": "failure"}, {"user": "x" * 300, "outcome": "ok"}, "text"])
     page.emulate(width=width, height=768, scheme=scheme)
     check("#nodes li")
-    visit(page, q=f"{query} (user:bo OR NOT unknown:1)", since="1h", by="user")
+    visit(page, q=f"{query} (user:bo OR NOT unknown:1)", since="1h", by="user", split="user")
     if page.texts("#fields-toggle"):
         activate(page, "Fields and columns")
     page.wait_for(".values li")
