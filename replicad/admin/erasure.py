@@ -123,8 +123,8 @@ class Terms:
             # In release 0.6, this form compared the whole value, so an old command would now erase more records.
             if isinstance(leaf, HasValue) and isinstance(leaf.test, ContainsWords):
                 raise BadRequest(
-                    f'erase does not match words in {leaf.field}; write {leaf.field}:="the whole value", or a pattern '
-                    f"such as {leaf.field}:*part*"
+                    f'erase does not match words in {leaf.field}; write {leaf.field}:="the whole value", which is '
+                    f"case-sensitive, or a pattern such as {leaf.field}:*part*"
                 )
         if match.query:
             check_regexes(query_regexes(match.query))

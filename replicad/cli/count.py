@@ -48,7 +48,8 @@ Without --by or --every, text output is just the total. Otherwise, piped
   values (- if the field is missing), and the count. --distinct and --sum
   add a last column, or replace the total.
 JSON output is one object: total, by, every_ms, rows (time, values, count),
-  distinct, missing, from_offset, before_offset, stale, explanation.
+  distinct (the number of groups), missing, from_offset, before_offset,
+  stale, explanation.
   --distinct adds distinct_field and rows[].distinct; --sum adds sum_field,
   not_numbers and rows[].sum, which is a string so that it stays exact.""",
         """\
@@ -59,8 +60,8 @@ Examples:
   # Show the ten users who were denied access most often
   replicad-cli count 'code:(401 OR 403)' --by user.name --top 10
 
-  # Show the addresses that failed to log in to the most accounts
-  replicad-cli count event.outcome:failure --by source.ip --distinct user.name --top 10
+  # Show the addresses that tried the most accounts
+  replicad-cli count 'event.outcome:failure OR event.action:ssh_invalid_user' --by source.ip --distinct user.name
 
   # Show the addresses that downloaded the most
   replicad-cli count --by source.ip --sum http.response.body.bytes --top 10

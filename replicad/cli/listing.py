@@ -190,6 +190,9 @@ async def _print_records(
     printer = RecordPrinter(
         output, fields=fields, full=full, extract=read_options["extract"], order=read_options["order"]
     )
+    has_times = read_options["since"] or read_options["until"]
+    if has_times and (read_options["order"], read_options["clock"]) == ("event", "arrival"):
+        output.note("--since and --until refer to arrival time; add --clock event to apply them to event time")
     read_options["query"] = printer.query_for(read_options["query"])
     client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
     with closing(output.progress_line()) as progress:

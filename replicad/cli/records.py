@@ -71,6 +71,7 @@ class RecordPrinter:
         if "@event_time" in fields:
             self._flag_hints["@undated"] = _UNDATED_HINT
         self._has_undated = False
+        self._has_decrypted = False
         self.is_empty = True
 
     def query_for(self, query: str | None) -> str | None:
@@ -87,6 +88,9 @@ class RecordPrinter:
         output = self._output
         if self.is_empty:
             self._print_csv_head()
+        if self._order == "event" and not self._has_decrypted and any(record.decrypted for record in records):
+            self._has_decrypted = True
+            output.note("encrypted records are sorted by arrival time, because the nodes cannot read their event time")
         if self._fields:
             self._print_fields(records, explanation.event_time_fields if explanation else ())
         elif output.csv:

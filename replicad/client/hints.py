@@ -8,6 +8,7 @@ search for a single record.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -27,6 +28,8 @@ ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
 #: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
 _DERIVED_FIELDS = ("@event_time", "@undated", "@assumed_year", "@format", "@arrays", "@encrypted", "@unparsed")
 
+_SUBSTRING = re.compile(r"\*[^*\s]++\*")
+
 _STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
 _UNDATED = HintCode.UNDATED.hint(
     "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
@@ -35,8 +38,7 @@ _EXACT_VALUES = HintCode.EXACT_VALUES.hint(
     "field values must match in full and end at the first unquoted space; to match part of one, write field:*part*"
 )
 _WHOLE_WORDS = HintCode.WHOLE_WORDS.hint(
-    "only whole words match, and leading or trailing punctuation is significant; remove the punctuation, or try part*"
-    " or *part*"
+    "only whole words match, and leading or trailing punctuation is significant; remove the punctuation, or try *part*"
 )
 _EMPTY_TIME_RANGE = HintCode.EMPTY_TIME_RANGE.hint(
     "the time range between since and until is empty: until is exclusive, and a date refers to the start of that day"
@@ -298,7 +300,7 @@ async def further_hints(
     if is_empty and not hints and not explanation.unknown_fields:  # no specific cause found, so offer general advice
         if match.id and not stream_of(match.id):
             hints.append(HintCode.ID_WITHOUT_STREAM.hint(ID_HAS_STREAM))
-        has_wildcards = "*" in match.query  # which is what these two suggest
+        has_wildcards = _SUBSTRING.search(match.query)  # which is what these two suggest
         if explanation.has_exact_values and not has_wildcards:
             hints.append(_EXACT_VALUES)
         if explanation.has_words and not has_wildcards:

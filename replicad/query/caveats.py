@@ -59,13 +59,17 @@ class _Unreadable(ValueTest):
         return value not in _PLACEHOLDERS and not self.kind.accepts(value)
 
 
-def caveats_of(condition: Condition, *, by: Sequence[str], uses_event_time: bool) -> tuple[Caveat, ...]:
+def caveats_of(
+    condition: Condition, *, by: Sequence[str], uses_event_time: bool, measured: str = ""
+) -> tuple[Caveat, ...]:
     """Return the caveats for a search with this condition, grouped by the fields in ``by``."""
     caveats = [
         *_in_envelopes(condition, by),
         *islice(_unreadable_values(condition), MAX_FIELDS_CHECKED),
         *islice(_array_elements(condition), MAX_FIELDS_CHECKED),
     ]
+    if measured:
+        caveats += islice(_measured_elements(condition, measured), MAX_FIELDS_CHECKED)
     if uses_event_time:
         others = _parts_without(condition, partial(_is_under, EVENT_TIME))
         caveats.append(Caveat(_YEAR_HINT, all_of([has_any_value(ASSUMED_YEAR), *others])))
@@ -110,6 +114,18 @@ def _array_elements(condition: Condition) -> Iterator[Caveat]:
         others = _parts_without(condition, partial(_is_under, path))
         in_array = [has_any_value(ARRAYS), HasValue(ARRAYS, Equals(path))]  # the first lets the index stop early
         yield Caveat(HintCode.ARRAY_ELEMENTS.hint(text, field=path), all_of([*in_array, *others]))
+
+
+def _measured_elements(condition: Condition, measured: str) -> Iterator[Caveat]:
+    """A query selects whole records, so a sum or a distinct count also includes the elements that do not match."""
+    paths = {path for leaf in leaves_of(condition) for path in shared_parents([measured, _field_of(leaf)])}
+    for path in sorted(paths):
+        text = (
+            f"{excerpt(path)!r} is an array in some matches, and all of its elements are included, even those that do"
+            " not satisfy the query; group by the queried field to separate them"
+        )
+        in_array = [has_any_value(ARRAYS), HasValue(ARRAYS, Equals(path))]
+        yield Caveat(HintCode.ARRAY_ELEMENTS.hint(text, field=path), all_of([*in_array, condition]))
 
 
 def _parents_of_several_conditions(condition: Condition) -> Iterator[str]:

@@ -215,7 +215,7 @@ class Event:
                 group = [element.get(field, ()) if shared[index] else columns[index] for index, field in enumerate(by)]
                 yield Measurement(_product(group), own)
         if assigned != len(occurrences):
-            raise ValueError("the field has values both inside and outside an array")
+            raise ValueError("some of them are outside the array that contains a field in `by`")
 
     def time_ms(self, name: str) -> int:
         """Return the value of a field in TIME_FIELDS, in Unix milliseconds.

@@ -146,9 +146,19 @@ def test_array_elements_count_only_toward_their_own_group(log: SearchedLog) -> N
     log.build()
     rows = log.counts(Filter(), by=["shop", "items.sku"], sum="items.n").rows
     assert [(*row.values, str(row.sum)) for row in rows] == [("s", "b", "7"), ("s", None, "4"), ("s", "a", "3")]
+    counts = log.counts(Filter(query="items.sku:b"), sum="items.n")
+    assert (counts.rows[0].sum, [hint.code for hint in counts.explanation.hints]) == (Decimal(13), ["array_elements"])
     add(log, {"items": items, "items.n": 9})
-    with pytest.raises(BadRequest, match="cannot be assigned"):
+    with pytest.raises(BadRequest, match='NOT @id:"own:2"'):
         log.counts(Filter(), by="items.sku", sum="items.n")
+
+
+def test_late_record_with_the_exact_id_does_not_end_a_timeline(log: SearchedLog) -> None:
+    log.add([(b"{}", {})] * 2, ids=[f"event~{number:024}" for number in range(2)])
+    first = Timeline(Range(0, filter=Filter(id="event"), limit=1))
+    assert log.timeline(first) == [0]
+    log.add([(b"{}", {})], ids=["event"])
+    assert log.timeline(Timeline(first.range, after=first.last_key)) == [1]
 
 
 def test_index_answers_without_reading_records_or_sending_each_value(log: SearchedLog) -> None:

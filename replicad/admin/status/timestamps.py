@@ -11,10 +11,12 @@ from replicad.core.health import Reason
 from replicad.text.units import period_text
 
 
-def timestamp_overdue(master: Status, _rows: Sequence[Row]) -> Verdict | None:
-    for problem in master.problems:
+def timestamp_overdue(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    for problem in (problem for row in rows for problem in row.problems):
         if problem.reason == Reason.TIMESTAMP_OVERDUE:
-            return Verdict(Condition.WARNING, problem.reason, f"The log has had {problem.text}", problem.remedy)
+            return Verdict(
+                Condition.WARNING, problem.reason, f"The master needs attention: {problem.text}", problem.remedy
+            )
     return None
 
 

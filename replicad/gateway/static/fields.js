@@ -76,7 +76,7 @@ export function showFields() {
   if (content === drawn) return;
   drawn = content;
   keepingFocus($("fields"), () => {
-    for (const panel of panels.values()) fillMenu(panel, knownFields(state));
+    for (const [name, panel] of panels) fillMenu(panel, knownFields(state).filter((other) => other !== name));
     $("column-fields").replaceChildren(...columns.map((name) => fieldItem(name, state)));
     $("other-fields").replaceChildren(...listed.map((name) => fieldItem(name, state)));
   });

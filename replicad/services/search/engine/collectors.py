@@ -18,8 +18,18 @@ from google.protobuf.message import Message
 
 from replicad.errors import BadRequest
 from replicad.log.splice import field_bytes
+from replicad.query.canonical import in_quotes
 from replicad.query.conditions import Condition
-from replicad.query.event import EVENT_TIME, HEADER_PREFIX, TIME, TIME_FIELDS, Event, is_builtin_field
+from replicad.query.event import (
+    EVENT_TIME,
+    HEADER_PREFIX,
+    OFFSET_COLUMN,
+    PAYLOAD_COLUMN,
+    TIME,
+    TIME_FIELDS,
+    Event,
+    is_builtin_field,
+)
 from replicad.query.formats.parsed import MAX_NAME_CHARS
 from replicad.query.values import number_of
 from replicad.text.periods import period_start_ms
@@ -105,8 +115,10 @@ class Grouping:
     def __post_init__(self) -> None:
         if len(self.by) > MAX_BY:
             raise BadRequest(f"by has {len(self.by)} fields; specify at most {MAX_BY}")
-        if self.measured in TIME_FIELDS:
-            raise BadRequest(f"distinct and sum do not apply to {self.measured}; specify a field that is not a time")
+        if self.measured and self.measured in self.by:
+            raise BadRequest("the field for distinct or sum is also in by; remove it from one of them")
+        if self.measured in (*TIME_FIELDS, OFFSET_COLUMN, PAYLOAD_COLUMN):
+            raise BadRequest(f"distinct and sum do not apply to {self.measured}; specify a payload field or a header")
         for field in self.value_fields:
             if not field:
                 raise BadRequest("by contains an empty field; specify a field name, such as user.name")
@@ -182,6 +194,12 @@ class TimelineKeys(Aggregate):
         response.key_offsets.extend(offset for _, offset in keys)
 
 
+def _exclusion(event: Event) -> str:
+    """Explain how to skip a record. A writer chooses the ID, so it must not be pasted into a query unquoted."""
+    record = event.record
+    return f"exclude the record with NOT @id:{in_quotes(record.id)} or NOT @author:{in_quotes(record.author)}"
+
+
 class _Sum(NamedTuple):
     total: Decimal = Decimal(0)
     not_numbers: int = 0
@@ -220,15 +238,15 @@ class Tally(Aggregate):
                 self._measure(event, bucket_ms)
         except ValueError as exc:
             raise BadRequest(
-                f"the values of {grouping.measured} in the record {event.record.id} cannot be assigned to groups,"
-                f" because {exc}; group by other fields, or exclude the record with NOT @id:ID"
+                f"the values of {grouping.measured} at offset {event.record.offset} cannot be assigned to groups,"
+                f" because {exc}; group by other fields, or {_exclusion(event)}"
             ) from None
         except TooManyRows:
             record = event.record
             other_count = "count by one field at a time" if len(grouping.by) > 1 else "count by another field"
             raise BadRequest(
                 f"the record {record.id} at offset {record.offset} has too many values to be counted by these fields;"
-                f" {other_count}, or exclude the record with NOT @id:ID"
+                f" {other_count}, or {_exclusion(event)}"
             ) from None
         return True
 

@@ -89,7 +89,7 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
-    caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None)
+    caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None, measured=grouping.measured)
     if request.offsets:  # the search that found these offsets has already produced the hints
         return ParsedRequest(
             request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all, ()

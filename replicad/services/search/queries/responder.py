@@ -79,7 +79,8 @@ class SearchResponder:
         explained = await self.hints.explain(response, parsed, offsets, share)
 
         async def collect(collector: CollectorT) -> tuple[CollectorT, range]:
-            has_id = bool(request.filter.id)
+            # A timeline that continues had no exact match at first, so a later one must not hide the remaining records.
+            has_id = bool(request.filter.id) and not (request.event_order and request.event_order.after)
             return await self._runner.collect(
                 collector,
                 parsed.condition,
