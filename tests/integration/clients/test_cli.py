@@ -265,7 +265,8 @@ def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: De
         assert [(row["spare"], row["heard_ms"] is None) for row in rows] == [(1, True), (None, False), (None, False)]
         assert len({row["log_id"] for row in rows}) == 1
 
-    *lines, verdict, last = cli.succeeds("status").out.splitlines()
+    *lines, timestamps, verdict, last = cli.succeeds("status").out.splitlines()
+    assert timestamps == "outside timestamp: not configured"
     assert verdict == "ok: all is well: node-1 is the master, and all 3 nodes are healthy"
     assert last == "failover: automatic, one more node may fail"
     assert [line.split()[0] for line in lines] == ["NODE", "node-1", "node-2", "node-3"]

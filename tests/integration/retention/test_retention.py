@@ -121,7 +121,7 @@ def test_reads_default_to_start_offset_and_fail_below_it(story: Story) -> None:
         f"note: older records were deleted and are not included: the log starts at offset {begin}; {hint}",
         "note: no records match: old AND @system:false",
         "note: only whole words match, and leading or trailing punctuation is significant; remove the punctuation,"
-        " or try part* or *part*",
+        " or try *part*",
     ]
     cli.succeeds("list", "--text", "new", "-n", "3")
     assert f"are not included: the log starts at offset {begin}; {hint}" in cli.run("count").err
