@@ -164,7 +164,7 @@ async def test_grpc_and_http_report_start_offset(story: Story, tmp_path: Path) -
                 answer = await http.get(path)
                 assert (answer.status, answer.json["offset"]) == (410, begin)
             assert f"at or after offset {begin}" in (await http.get("/v1/records/old-7")).json["detail"]
-            async with http.stream() as stream:
+            async with http.stream("include_system=true") as stream:
                 assert (await stream.record())["offset"] == begin
             assert f"keep 24h; the log starts at offset {begin}" in (await http.get("/v1/status")).json["retention"]
 
