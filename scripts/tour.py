@@ -154,7 +154,6 @@ def _archive(shell: Shell, results: str) -> None:
     shell.show(f"replicad-archive run --consumer tour --once {results}/archive")
     shell.show(f"replicad-archive verify --consumer tour --policy {results}/policy {results}/archive")
     shell.run("replicad-cli consumers remove tour")  # an idle consumer causes a warning after three hours
-    _explain("With retention enabled, nodes delete old records once they are archived; see docs/operate/retention.md")
 
 
 def _heading(step: str) -> None:
