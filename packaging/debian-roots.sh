@@ -56,3 +56,9 @@ host_root() {
             "ExecStartPre=/usr/bin/ssh-keygen -A" "ExecStartPre=/usr/sbin/sshd -t" \
             >"$1/etc/systemd/system/ssh.service.d/keys.conf"'
 }
+
+# logging_root: current versions of the programs whose logs replicad parses, for tests/third_party/sources.
+logging_root() {
+    keep_root directory trixie logging "$(declare -f logging_root)" --variant=minbase \
+        --include=systemd,iproute2,procps,curl,openssh-server,sudo,sudo-rs,auditd,audispd-plugins,rsyslog,nginx-light
+}

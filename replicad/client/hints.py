@@ -26,7 +26,16 @@ Response = pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsRespo
 ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
 
 #: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
-_DERIVED_FIELDS = ("@event_time", "@undated", "@assumed_year", "@format", "@arrays", "@encrypted", "@unparsed")
+_DERIVED_FIELDS = (
+    "@event_time",
+    "@undated",
+    "@assumed_year",
+    "@format",
+    "@program",
+    "@arrays",
+    "@encrypted",
+    "@unparsed",
+)
 
 _SUBSTRING = re.compile(r"\*[^*\s]++\*")
 

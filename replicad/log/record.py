@@ -60,6 +60,10 @@ def epoch_record_id(epoch: int) -> str:
 
 #: Numbers the parts of a large event that the gateway split into several records, for example "2/3".
 PART_HEADER = "part"
+#: What the sender stated about a line that omits its time zone, year or program.
+TIMEZONE_HEADER = "event_timezone"
+YEAR_HEADER = "event_year"
+PROGRAM_HEADER = "event_program"
 #: Header keys with this prefix are reserved. ENCRYPTION_HEADER is the only one allowed in a posted message.
 RESERVED_HEADER_PREFIX = "replicad:"
 #: Identifies the type of an internal record.

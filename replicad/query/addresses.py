@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
 from itertools import chain, islice
-from socket import AF_INET, AF_INET6, inet_pton
+from socket import AF_INET, AF_INET6, inet_ntop, inet_pton
 
 from replicad.query.scanning import matches_in
 
@@ -68,6 +68,22 @@ def parse_network(text: str) -> Network | None:
     if isinstance(network, IPv6Network) and (mapped := network.network_address.ipv4_mapped):
         return IPv4Network((mapped, network.prefixlen - 8 * len(_MAPPED_PREFIX)))
     return network
+
+
+def network_of(text: str) -> str | None:
+    """Return the /24 or /64 network of an address, which is the least that one party usually controls, or None."""
+    address = parse_address(text)
+    if address is None:
+        return None
+    if isinstance(address, IPv4Address):
+        return f"{inet_ntop(AF_INET, address.packed[:3] + bytes(1))}/24"
+    return f"{inet_ntop(AF_INET6, address.packed[:8] + bytes(8))}/64"
+
+
+def has_address(text: str) -> bool:
+    """Return whether an IP address occurs anywhere in the text."""
+    reading = text.encode().lower()
+    return any(ipv4_in(reading)) or any(_ipv6_in(reading))
 
 
 class AddressSet:

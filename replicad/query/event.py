@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import NamedTuple
 
-from replicad.log.record import PART_HEADER, TIMESTAMP_PREFIX
+from replicad.log.record import PART_HEADER, PROGRAM_HEADER, TIMESTAMP_PREFIX
 from replicad.query.formats.json_objects import JSON, element_fields, parse_json
 from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Layer, extracted_fields, parse_layers
 from replicad.query.formats.parsed import (
@@ -38,6 +38,7 @@ ID = "@id"
 STREAM = "@stream"  # absent if the record is not in a stream
 HEADER_PREFIX = "@header."  # selects only the header, not a payload field of the same name
 FORMAT = "@format"  # the payload's outermost format; absent if it is encrypted or erased
+PROGRAM = "@program"  # the sender of an authentication message, according to the journal or the syslog tag
 ARRAYS = "@arrays"  # the paths of JSON arrays with several objects
 ASSUMED_YEAR = "@assumed_year"  # present only if the event's timestamp has no year
 TIME = "@time"  # arrival time
@@ -51,7 +52,7 @@ UNPARSED = "@unparsed"  # the payload may contain fields that cannot be searched
 UNDATED = "@undated"  # no event time was found
 FLAGS = (SYSTEM, ENCRYPTED, ERASED, UNPARSED, UNDATED)  # always present, as "true" or "false"
 
-BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, FORMAT, ARRAYS, ASSUMED_YEAR, *TIME_FIELDS, *FLAGS})
+BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, FORMAT, PROGRAM, ARRAYS, ASSUMED_YEAR, *TIME_FIELDS, *FLAGS})
 # These two are output columns only and cannot be queried.
 OFFSET_COLUMN = "@offset"
 PAYLOAD_COLUMN = "@payload"
@@ -267,7 +268,7 @@ class Event:
     def _parse(self) -> Fields:
         """Extract and cache the fields and the event time."""
         record = self.record
-        layers = parse_layers(self._readable_payload())
+        layers = parse_layers(self._readable_payload(), program=record.headers.get(PROGRAM_HEADER, ""))
         outermost = layers[0].parsed
         fields = _without_builtin(outermost.keys) if outermost.format == JSON else {}
         for key, value in record.headers.items():
@@ -287,6 +288,8 @@ class Event:
             fields[ASSUMED_YEAR] = (str(assumed_year),)
         for parsed, prefix in layers:
             is_complete &= parsed.is_complete
+            if parsed.program:
+                fields[PROGRAM] = (parsed.program,)
             self._arrays += [ObjectArray(prefix + path, items) for path, items in parsed.arrays]
         if self._arrays:
             paths = tuple(dict.fromkeys(array.path for array in self._arrays))

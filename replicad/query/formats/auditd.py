@@ -1,4 +1,4 @@
-"""Parse Linux audit records, as written by auditd, the kernel log and the journal."""
+"""Parse Linux audit records, as written by auditd, audisp-syslog, the kernel log and the journal."""
 
 from __future__ import annotations
 
@@ -17,8 +17,19 @@ _HEADER = re.compile(
     """,
     re.ASCII | re.VERBOSE,
 )
-_PAIR = re.compile(r'(?<![^ (])([A-Za-z][\w\[\]-]{0,63}+)=("[^"]*+"|[^ ]*+)', re.ASCII)
 _ENRICHED = "\x1d"  # precedes the names that auditd has resolved, such as AUID="mira"
+#: Forwarders escape that separator (rsyslog as #035), replace it with a space or drop it.
+_ESCAPED_SEPARATOR = r"(?:\#035|\\035|\\x1[dD]|\^\])"
+_PAIR = re.compile(
+    rf"""
+    (?: (?<![^ ("]) | {_ESCAPED_SEPARATOR} ) ( [A-Za-z][\w\[\]-]{{0,63}}+ ) =
+    ( "[^"]*+" | (?> (?: [^ \#\\^]++ | (?!{_ESCAPED_SEPARATOR}[A-Z]) [^ ] )* ) )
+    """,
+    re.ASCII | re.VERBOSE,
+)
+#: The program's text can contain quotes, so it ends at the last one that is followed by resolved names or nothing.
+_PROGRAM_TEXT = re.compile(rf"(.*)'{_ESCAPED_SEPARATOR}? *+((?:[A-Z]++=.*)?)")
+_RECORD_TYPE = re.compile(r"(?:[A-Z][A-Z\d_]++|<audit-\d++>) ")
 #: These values are quoted, or hex-encoded if they contain a space, a quote or an unusual byte.
 _ENCODED_KEY = re.compile(r"acct|cmd|o?comm|cwd|data|dir|exe|file|grp|key|name|path|proctitle|profile|vm|watch")
 _ARGUMENT_KEY = re.compile(r"a[0-9]+(?:\[[0-9]+\])?")  # encoded in EXECVE records, but plain numbers in all others
@@ -47,6 +58,11 @@ def parse_journal_audit(message: str, entry: Fields) -> Parsed:
     return parsed
 
 
+def parse_forwarded_audit(line: str) -> Parsed | None:
+    """Parse a line with the tag ``audit``, as journalctl and imjournal write it. It lacks the event's ID."""
+    return parse_journal_audit(line, {}) if _RECORD_TYPE.match(line) and "=" in line else None
+
+
 def _record(body: str, *, record_type: str) -> Parsed:
     parsed = Parsed(AUDITD, standard={"type": (record_type,)})
     if "\n" in body or body.count(_ENRICHED) > 1:
@@ -54,8 +70,14 @@ def _record(body: str, *, record_type: str) -> Parsed:
         return parsed
     raw, _, enriched = body.partition(_ENRICHED)
     from_kernel, _, from_program = raw.partition(" msg='")
+    if text := _PROGRAM_TEXT.fullmatch(from_program):
+        from_program = text[1]
+        enriched = enriched or text[2]
+    elif from_program:  # truncated, possibly in the middle of its last value
+        from_program, _, _ = from_program.rpartition(" ")
+        parsed.is_complete = False
     # A program writes the text in msg='...', so it must not override what the kernel says about that program.
-    for section in (from_kernel, enriched, from_program.rstrip().removesuffix("'")):
+    for section in (from_kernel, enriched, from_program):
         fields, is_complete = unique_fields(_pairs(section, has_arguments=record_type in ("EXECVE", "1309")))
         parsed.is_complete &= is_complete
         for name, values in fields.items():

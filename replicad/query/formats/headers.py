@@ -39,10 +39,12 @@ _RFC_3164 = re.compile(
     (?: (?P<host> [\w.:-]++ ) (?<!:) [ ]++ )?  # absent in messages sent to the local socket
     (?: <? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ] )?  # added by BusyBox and BSD
     (?: (?=(?P<cef>CEF:)) | (?P<program> [^\s\[\]:="{{]++ ) (?: \[ (?P<pid>\d++) \] )? : (?:[ ]|\Z) )?
+    (?: \[ID [ ] \d++ [ ] \w++\.\w++ \] [ ] )?  # added by Solaris
     """,
     re.ASCII | re.VERBOSE,
 )
 _REPETITION = re.compile(r" ?message repeated (\d{1,9}) times: \[ ?(.*)\]", re.ASCII | re.DOTALL)  # written by rsyslog
+_TRUNCATED_REPETITION_BYTES = 799  # rsyslog quotes at most 800, including a leading space
 #: A zone abbreviation or AM/PM is included in the timestamp, which then fails to parse instead of being misread.
 _ZONE_NAME = r"UTC|GMT|(?!POST|HOST|TEST|LIST|REST)[A-Z]{1,2}[SD]T|[CEMW]ET|[CEW]AT|MSK|HKT|SGT|PKT|BRT|WIB|[AP]M"
 _TIMESTAMP = re.compile(
@@ -68,7 +70,8 @@ def parse_header(line: str) -> Parsed | None:
         return parsed
     if match := _RFC_5424.match(line):
         parsed = _syslog(match)
-        parameters, parsed.is_complete = unique_fields(_structured_data(match["data"]))
+        parameters, is_complete = unique_fields(_structured_data(match["data"]))
+        parsed.is_complete &= is_complete
         parsed.standard |= fields_from({"log.syslog.msgid": match["msgid"]}, absent="-")
         parsed.standard |= parameters
         return parsed
@@ -78,7 +81,16 @@ def parse_header(line: str) -> Parsed | None:
         return _syslog(match)
     if match := _TIMESTAMP.match(line):
         return Parsed(TEXT, timestamp=match["time"], body=line[match.end() :])
-    return None
+    return _repetition(line)  # in an envelope, which contains the other fields of the syslog header
+
+
+def _repetition(text: str) -> Parsed | None:
+    match = _REPETITION.fullmatch(text)
+    if match is None:
+        return None
+    count, body = match.groups()
+    is_complete = len(body.encode()) < _TRUNCATED_REPETITION_BYTES
+    return Parsed("syslog", standard={REPEATED: (count,)}, body=body, is_complete=is_complete)
 
 
 def _syslog(header: re.Match[str]) -> Parsed:
@@ -88,10 +100,10 @@ def _syslog(header: re.Match[str]) -> Parsed:
         values["log.syslog.facility.code"] = str(facility)
         values["log.syslog.severity.code"] = str(severity)
     body = header.string[header.end() :]
-    if repeated := _REPETITION.fullmatch(body):
-        values[REPEATED] = repeated[1]
-        body = repeated[2]
-    return Parsed("syslog", standard=fields_from(values, absent="-"), timestamp=header["time"], body=body)
+    parsed = _repetition(body) or Parsed("syslog", body=body)
+    parsed.standard |= fields_from(values, absent="-")
+    parsed.timestamp = header["time"]
+    return parsed
 
 
 def _structured_data(text: str) -> Iterator[tuple[str, str]]:

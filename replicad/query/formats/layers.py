@@ -12,27 +12,38 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from replicad.query.formats.access import parse_access
-from replicad.query.formats.auditd import parse_auditd, parse_journal_audit
+from replicad.query.formats.auditd import parse_auditd, parse_forwarded_audit, parse_journal_audit
 from replicad.query.formats.cef import CEF, parse_cef
-from replicad.query.formats.headers import PROGRAM, parse_header
+from replicad.query.formats.headers import PROGRAM, REPEATED, parse_header
 from replicad.query.formats.json_objects import JSON, has_other_json, parse_json
 from replicad.query.formats.logfmt import parse_logfmt
-from replicad.query.formats.pam import parse_pam, parse_su
+from replicad.query.formats.pam import SU, parse_pam, parse_su
 from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES, TEXT, Fields, Parsed, Values
-from replicad.query.formats.senders import AUDIT_PROGRAMS, JOURNAL_AUDIT, Sender, sender_of
-from replicad.query.formats.sshd import SSHD_PROGRAMS, parse_sshd
-from replicad.query.formats.sudo import parse_sudo
+from replicad.query.formats.senders import AUDIT_PROGRAMS, JOURNAL_AUDIT, Sender, program_name
+from replicad.query.formats.signatures import has_unparsed_message
+from replicad.query.formats.sshd import SSHD, parse_sshd
+from replicad.query.formats.sudo import SUDO, parse_sudo
+from replicad.query.formats.web_errors import parse_web_error
 
 MESSAGE = "message"
 MESSAGE_FIELDS = (MESSAGE, "MESSAGE", "log", "body")  # where shippers put the original line
 MESSAGE_PREFIXES = tuple(f"{name}." for name in MESSAGE_FIELDS)
+#: rsyslog and Docker use the other two. So do applications, so they are parsed only if the program is known.
+LINE_FIELDS = (*MESSAGE_FIELDS, "msg", "line")
 MAX_LAYERS = 8  # each one may copy the entire payload
 
 _SAMPLE_BYTES = 4096  # enough to recognize the format of an oversized payload
 _SAMPLE_MESSAGES = 16
-_SUDO_PROGRAMS = ("sudo", "sudo-rs", "sudoedit")
 _UNKNOWN_SENDER = Sender()
-_UNTRUSTED_SENDER = Sender(is_journal=True)
+#: How Docker, journald, Fluent Bit and Filebeat flag a line that they have split or truncated.
+_PARTIAL_FLAGS = {
+    "CONTAINER_PARTIAL_MESSAGE": "true",
+    "partial_message": "true",
+    "_LINE_BREAK": "line-max",
+    "logtag": "P",
+    "_p": "P",
+    "log.flags": "truncated",
+}
 #: The names that identify authentication and audit events: ECS fields, sudo's keys and auditd's record type.
 _PRIVILEGED_NAME = re.compile(r".*\..*|[A-Z]+|type")
 
@@ -42,20 +53,26 @@ class Layer(NamedTuple):
     prefix: str = ""  # for its keys, such as "message."
 
 
-def parse_layers(payload: bytes) -> list[Layer]:
-    """Return the payload's layers, outermost first. There is always at least one."""
+def parse_layers(payload: bytes, *, program: str = "") -> list[Layer]:
+    """Return the payload's layers, outermost first. There is always at least one.
+
+    Args:
+        payload: The record's content.
+        program: The program that wrote it, if the record's headers state one.
+    """
+    sender = Sender(program_name(program), is_default=True) if program and payload else _UNKNOWN_SENDER
     if outermost := parse_json(payload):
-        inner = _inside_envelope(outermost, _UNKNOWN_SENDER, prefix="")
+        inner = _inside_envelope(outermost, sender, prefix="")
         layers = [Layer(outermost), *islice(inner, MAX_LAYERS)]
     elif len(payload) > MAX_PARSED_BYTES:
-        sample = parse_layers(payload[:_SAMPLE_BYTES])
+        sample = parse_layers(payload[:_SAMPLE_BYTES], program=program)
         is_plain = all(layer.parsed.format == TEXT for layer in sample) and not has_other_json(payload)
         first = sample[0].parsed
-        return [Layer(Parsed(first.format, timestamp=first.timestamp, is_complete=is_plain))]
+        layers = [Layer(Parsed(first.format, timestamp=first.timestamp, is_complete=is_plain))]
     else:
         line = payload.decode(errors="surrogateescape")
-        layers = list(islice(_layers_of(line, _UNKNOWN_SENDER, prefix=""), MAX_LAYERS + 1))
-    if len(layers) > MAX_LAYERS:
+        layers = list(islice(_layers_of(line, sender, prefix=""), MAX_LAYERS + 1))
+    if len(layers) > MAX_LAYERS or has_unparsed_message(payload, {layer.parsed.format for layer in layers}):
         layers[-1].parsed.is_complete = False
     return layers
 
@@ -64,23 +81,30 @@ def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
     content = text.encode(errors="surrogateescape")
     line = content.decode(errors="replace").lstrip(" \ufeff").rstrip(" \r\n")
     if parsed := parse_json(content):
+        parsed.is_complete &= sender.program != SUDO  # with log_format=json, which lacks the usual fields
         yield Layer(parsed, prefix)
         yield from _inside_envelope(parsed, sender, prefix=prefix)
     elif header := parse_header(line):
         yield Layer(header, prefix)
         [program] = header.standard.get(PROGRAM, ("",))
-        inner_sender = _UNTRUSTED_SENDER if sender.is_journal else Sender(program.rpartition("/")[2])
+        inner_sender = sender.of_line(program)
+        if REPEATED in header.standard:
+            inner_sender = inner_sender._replace(repetitions=header.standard[REPEATED][0])
         yield from _layers_of(header.body, inner_sender, prefix=prefix)
     else:
         yield Layer(_message(line, sender) or Parsed(TEXT, is_complete=not has_other_json(content)), prefix)
 
 
 def _inside_envelope(envelope: Parsed, outer_sender: Sender, *, prefix: str) -> Iterator[Layer]:
-    for name in MESSAGE_FIELDS:
+    for name in LINE_FIELDS:
         messages = envelope.keys.get(name)
         if messages is None:
             continue
-        sender = _UNTRUSTED_SENDER if outer_sender.is_journal else sender_of(envelope.keys)
+        sender = outer_sender.of_envelope(envelope.keys)
+        if name not in MESSAGE_FIELDS and not sender.program:
+            continue
+        for flag in _PARTIAL_FLAGS.keys() & envelope.keys.keys():
+            envelope.is_complete &= _PARTIAL_FLAGS[flag] not in envelope.keys[flag]
         inner_prefix = f"{prefix}{name}."
         if len(messages) > 1:  # combining them would attribute the fields of one line to another
             outermost = (next(_layers_of(text, sender, prefix="")) for text in messages[:_SAMPLE_MESSAGES])
@@ -93,30 +117,36 @@ def _inside_envelope(envelope: Parsed, outer_sender: Sender, *, prefix: str) -> 
 
 def _message(line: str, sender: Sender) -> Parsed | None:
     """Parse the innermost layer."""
-    if sender.program and (parsed := _authentication(line, sender.program)):
+    if sender.program != SUDO:  # sudo writes the same escape for a carriage return in a command
+        line = line.removesuffix("#015")  # rsyslog's escape for the first half of a CRLF
+    if sender.program and (parsed := _authentication(line, sender)):
+        parsed.program = "" if sender.is_quoted else sender.program
         return parsed
-    if sender.claimed_program and _authentication(line, sender.claimed_program):
-        return Parsed(TEXT, is_complete=False)
-    if sender.program in (*SSHD_PROGRAMS, *_SUDO_PROGRAMS, "su"):  # any other structure is a user's input
-        return Parsed(TEXT)
+    if sender.claimed_program and (claim := _authentication(line, Sender(sender.claimed_program))):
+        return Parsed(TEXT, is_complete=claim.is_complete and not claim.standard)
     if parsed := parse_auditd(line):
         is_trusted = not sender.is_journal or sender.program in AUDIT_PROGRAMS
         return parsed if is_trusted else Parsed(TEXT)
-    parsed = parse_cef(line) or parse_access(line) or parse_logfmt(line)
+    if sender.program == JOURNAL_AUDIT and (parsed := parse_forwarded_audit(line)):
+        return parsed
+    parsed = parse_cef(line) or parse_web_error(line) or parse_access(line) or parse_logfmt(line)
     if parsed and parsed.format == CEF and sender.is_journal:  # CEF would otherwise let any user set any field
         for name in list(filter(_PRIVILEGED_NAME.fullmatch, parsed.standard)):
             parsed.keys[name] = parsed.standard.pop(name)
     return parsed
 
 
-def _authentication(line: str, program: str) -> Parsed | None:
-    if parsed := parse_pam(line, program=program):
+def _authentication(line: str, sender: Sender) -> Parsed | None:
+    """Parse a PAM message, or any message of sshd, sudo or su. Other structure in the latter is a user's input."""
+    if parsed := parse_pam(line, program=sender.program):
         return parsed
-    if program in SSHD_PROGRAMS:
-        return parse_sshd(line)
-    if program in _SUDO_PROGRAMS:
+    if sender.program == SSHD:
+        return parse_sshd(line, repetitions=sender.repetitions)
+    if sender.program == SUDO:
         return parse_sudo(line)
-    return parse_su(line) if program == "su" else None
+    if sender.program == SU:
+        return parse_su(line) or Parsed(TEXT)
+    return None
 
 
 def extracted_fields(layers: list[Layer], *, taken: Container[str]) -> tuple[Fields, bool]:

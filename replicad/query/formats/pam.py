@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import re
 
+from replicad.query.addresses import has_address
 from replicad.query.formats.parsed import Parsed, fields_from, source_fields
 
+PAM = "pam"
+SU = "su"
+
 _MODULE = re.compile(r"pam_\w++\((?P<service>[^\s:()]++):\w++\): ")
-_AUTHENTICATION = re.compile(
-    r"authentication (?P<outcome>failure|success); logname=(?P<logname>\S*+) uid=(?P<uid>\d++) euid=(?P<euid>\d++)"
+#: pam_unix logs only the first failure of a connection immediately, and summarizes the others when it ends.
+_ATTEMPT = re.compile(r"authentication (?P<outcome>failure|success);|(?:PAM )?\d++ more authentication failures?;")
+_DETAILS = re.compile(
+    r" logname=(?P<logname>\S*+) uid=(?P<uid>\d++) euid=(?P<euid>\d++)"
     r" tty=(?P<tty>\S*+) ruser=(?P<ruser>\S*+) rhost=(?P<rhost>\S*+) *+(?:user=(?P<user>.*+))?"
 )
 _SESSION = re.compile(r"session (opened|closed) for user ([^\s(]++)(?:\(uid=\d++\))?(?: by [^\s(]*+\(uid=\d++\))?")
@@ -19,38 +25,43 @@ _SU_MESSAGES = (
 )
 #: A setuid program takes its syslog tag from argv[0]. By starting it as "su: TEXT", a user can put any text in front of
 #: the real message.
-_DISPLACED_MESSAGE = re.compile(r": (?:pam_\w++\(|(?:FAILED SU )?\(to )")
+_DISPLACED_MESSAGE = re.compile(r": (?:pam_\w++\(|PAM \w|(?:FAILED SU )?\(to |\[\.\.\.\] |[^\s:]++ : (?: PWD=|TTY=/))")
 
 
 def parse_pam(text: str, *, program: str) -> Parsed | None:
     """Return the fields of a PAM module's message, or None if the text is not from PAM."""
-    if program in ("su", "passwd") and _DISPLACED_MESSAGE.search(text):
-        return Parsed("pam", is_complete=False)
+    if program in ("su", "sudo", "passwd") and _DISPLACED_MESSAGE.search(text):
+        return Parsed(PAM, is_complete=False)
     if module := _MODULE.match(text):
         service = module["service"]
         text = text[module.end() :]
     elif program.endswith("(pam_unix)"):  # older versions name the module in the syslog tag
         service = program.removesuffix("(pam_unix)")
+    elif text.startswith("PAM "):
+        service = None
     else:
         return None
-    parsed = Parsed("pam", standard={"pam.service": (service,)})
-    if text.startswith(("authentication failure;", "authentication success;")):
-        _add_authentication(parsed, text)
+    parsed = Parsed(PAM, standard=fields_from({"pam.service": service}))
+    if attempt := _ATTEMPT.match(text):
+        _add_attempt(parsed, attempt)
     elif session := _SESSION.fullmatch(text):
         parsed.standard |= fields_from({"event.action": f"session_{session[1]}", "user.name": session[2]})
     elif password := _PASSWORD.fullmatch(text):
         parsed.standard |= fields_from({"event.action": "password_changed", "user.name": password[1]})
+    elif has_address(text):  # as in pam_access's "access denied for user ... from ..."
+        parsed.is_complete = False
     return parsed
 
 
-def _add_authentication(parsed: Parsed, text: str) -> None:
-    parsed.standard["event.action"] = ("pam_auth",)
-    match = _AUTHENTICATION.fullmatch(text)
+def _add_attempt(parsed: Parsed, attempt: re.Match[str]) -> None:
+    text = attempt.string
+    if attempt["outcome"]:
+        parsed.standard |= fields_from({"event.action": "pam_auth", "event.outcome": attempt["outcome"]})
+    match = _DETAILS.fullmatch(text, attempt.end())
     if match is None or text.count(" rhost=") > 1:  # the client can choose both ruser and user
         parsed.is_complete = False
         return
     parsed.keys = fields_from(match.groupdict(), absent="")
-    parsed.standard["event.outcome"] = parsed.keys.pop("outcome")
     parsed.standard |= source_fields(match["rhost"]) | fields_from({"user.name": match["user"]})
 
 
@@ -64,5 +75,5 @@ def parse_su(text: str) -> Parsed | None:
                 "user.name": match["user"],
                 "user.effective.name": match["target"],
             }
-            return Parsed("su", standard=fields_from(values, absent=""))
+            return Parsed(SU, standard=fields_from(values, absent=""))
     return None

@@ -57,6 +57,7 @@ class Parsed:
         standard: Fields named by the format or by the Elastic Common Schema. They get no prefix.
         timestamp: The time in the line's header, as written. Times in ``keys`` are not repeated here.
         body: For a line with a header, the rest of the line.
+        program: For an authentication message, the value of ``@program``.
         is_complete: False if the text is ambiguous, malformed or exceeds a limit, so that fields may be missing.
     """
 
@@ -66,6 +67,7 @@ class Parsed:
     timestamp: str = ""
     body: str = ""
     arrays: list[ObjectArray] = field(default_factory=list)
+    program: str = ""
     is_complete: bool = True
 
 
@@ -92,3 +94,12 @@ def source_fields(host: str | None) -> Fields:
     if not host or host == "-":
         return {}
     return {"source.ip" if parse_address(host) else "source.domain": (host,)}
+
+
+def endpoint_fields(endpoint: str, *, has_port: bool = False) -> Fields:
+    """Return the fields for ``HOST`` or ``ADDRESS:PORT``. ``has_port`` decides whether ``::1:80`` is the latter."""
+    address, _, port = endpoint.rpartition(":")
+    address = address.strip("[]")
+    if address and port.isdigit() and parse_address(address) and (has_port or not parse_address(endpoint)):
+        return {"source.ip": (address,), "source.port": (port,)}
+    return source_fields(endpoint)

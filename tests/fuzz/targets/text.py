@@ -89,6 +89,7 @@ _FORMAT_PARSERS = (
     "query.formats.access.parse_access",
     "query.formats.auditd.parse_auditd",
     "query.formats.auditd.parse_journal_audit",
+    "query.formats.auditd.parse_forwarded_audit",
     "query.formats.cef.parse_cef",
     "query.formats.headers.parse_header",
     "query.formats.json_objects.parse_json",
@@ -98,6 +99,7 @@ _FORMAT_PARSERS = (
     "query.formats.pam.parse_su",
     "query.formats.sshd.parse_sshd",
     "query.formats.sudo.parse_sudo",
+    "query.formats.web_errors.parse_web_error",
     "query.escapes.decode_backslashes",
 )
 
@@ -113,6 +115,12 @@ def _log_lines() -> list[bytes]:
         b"CEF:0|a\\|b|c|1|7|d|5|rt=Mar 14 2025 09:30:00 event.action=a\\=b",
         b'2025-03-14T09:30:00Z stdout F {"a":[{"b":1},[{"c":2},{"b":3}]],"log":"a=1"}',
         b"[2025/03/14 09:30:00 UTC] a=\"\\ud800\", b='c', @author=d (e)",
+        b"Mar 14 09:30:00 h sshd: Accepted publickey for a from ::1 port 1 ssh2: RSA a:b ID c (serial 1) CA RSA a:c",
+        b'{"syslogtag":"sshd[7]:","msg":"message repeated 2 times: [ User a from ::1 not allowed because b]"}',
+        b"Mar 14 09:30:00 h audit[7]: USER_LOGIN pid=1 msg='res=failed'#035UID=a",
+        b'::2, ::1 - - [2025-03-14T09:30:00Z] "GET /" 200 5 "-" "a" "::3, ::4"',
+        b'2025/03/14 09:30:00 [error] 7#7: *1 user "a": password mismatch, client: ::1, server: a',
+        b"[core:error] [pid 7] [client ::1:80] AH01618: user a not found: /",
         b"x IN= OUT=a LEN=1 LEN=2",
     ]
 
@@ -133,7 +141,7 @@ def log_line(data: bytes) -> None:
             "".join([name, *texts]).encode()  # a lone surrogate could be neither indexed nor sent
         if payload is forged:
             assert event.values("_UID") == ("1000",)
-            assert event.fields.keys().isdisjoint(["event.action", "event.id", "USER", "type"])
+            assert event.fields.keys().isdisjoint(["@program", "event.action", "event.id", "USER", "type"])
 
 
 def _bundles() -> list[bytes]:

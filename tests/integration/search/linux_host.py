@@ -99,13 +99,16 @@ class Host:
 
 
 @contextmanager
-def running_host(directory: Path) -> Iterator[Host]:
-    """Start a host that logs to ``directory``, or skip the test if that is not possible here."""
+def running_host(directory: Path, root: Path = _RSYSLOG) -> Iterator[Host]:
+    """Start a host that logs to ``directory``, or skip the test if that is not possible here.
+
+    If ``root`` is the root file system of another release, the host runs that release's programs.
+    """
     if missing := [str(name) for name in _PROGRAMS if not shutil.which(name, path=_ENV["PATH"])]:
         pytest.skip(f"{', '.join(missing)} not installed; run make test-programs")
     if os.geteuid() != 0 or subprocess.run([*_UNSHARE, "true"], check=False).returncode != 0:
         pytest.skip("creating namespaces requires root")
-    command = [*_UNSHARE, "bash", str(Path(__file__).with_suffix(".sh")), str(_RSYSLOG)]
+    command = [*_UNSHARE, "bash", str(Path(__file__).with_suffix(".sh")), str(root)]
     with subprocess.Popen(command, cwd=directory, env=_ENV, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"ready\n"

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Start a disposable host for linux_host.py: linux_host.sh RSYSLOG_ROOT
+# Start a disposable host for linux_host.py: linux_host.sh ROOT
 #
+# ROOT contains either just rsyslog, or an entire system whose programs replace those of this machine.
 # The logs are written to the current directory. The host shuts down when standard input is closed.
 set -euo pipefail
 [ $$ -eq 1 ] || { echo "this script must run in the namespaces that linux_host.py creates" >&2 && exit 1; }
@@ -10,7 +11,12 @@ mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/{dev,rsyslog,sshd,systemd/journal}
 mount --bind "$1" /run/rsyslog
 mount --bind . /var/log
-cp -a /etc /run/etc
+if [ -x "$1/usr/sbin/sshd" ]; then
+    cp -a "$1/etc" /run/etc
+    mount --bind -o ro "$1/usr" /usr
+else
+    cp -a /etc /run/etc
+fi
 mount --bind /run/etc /etc
 for device in null zero random urandom tty; do
     touch /run/dev/$device
@@ -69,6 +75,8 @@ Port 2222
 HostKey /run/host
 KexAlgorithms curve25519-sha256
 AuthorizedKeysFile /run/known.pub
+TrustedUserCAKeys /run/host.pub
+DenyUsers games
 UsePAM yes
 Match LocalPort 2222
     PasswordAuthentication no

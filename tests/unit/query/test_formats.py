@@ -226,10 +226,54 @@ def test_assumed_year(written: str, arrival: str, expected: str) -> None:
 
 @pytest.mark.parametrize(
     "start",
-    ["", "a=1 ", SSHD + "Failed password for ", SUDO + "PWD=", CEF, f"type=X {AUDIT} ", "::1 - ", f"<1>1 {T} h a - - "],
+    [
+        *(
+            "[error] 7#7: *1 ",
+            "[a:b] ",
+            f"type=X {AUDIT} msg='",
+            '] "',
+            SSHD,
+            SSHD + "User a from b not allowed because ",
+        ),
+        *(
+            "",
+            "a=1 ",
+            SSHD + "Failed password for ",
+            SUDO + "PWD=",
+            CEF,
+            f"type=X {AUDIT} ",
+            "::1 - ",
+            f"<1>1 {T} h a - - ",
+        ),
+    ],
 )
 def test_parsing_takes_linear_time(start: str) -> None:
-    for unit in ("a", " ", " a=", " a='", ' a="', "\\", " ; USER=", " from 1 port 1", "[a]", "(a=", "1:", "|", "{ "):
+    words = (
+        "User from ",
+        " from b not allowed because ",
+        "' A=",
+        "#035",
+        " : ",
+        ": a",
+        " (to a) ",
+        "refused connect from ",
+    )
+    for unit in (
+        *words,
+        "a",
+        " ",
+        " a=",
+        " a='",
+        ' a="',
+        "\\",
+        " ; USER=",
+        " from 1 port 1",
+        "[a]",
+        "(a=",
+        "1:",
+        "|",
+        "{ ",
+    ):
         event = event_of(start + unit * (100_000 // len(unit)) + '\n"')
         started = time.process_time()
         assert event.fields

@@ -20,14 +20,14 @@ from replicad.log.source_ids import name_of
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Or
 from replicad.query.event import AUTHOR, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
-from replicad.query.formats.layers import MESSAGE_FIELDS
+from replicad.query.formats.layers import LINE_FIELDS
 from replicad.query.scanning import end_step
 from replicad.query.values import Equals
 from replicad.query.words import is_plain
 
 MAX_NEEDLES = 4  # per condition; only the longest are used, because each costs a pass over the block
 
-_MESSAGE_KEYS = {f'"{name.lower()}"'.encode() for name in MESSAGE_FIELDS}
+_MESSAGE_KEYS = {f'"{name.lower()}"'.encode() for name in LINE_FIELDS}
 _HAS_SHORT_ESCAPE = re.compile(rb'["\\/\x00-\x1f]').search  # JSON escapes all other characters only as \uXXXX
 
 
