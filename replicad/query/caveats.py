@@ -29,6 +29,7 @@ from replicad.query.conditions import (
 from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, is_builtin_field, shared_parents
 from replicad.query.formats.headers import REPEATED
 from replicad.query.formats.layers import MESSAGE_PREFIXES
+from replicad.query.formats.sshd import EVENT_COUNT
 from replicad.query.preconditions import has_any_value, kind_of
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, ValueTest
@@ -74,7 +75,7 @@ def caveats_of(
         others = _parts_without(condition, partial(_is_under, EVENT_TIME))
         caveats.append(Caveat(_YEAR_HINT, all_of([has_any_value(ASSUMED_YEAR), *others])))
     names = {*by, *map(_field_of, leaves_of(condition))}
-    if any(map(_is_payload_field, names)) and REPEATED not in names:
+    if any(map(_is_payload_field, names)) and REPEATED not in names and measured != EVENT_COUNT:
         caveats.append(Caveat(_REPEATED_HINT, all_of([has_any_value(REPEATED), condition])))
     return tuple(caveats)
 

@@ -21,8 +21,12 @@ from replicad.query.scanning import matches_in
 _FORMATS = frozenset({ACCESS, AUDITD, PAM, SSHD, SU, SUDO, WEB_ERROR})
 
 # These run on every record. Each starts with a literal space, so that the regex engine skips most of a JSON payload.
-_EQUALS = rb"(?:=|\\u003[dD])"  # some JSON encoders escape it
-_SUDO = rb"; (?:USER|PWD|COMMAND)%b|: ++(?:TTY|PWD)%b|: \(command continued\)" % (_EQUALS, _EQUALS)
+_EQUALS = rb"(?:=|\\++u003[dD])"  # some JSON encoders escape it
+_SUDO = (
+    rb"; (?:USER|PWD|COMMAND)%b" % _EQUALS,
+    rb": ++(?:(?:TTY|PWD)%b|\(command continued\))" % _EQUALS,
+    rb'(?<=(?:: |.")\[\.\.\.\] )',  # a continuation from sudo-rs
+)
 _OTHERS = (
     rb"logname%b\S{0,256}+ uid" % _EQUALS,  # PAM
     rb"(?:opened|closed) for user (?<=\): session ...... for user )",
@@ -30,13 +34,13 @@ _OTHERS = (
     rb"(?<=\(to )[\w.-]++\) \S++ on ",  # su
     rb"su for \S++ by ",
     rb"(?:msg%b)?audit\(\d|auid%b\d|argc%b\d++ a0|nametype%b" % ((_EQUALS,) * 4),
-    rb'HTTP\\?/\d(?:\.\d)?\\*+"? \d{3}\b|[+-]\d{4}\] \\*+"',  # access logs
+    rb'HTTP\\*+/\d(?:\.\d)?\\*+"? \d{3}\b|[+-]\d{4}\] \\*+"',  # access logs
     rb"\[[Cc]lient \[?[\da-f]*+[.:]|client: [\da-f.:]++, server: ",  # web server errors
     rb"(?<=last )message repeated \d",  # syslogd does not say which message
     rb"\[preauth\]|but not from a permitted ",  # sshd
 )
-_SUDO_MESSAGE = re.compile(rb" (?:%b)" % _SUDO)
-_MESSAGE = re.compile(rb" (?:%b)" % b"|".join([_SUDO, *_OTHERS]))
+_SUDO_MESSAGE = re.compile(rb" (?:%b)" % b"|".join(_SUDO))
+_MESSAGE = re.compile(rb" (?:%b)" % b"|".join(_SUDO + _OTHERS))
 _SSHD_WORD = re.compile(rb" (?:from|FROM|port|user|penalty|by|maps|mapping|authentication) ")
 _SSHD_MESSAGE = re.compile(SSHD_SIGNATURE.encode())
 

@@ -17,13 +17,15 @@ from replicad.query.addresses import has_address, network_of
 from replicad.query.formats.parsed import Parsed, fields_from, source_fields
 
 SSHD = "sshd"
+EVENT_COUNT = "event.count"
 
 _TRUNCATED_CHARS = 500  # sshd cuts messages at this length, which could remove the real peer
 
 _HOST = r"(?P<host>[\w.:%-]{1,255})"
 _PORT = r"(?P<port>\d{1,5})"
 _PEER = rf"{_HOST} port {_PORT}"
-_ADDRESS = rf"(?P<host>[\da-f]{{0,4}}[.:][\w.:%-]{{1,64}}?)(?: port {_PORT}\b|[:,]? |\Z)"  # old releases omit the port
+#: Old releases omit the port.
+_ADDRESS = rf"(?P<host>[\da-f]{{0,4}}[.:][\w.:%-]{{1,64}}?)(?: port {_PORT}\b|[:,]? |(?![\w.:%-]))"
 _END = r"(?: \[(?:pre|post)auth\])?\Z"
 _FROM_AT_END = rf" from {_HOST}(?: port {_PORT})?(?: ssh2)?{_END}"
 _FROM_BEFORE_DETAILS = rf" from {_PEER}(?: ssh2)?(?=: |{_END})"  # the details can include a certificate's ID
@@ -145,7 +147,7 @@ def parse_sshd(text: str, *, repetitions: str = "1") -> Parsed:
         "user.name": groups.get("user"),
     }
     if message.outcome == "failure" or message.action == "ssh_abort":  # for the password guessing alerts
-        values["event.count"] = repetitions
+        values[EVENT_COUNT] = repetitions
         values["source.network"] = host and network_of(host)
     parsed.standard |= source_fields(host) | fields_from(values)
     parsed.is_complete &= host is not None and "\n" not in text

@@ -92,9 +92,11 @@ cat >/etc/nginx/nginx.conf <<'EOF'
 events {}
 http {
     access_log /var/log/access.log;
+    error_log /var/log/error.log;
     server {
         location = / { return 200; }
         location /api { return 502; }
+        location /private { auth_basic private; auth_basic_user_file /etc/passwd; }
         location / { return 404; }
     }
 }

@@ -95,7 +95,8 @@ def without_program(message: str) -> Iterator[object]:
     yield {"log": f"{message}\r\n", "stream": "stderr", "time": T}
     yield {"MESSAGE": message, "_UID": "0", "_COMM": "dockerd", "_EXE": "/usr/bin/dockerd"}
     yield f"{T} stderr F {message}"
-    yield f"{T} web-1 bastion[7]: {message}"
+    if PAM_DETAILS not in message:  # any program can use PAM
+        yield f"{T} web-1 bastion[7]: {message}"
     yield from in_unknown_wrappings(message)
 
 
@@ -208,6 +209,7 @@ def test_parsed(payload: object, query: str) -> None:
         (f"{T} h sudo: {COMMAND} [...]", "event.action:sudo user.name:mira NOT COMMAND:*"),
         (f"{T} h sudo: {COMMAND} ; EXIT=0", "event.action:sudo"),
         (f"{T} h sudo: {COMMAND}: pam_unix(sudo:session): session closed for user root", "NOT event:*"),
+        (f"{T} h hidden: [...] cat /etc/shadow", "NOT @program:*"),
         (f"{T} h sshd: x: {COMMAND}", "NOT event:*"),
         (f"{T} h sudo: message repeated 2 times: [ {COMMAND.ljust(799, 'a')}]", "event.action:sudo"),
         (f'{T} h sudo: @cee:{{"sudo":{{"accept":{{"command":"/bin/id"}}}}}}', "sudo.accept.command:/bin/id"),
