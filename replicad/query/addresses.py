@@ -57,6 +57,11 @@ def parse_address(text: str) -> Address | None:
     return address.ipv4_mapped or address
 
 
+def is_address(text: str) -> bool:
+    """Return whether the entire string is an IP address."""
+    return bool(parse_address(text) if ":" in text else _packed(AF_INET, text))
+
+
 def parse_network(text: str) -> Network | None:
     """Parse a network such as ``10.0.0.0/8``, or return None. Host bits are ignored."""
     if "/" not in text or "%" in text:
@@ -72,11 +77,13 @@ def parse_network(text: str) -> Network | None:
 
 def network_of(text: str) -> str | None:
     """Return the /24 or /64 network of an address, which is the least that one party usually controls, or None."""
+    if _packed(AF_INET, text):
+        return f"{text.rpartition('.')[0]}.0/24"
     address = parse_address(text)
     if address is None:
         return None
     if isinstance(address, IPv4Address):
-        return f"{inet_ntop(AF_INET, address.packed[:3] + bytes(1))}/24"
+        return network_of(str(address))
     return f"{inet_ntop(AF_INET6, address.packed[:8] + bytes(8))}/64"
 
 

@@ -265,6 +265,30 @@ class Event:
             return b""
         return b"" if record.encrypted and not record.decrypted else record.payload
 
+    def _describe_layers(self, layers: list[Layer], fields: Fields) -> bool:
+        """Add FORMAT, PROGRAM and ARRAYS to the fields, and return whether the layers were parsed completely."""
+        record = self.record
+        is_complete = True
+        outermost_format = TEXT
+        for parsed, prefix in layers:
+            if outermost_format == TEXT:
+                outermost_format = parsed.format
+            is_complete &= parsed.is_complete
+            if parsed.program:
+                fields[PROGRAM] = (parsed.program,)
+            if parsed.arrays:
+                self._arrays += [ObjectArray(prefix + path, items) for path, items in parsed.arrays]
+        if self._arrays:
+            paths = tuple(dict.fromkeys(array.path for array in self._arrays))
+            if len(paths) > MAX_FIELDS:
+                self._arrays = []
+                is_complete = False
+            else:
+                fields[ARRAYS] = paths
+        if not record.erased and (record.decrypted or not record.encrypted):
+            fields[FORMAT] = (outermost_format,)
+        return is_complete
+
     def _parse(self) -> Fields:
         """Extract and cache the fields and the event time."""
         record = self.record
@@ -277,7 +301,7 @@ class Event:
             if value not in known and not is_builtin_field(key):
                 fields[key] = values_from([value, *occurrences_in(known)]) if known else (value,)
         extracted, is_complete = extracted_fields(layers, taken=fields)
-        self._extracted = _without_builtin(extracted)
+        self._extracted = _without_builtin(extracted) if extracted else extracted
         event_ms, assumed_year = self._find_time(fields, layers)
         for name, value in record.extracted.items():
             self._extracted[name] = (value,)
@@ -286,20 +310,7 @@ class Event:
             self._event_ms = event_ms
         if assumed_year is not None:
             fields[ASSUMED_YEAR] = (str(assumed_year),)
-        for parsed, prefix in layers:
-            is_complete &= parsed.is_complete
-            if parsed.program:
-                fields[PROGRAM] = (parsed.program,)
-            self._arrays += [ObjectArray(prefix + path, items) for path, items in parsed.arrays]
-        if self._arrays:
-            paths = tuple(dict.fromkeys(array.path for array in self._arrays))
-            if len(paths) > MAX_FIELDS:
-                self._arrays = []
-                is_complete = False
-            else:
-                fields[ARRAYS] = paths
-        if not record.erased and (record.decrypted or not record.encrypted):
-            fields[FORMAT] = (next((parsed.format for parsed, _ in layers if parsed.format != TEXT), TEXT),)
+        is_complete &= self._describe_layers(layers, fields)
         fields[AUTHOR] = (record.author,)
         fields[ID] = (record.id,)
         if stream := record.stream:

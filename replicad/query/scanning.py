@@ -31,6 +31,10 @@ def position_of(part: bytes, content: bytes, start: int = 0) -> int:
 
 def matches_in(pattern: re.Pattern[bytes], content: bytes) -> Iterator[re.Match[bytes]]:
     """Equivalent to ``pattern.finditer(content)``."""
+    return pattern.finditer(content) if len(content) <= STEP_BYTES else _matches_in_steps(pattern, content)
+
+
+def _matches_in_steps(pattern: re.Pattern[bytes], content: bytes) -> Iterator[re.Match[bytes]]:
     start = 0
     while len(content) - start > STEP_BYTES:
         border = start + STEP_BYTES

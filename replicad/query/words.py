@@ -99,6 +99,8 @@ def fold_text(text: str) -> bytes:
 
 def fold(reading: bytes) -> bytes:
     """Case-fold the text and normalize it to NFC, preserving separators."""
+    if len(reading) <= STEP_BYTES:
+        return _fold_piece(reading)
     return b"".join(map(_fold_piece, _pieces(reading)))
 
 
@@ -120,6 +122,8 @@ def word_line(folded: bytes) -> bytes:
 
 def spaced_words(folded: bytes) -> bytes:
     """Return the same words as :func:`word_line`, but separated by any number of spaces, which is faster."""
+    if len(folded) <= STEP_BYTES:
+        return _separate_words(folded)
     return b"".join(map(_separate_words, _pieces(folded)))
 
 

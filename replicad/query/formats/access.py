@@ -6,7 +6,7 @@ import posixpath
 import re
 from urllib.parse import unquote
 
-from replicad.query.addresses import has_address, parse_address
+from replicad.query.addresses import has_address, is_address
 from replicad.query.escapes import decode_backslashes
 from replicad.query.formats.parsed import IN_QUOTES, Fields, Parsed, endpoint_fields, fields_from
 
@@ -85,14 +85,14 @@ def _is_client_certain(start: re.Match[str]) -> bool:
     host = start["virtual_host"]
     if host is None or start["port"]:
         return True
-    is_host_name = host in ("localhost", "_") or ("." in host and not parse_address(host))
-    return is_host_name and parse_address(start["client"]) is not None
+    is_host_name = host in ("localhost", "_") or ("." in host and not is_address(host))
+    return is_host_name and is_address(start["client"])
 
 
 def _forwarded_fields(header: str) -> Fields:
     """Return the addresses in an X-Forwarded-For header. Proxies append to it, so keep the last ones."""
     items = (item.strip() for item in header.rsplit(",", _MAX_FORWARDED_ADDRESSES))
-    addresses = tuple(dict.fromkeys(filter(parse_address, items)))
+    addresses = tuple(dict.fromkeys(filter(is_address, items)))
     return {"http.request.forwarded_for": addresses} if addresses else {}
 
 

@@ -7,8 +7,8 @@ the one around it, so the outer layer wins whenever two of them provide the same
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterator
-from itertools import chain, islice
+from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from replicad.query.formats.access import parse_access
@@ -149,7 +149,7 @@ def _authentication(line: str, sender: Sender) -> Parsed | None:
     return None
 
 
-def extracted_fields(layers: list[Layer], *, taken: Container[str]) -> tuple[Fields, bool]:
+def extracted_fields(layers: list[Layer], *, taken: Fields) -> tuple[Fields, bool]:
     """Combine the fields of all layers other than an outermost JSON object.
 
     A field whose name is in ``taken`` or used by an outer layer is moved under the message prefix.
@@ -164,16 +164,27 @@ def extracted_fields(layers: list[Layer], *, taken: Container[str]) -> tuple[Fie
         layers = layers[1:]
     fields: Fields = {}
     is_complete = True
-    for names, values in chain.from_iterable(map(_candidate_names, layers)):
-        name = next((name for name in names if name not in taken and fields.get(name, values) == values), None)
-        if name is None or len(name) > MAX_NAME_CHARS or len(fields) >= room:
-            is_complete = False
-        else:
-            fields[name] = values
+    for layer in layers:
+        standard = layer.parsed.standard
+        if not layer.parsed.keys and len(fields) + len(standard) <= room and _are_free(standard, fields, taken):
+            fields |= standard  # the usual case, in which the loop below would do the same
+            continue
+        for names, values in _candidate_names(layer):
+            name = next((name for name in names if name not in taken and fields.get(name, values) == values), None)
+            if name is None or len(name) > MAX_NAME_CHARS or len(fields) >= room:
+                is_complete = False
+            else:
+                fields[name] = values
     has_text_body = outermost.body and outermost.format != TEXT and layers[1].parsed.format != JSON
     if has_text_body and MESSAGE not in taken:
         fields.setdefault(MESSAGE, (outermost.body,))
     return fields, is_complete
+
+
+def _are_free(standard: Fields, extracted: Fields, taken: Fields) -> bool:
+    """Return whether all of these standard fields can keep their names, which the parsers limit in length."""
+    names = standard.keys()
+    return not names or (names.isdisjoint(extracted) and names.isdisjoint(taken) and " _" not in f" {' '.join(names)}")
 
 
 def _candidate_names(layer: Layer) -> Iterator[tuple[tuple[str, ...], Values]]:

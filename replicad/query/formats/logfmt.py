@@ -29,7 +29,8 @@ _NETFILTER_PAIR = re.compile(r"(?<!\S)([A-Z]{2,16})=(\S*+)")
 
 def parse_logfmt(line: str) -> Parsed | None:
     """Return the pairs of a line that consists of them or ends with at least two, and otherwise None."""
-    line = _PRIORITY.sub("", line, count=1)
+    if line.startswith("<"):
+        line = _PRIORITY.sub("", line, count=1)
     first_key = _KEY_START.search(line) if "=" in line else None
     if first_key is None:
         return None

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, NamedTuple
 
-from replicad.query.addresses import parse_address
+from replicad.query.addresses import is_address
 
 MAX_PARSED_BYTES = 1 << 20  # the parsers hold the GIL
 MAX_NAME_CHARS = 256  # nested names repeat their prefix, so a small payload could expand to gigabytes
@@ -93,13 +93,13 @@ def source_fields(host: str | None) -> Fields:
     """Return the field for a client that is logged by either its address or its host name."""
     if not host or host == "-":
         return {}
-    return {"source.ip" if parse_address(host) else "source.domain": (host,)}
+    return {"source.ip" if is_address(host) else "source.domain": (host,)}
 
 
 def endpoint_fields(endpoint: str, *, has_port: bool = False) -> Fields:
     """Return the fields for ``HOST`` or ``ADDRESS:PORT``. ``has_port`` decides whether ``::1:80`` is the latter."""
     address, _, port = endpoint.rpartition(":")
     address = address.strip("[]")
-    if address and port.isdigit() and parse_address(address) and (has_port or not parse_address(endpoint)):
+    if address and port.isdigit() and is_address(address) and (has_port or not is_address(endpoint)):
         return {"source.ip": (address,), "source.port": (port,)}
     return source_fields(endpoint)

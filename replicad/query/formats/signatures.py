@@ -25,18 +25,18 @@ _EQUALS = rb"(?:=|\\++u003[dD])"  # some JSON encoders escape it
 _SUDO = (
     rb"; (?:USER|PWD|COMMAND)%b" % _EQUALS,
     rb": ++(?:(?:TTY|PWD)%b|\(command continued\))" % _EQUALS,
-    rb'(?<=(?:: |.")\[\.\.\.\] )',  # a continuation from sudo-rs
+    rb'(?<=\.\] )(?<=(?:: |.")\[\.\.\.\] )',  # a continuation from sudo-rs
 )
 _OTHERS = (
     rb"logname%b\S{0,256}+ uid" % _EQUALS,  # PAM
-    rb"(?:opened|closed) for user (?<=\): session ...... for user )",
+    rb"session (?<=\): session )(?:opened|closed) for user ",
     rb"changed for (?<=\): password changed for )",
     rb"(?<=\(to )[\w.-]++\) \S++ on ",  # su
     rb"su for \S++ by ",
-    rb"(?:msg%b)?audit\(\d|auid%b\d|argc%b\d++ a0|nametype%b" % ((_EQUALS,) * 4),
+    rb"msg%baudit\(\d|audit\(\d|auid%b\d|argc%b\d++ a0|nametype%b" % ((_EQUALS,) * 4),
     rb'HTTP\\*+/\d(?:\.\d)?\\*+"? \d{3}\b|[+-]\d{4}\] \\*+"',  # access logs
     rb"\[[Cc]lient \[?[\da-f]*+[.:]|client: [\da-f.:]++, server: ",  # web server errors
-    rb"(?<=last )message repeated \d",  # syslogd does not say which message
+    rb"message repeated (?<=last message repeated )",  # syslogd does not say which message
     rb"\[preauth\]|but not from a permitted ",  # sshd
 )
 _SUDO_MESSAGE = re.compile(rb" (?:%b)" % b"|".join(_SUDO))

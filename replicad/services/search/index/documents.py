@@ -60,6 +60,10 @@ MAX_PARENT_DEPTH = 4  # for HAS_CHILD marks; otherwise every dot in a field name
 
 _METADATA_FIELDS = (AUTHOR, STREAM, SYSTEM)
 _CACHED_NAMES = 4096
+# Records from one source tend to have the same set of fields. These limits keep the cache of such sets below 20 MiB.
+_CACHED_SHAPES = 512
+_MAX_CACHED_SHAPE_CHARS = 4096
+_MAX_CACHED_SHAPE_FIELDS = 128
 
 
 def _schema() -> tantivy.Schema:
@@ -100,6 +104,9 @@ def key_of(kind: Kind, field: str = "") -> str:
     return b64encode(blake2b(f"{kind}:{field}".encode(), digest_size=12).digest()).decode()
 
 
+_ADDRESS_KEYS = {True: key_of(Kind.ADDRESS), False: key_of(Kind.POSSIBLE_ADDRESS)}  # by whether the text is ASCII
+
+
 def is_metadata_field(field: str) -> bool:
     """Return whether the field is available without parsing the payload. These fields are always indexed."""
     return field in _METADATA_FIELDS or field.startswith(HEADER_PREFIX)
@@ -113,6 +120,23 @@ def _keys_of_field(field: str) -> tuple[str, tuple[str, ...]]:
         parents = accumulate(field.split(".")[:-1][:MAX_PARENT_DEPTH], lambda parent, name: f"{parent}.{name}")
         marks += [key_of(Kind.HAS_CHILD, parent) for parent in parents]
     return key_of(Kind.VALUE, field), tuple(marks)
+
+
+class _Shape(NamedTuple):
+    """The part of a record's terms that depends only on its stream and its field names."""
+
+    prefixes: list[str]  # of each field's values
+    marks: str
+    mark_count: int
+
+
+def _shape_of(scope: str, names: tuple[str, ...]) -> _Shape:
+    keys = list(map(_keys_of_field, names))
+    mark_keys = {key_of(Kind.RECORD)}.union(*[marks for _, marks in keys])
+    return _Shape([key + scope for key, _ in keys], f"{scope} ".join(mark_keys) + scope, len(mark_keys))
+
+
+_cached_shape_of = lru_cache(_CACHED_SHAPES)(_shape_of)
 
 
 class IndexedRecord(NamedTuple):
@@ -131,19 +155,20 @@ class DocumentFactory:
 
     def build(self, record: Record, *, is_opaque: bool) -> IndexedRecord:
         """Return the record's document. If ``is_opaque``, the payload is not examined."""
-        terms = _Terms(record.stream)
         event_ms = None
         fields: Fields = {}
         if is_opaque or record.time_ms >= MAX_TIME_MS:
+            terms = _Terms(record.stream, fields, max_chars=0)
             terms.mark(Kind.OPAQUE)
         else:
             event = Event(record, self._time_fields)
             if self._settings.fields:
                 fields = event.fields
                 event_ms = event.time_ms(EVENT_TIME)
+                del fields[ID]  # the store has its own ID index
             else:
                 fields = _metadata_of(event)
-            terms.add_fields(fields, max_chars=self._limits.value_chars)
+            terms = _Terms(record.stream, fields, max_chars=self._limits.value_chars)
             if self._settings.words and len(event.payload.content) <= self._limits.words_bytes:
                 terms.add_text(event.payload.readings())
                 terms.check_messages(fields)
@@ -155,7 +180,7 @@ class DocumentFactory:
         document.add_integer(TIME_COLUMNS[TIME], min(record.time_ms, MAX_TIME_MS))
         document.add_integer(TIME_COLUMNS[EVENT_TIME], event_ms or 0)
         content_bytes = len(record.payload) + sum(map(len, record.headers.values()))
-        extra_terms = len(terms.values) + len(terms.mark_keys) - 2 * len(fields)
+        extra_terms = len(terms.values) + terms.mark_count - 2 * len(fields)
         return IndexedRecord(document, event_ms, max(content_bytes, EXTRA_TERM_BYTES * extra_terms))
 
 
@@ -167,29 +192,30 @@ def _metadata_of(event: Event) -> Fields:
 class _Terms:
     """Collects the terms of one record."""
 
-    def __init__(self, stream: str) -> None:
+    __slots__ = ("_lines", "_marks", "_scope", "mark_count", "values")
+
+    def __init__(self, stream: str, fields: Fields, *, max_chars: int) -> None:
         self._scope = f"{stream}:"
-        self.mark_keys = {key_of(Kind.RECORD)}
         self._lines: list[bytes] = []
-        self.values: list[str] = []
-
-    def mark(self, kind: Kind, field: str = "") -> None:
-        self.mark_keys.add(key_of(kind, field))
-
-    def add_fields(self, fields: Fields, *, max_chars: int) -> None:
-        scope = self._scope
-        for field, values in fields.items():
-            if field == ID:  # the store has its own ID index
-                continue
-            key, mark_keys = _keys_of_field(field)
-            self.mark_keys.update(mark_keys)
+        names = tuple(fields)
+        is_small = len(names) <= _MAX_CACHED_SHAPE_FIELDS and len("".join(names)) <= _MAX_CACHED_SHAPE_CHARS
+        shape = (_cached_shape_of if is_small else _shape_of)(self._scope, names)
+        self._marks = [shape.marks]
+        self.mark_count = shape.mark_count
+        terms: list[str] = []
+        for prefix, (field, values) in zip(shape.prefixes, fields.items(), strict=True):
             if type(values) is RepeatedValues:
                 self.mark(Kind.REPEATED_VALUE, field)
             for value in values:
                 if len(value) <= max_chars:
-                    self.values.append(f"{key}{scope}{value}")
+                    terms.append(prefix + value)
                 else:
                     self.mark(Kind.LONG_VALUE, field)
+        self.values = terms
+
+    def mark(self, kind: Kind, field: str = "") -> None:
+        self._marks.append(key_of(kind, field) + self._scope)
+        self.mark_count += 1
 
     def add_text(self, readings: list[bytes]) -> None:
         for reading in readings:
@@ -199,21 +225,24 @@ class _Terms:
                 return
             if not self._lines or line.split() != self._lines[-1].split():  # unescaping often changes no word
                 self._lines.append(line)
-            key = key_of(Kind.ADDRESS if reading.isascii() else Kind.POSSIBLE_ADDRESS)
-            self.values += [f"{key}{self._scope}{address.hex()}" for address in ipv4_in(reading)]
+            is_ascii = reading.isascii()
+            for address in ipv4_in(reading):
+                self.values.append(f"{_ADDRESS_KEYS[is_ascii]}{self._scope}{address.hex()}")
 
     def check_messages(self, fields: Fields) -> None:
         """Mark the record unless the words of its payload suffice to find those of its message fields."""
-        messages = [message for name in MESSAGE_FIELDS for message in fields.get(name, ())]
-        if not messages:
+        if fields.keys().isdisjoint(MESSAGE_FIELDS):
             return
-        indexed = set(b" ".join(self._lines).split())
-        readings = (reading for message in messages for reading in Payload(message.encode(errors="replace")).readings())
-        if not all(indexed.issuperset(spaced_words(reading).split()) for reading in readings):
+        messages = [message.encode(errors="replace") for name in MESSAGE_FIELDS for message in fields.get(name, ())]
+        lines = [spaced_words(reading) for message in messages for reading in Payload(message).readings()]
+        indexed = b" %b " % b" ".join(self._lines)
+        words = b" %b " % b" ".join(lines)
+        # A message usually appears verbatim, which is much faster to check.
+        if words not in indexed and not set(indexed.split()).issuperset(words.split()):
             self.mark(Kind.OTHER_WORDS)
 
     def document(self) -> tantivy.Document:
-        marks = f"{self._scope} ".join(self.mark_keys) + self._scope
+        marks = " ".join(self._marks)
         # Each line is a separate value, so a phrase cannot span two of them.
-        lines = [line.decode() for line in self._lines]
+        lines = list(map(bytes.decode, self._lines))
         return tantivy.Document(**{WORDS: lines, VALUES: self.values, MARKS: marks})
