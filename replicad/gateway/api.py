@@ -37,7 +37,7 @@ from replicad.errors import (
     Unavailable,
     VerificationError,
 )
-from replicad.gateway import requests
+from replicad.gateway import hec, requests
 from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
@@ -69,7 +69,7 @@ from replicad.gateway.search_results import (
     record_format,
 )
 from replicad.gateway.settings import Settings
-from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
+from replicad.gateway.sources import HEC_EVENT_PATH, HEC_RAW_PATH, OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
 from replicad.gateway.timeline import timeline_page
@@ -134,6 +134,8 @@ class Api:
             **dict.fromkeys(self._files, _Route(_GET, self._page)),
             "/v1/messages": _Route(_POST, self._post),
             **dict.fromkeys(SOURCES, _Route(_POST, self._receive)),
+            **dict.fromkeys((HEC_EVENT_PATH, HEC_RAW_PATH), _Route((*_POST, "OPTIONS"), self._receive_hec)),
+            hec.HEALTH_PATH: _Route(_PROBE, self._hec_health),
             "/v1/records": _Route(_GET, self._list),
             _RECORD: _Route(_GET, self._record),
             "/v1/count": _Route(_GET, self._count),
@@ -265,9 +267,19 @@ class Api:
 
     async def _receive(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Ingest events from a log shipper."""
-        source = SOURCES[request.rel_url.raw_path]
+        source = SOURCES[_route_of(request.rel_url.raw_path)]
         response = await self._ingest.receive(source, request, peer)
         return await send(request, response)
+
+    async def _receive_hec(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        if request.method == "POST":
+            return await self._receive(request, peer)
+        # Docker sends OPTIONS without a token, and does not start the container unless the status is 200.
+        return await send(request, web.Response(headers={**HEADERS, "Allow": "POST, OPTIONS"}))
+
+    async def _hec_health(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
+        why = self._cluster.why_not_ready
+        return await send(request, hec.failure(Unavailable(why)) if why else hec.healthy())
 
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send one page of records, as JSON or CSV."""
@@ -511,7 +523,7 @@ class Api:
 
 
 def _route_of(path: str) -> str:
-    """Return the routing table key for a path by removing the record ID or consumer name.
+    """Return the routing table key for a path by resolving aliases and removing the record ID or consumer name.
 
     For example, the key for /v1/consumers/NAME/reset is /v1/consumers//reset.
     """
@@ -521,7 +533,7 @@ def _route_of(path: str) -> str:
     for prefix in (_RECORD, _RECEIPT):
         if path.startswith(prefix):
             return prefix
-    return path
+    return hec.PATHS.get(path, path)
 
 
 async def _send_csv(request: web.BaseRequest, page: RecordPage, columns: Sequence[str]) -> web.StreamResponse:

@@ -28,13 +28,15 @@ from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.sources import FILE, JOURNAL, Source
 from replicad.gateway.sources.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
 from replicad.gateway.sources.routing import Routing
-from replicad.log.record import encode_each_once
+from replicad.log.record import MAX_HEADERS, encode_each_once
+from replicad.wire.posts import FRAME_HEADERS
 from replicad.wire.v1.log_pb2 import PostFrame
 
 #: How long a request may stall while waiting for memory, for its rate limit or (uploads only) for the cluster.
 STALL_TIMEOUT_S = 60.0
 RETRY_S = 0.5  # delay before retrying a batch, unless the node specifies one
-BATCH_MESSAGES = 3000  # stays within a node's per-request limit even with the maximum number of headers
+BATCH_MESSAGES = 3000  # stays within a node's per-request limit
+BATCH_HEADERS = FRAME_HEADERS - MAX_HEADERS  # likewise, with room for the message that reaches this threshold
 BATCH_BYTES = 960 << 10  # flush threshold; larger batches take a node longer to validate
 
 
@@ -73,6 +75,7 @@ class Delivery:
         self._payload_bytes = payload_bytes
         self._batch: list[EntryMessage] = []
         self._batch_bytes = 0
+        self._batch_headers = 0
         self._posting: asyncio.Task[None] | None = None  # posts the previous batch
         self._entries = 0
         self.records = 0  # committed so far, including the duplicates
@@ -101,13 +104,20 @@ class Delivery:
             self._meter.without_id[self._source.name] += 1
         headers_bytes = 0
         for name, value in entry.headers.items():
-            headers_bytes += len(name) + len(value)
+            headers_bytes += len(name) + len(value.encode())
         for message in messages_of(entry, self._sender, payload_bytes=self._payload_bytes, stream=stream):
             if entry.flaw and not self.first_unrecognized:
                 self.first_unrecognized = _Unrecognized(self._entries, message.id, entry.flaw, entry.flaw.detail)
+            if self._batch_bytes + headers_bytes > BATCH_BYTES:  # nodes allow an excess of only one payload
+                await self._send()
             self._batch.append(message)
             self._batch_bytes += len(message.id) + len(message.payload) + headers_bytes
-            if len(self._batch) >= BATCH_MESSAGES or self._batch_bytes >= BATCH_BYTES:
+            self._batch_headers += len(message.headers)
+            if (
+                len(self._batch) >= BATCH_MESSAGES
+                or self._batch_bytes >= BATCH_BYTES
+                or self._batch_headers >= BATCH_HEADERS
+            ):
                 await self._send()
 
     async def flush(self) -> None:
@@ -130,6 +140,7 @@ class Delivery:
         self._posting = asyncio.create_task(self._post(self._batch)) if self._batch else None
         self._batch = []
         self._batch_bytes = 0
+        self._batch_headers = 0
 
     async def _post(self, batch: list[EntryMessage]) -> None:
         """Post a batch, retrying until every message is committed. Raises ServiceError."""

@@ -26,7 +26,7 @@ from replicad.errors import (
     TooLarge,
     Unavailable,
 )
-from replicad.gateway import requests
+from replicad.gateway import hec, requests
 from replicad.gateway.body import Body
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.compression import ZSTD_WINDOW_BYTES
@@ -44,7 +44,7 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.gateway.sources import BATCH, FILE, KUBERNETES, OTLP, Source
+from replicad.gateway.sources import BATCH, FILE, HEC, KUBERNETES, OTLP, Source
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
 from replicad.gateway.sources.otlp import FORMATS
@@ -116,7 +116,8 @@ class Ingest:
                 error = RequestTimeout(error.message)  # the data is not at fault, so the sender must keep it
             self._meter.count_rejected(source.name, error, request, peer, principal_name)
             # Without a token, return the usual 401, which lists the supported authentication schemes.
-            response = problem(error_for_sender(error) if token else error)
+            respond = hec.failure if source is HEC else problem
+            response = respond(error_for_sender(error) if token else error)
             if source is OTLP and response.status == Unavailable.code:
                 # OpenTelemetry SDKs discard their data after six attempts. With Retry-After: 1 they would give up
                 # within seconds, whereas without the header they back off.
@@ -131,7 +132,9 @@ class Ingest:
     ) -> Routing:
         """Determine how to route a request's entries to streams. Raises ServiceError."""
         routing = (
-            requests.batch_routing(request) if source in (BATCH, FILE) else Routing(requests.stream_to_post(request))
+            requests.batch_routing(request)
+            if source in (BATCH, FILE, HEC)
+            else Routing(requests.stream_to_post(request))
         )
         if routing.prefix and not Streams.of(principal.streams).includes(f"{routing.prefix}*"):
             # Bypass the cache, or entries for a newly granted stream would be permanently stored as unassigned.
@@ -148,6 +151,8 @@ def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> w
     if delivery.first_unrecognized:
         fields["unrecognized"] = delivery.unrecognized
         fields["first_unrecognized"] = delivery.first_unrecognized._asdict()
+    if source is HEC:
+        return hec.success(**fields) if delivery.unrecognized else hec.success()
     return json_response(to_json(fields))
 
 
@@ -169,6 +174,8 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
         if request.content_type == "multipart/form-data":
             raise UnsupportedEncoding("form uploads are not supported; send the raw file with curl --data-binary @FILE")
         return requests.batch_parser(request)
+    if source is HEC:
+        return requests.hec_parser(request)
     if source is OTLP:
         return requests.otlp_parser(request)
     requests.only_stream(request)

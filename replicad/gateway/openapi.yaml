@@ -90,23 +90,27 @@ paths:
         entries. Pointers use JSON Pointer syntax (RFC 6901).
       parameters:
         - $ref: "#/components/parameters/post_stream"
-        - name: stream_from
+        - &stream_from
+          name: stream_from
           in: query
           description: >-
             An alternative to `stream` that routes entries individually. The value at this pointer is appended to
             `stream_prefix` to form the stream name. If the value is missing, invalid or not permitted, `_unassigned` is
             used instead, so the token must have access to that stream.
           schema: {type: string, pattern: "^/"}
-        - name: stream_prefix
+        - &stream_prefix
+          name: stream_prefix
           in: query
           description: Required with `stream_from`. A stream name followed by a dot, such as `tenant.`.
           schema: {type: string, pattern: "^[a-z0-9._-]{1,52}[.]$"}
-        - name: id
+        - &id_pointers
+          name: id
           in: query
           description: Pointers to the values that identify an entry.
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^/"}}
           example: [/id]
-        - name: header
+        - &header_pointers
+          name: header
           in: query
           description: Record headers to extract from each entry, as KEY:POINTER.
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:/"}}
@@ -178,6 +182,46 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Stored"}
         default: {$ref: "#/components/responses/Refused"}
+
+  /services/collector/event:
+    post: &hec
+      operationId: hecEvent
+      summary: Append Splunk HTTP Event Collector (HEC) events
+      description: >-
+        Requires the `writer` role. The `event` of each JSON object becomes a payload, and its other members become
+        headers. Unknown parameters are ignored. Also served at /services/collector, and with the suffix /1.0.
+      security: [{splunk: []}, {bearer: []}, {basic: []}]
+      parameters:
+        - $ref: "#/components/parameters/post_stream"
+        - *stream_from
+        - *stream_prefix
+        - *id_pointers
+        - *header_pointers
+        - {name: time, in: query, description: The default `event_time` header., schema: {type: string}}
+        - {name: host, in: query, description: The default `host` header., schema: {type: string}}
+        - {name: source, in: query, description: The default `source` header., schema: {type: string}}
+        - {name: sourcetype, in: query, description: The default `sourcetype` header., schema: {type: string}}
+        - {name: index, in: query, description: The default `index` header., schema: {type: string}}
+      requestBody:
+        description: Any size and Content-Type is accepted, optionally compressed with gzip, deflate or zstd.
+        content: {application/octet-stream: {schema: {type: string, format: binary}}}
+      responses: &hec_responses
+        "200": {$ref: "#/components/responses/Hec"}
+        default: {$ref: "#/components/responses/Hec"}
+
+  /services/collector/raw:
+    post:
+      <<: *hec
+      operationId: hecRaw
+      summary: Append lines or JSON objects from an HEC sender
+      description: Requires the `writer` role. Each entry is stored verbatim. Unknown parameters are ignored.
+
+  /services/collector/health:
+    get:
+      operationId: hecHealth
+      summary: Check readiness, in HEC's response format
+      security: []
+      responses: *hec_responses
 
   /v1/records:
     get:
@@ -650,6 +694,7 @@ paths:
 components:
   securitySchemes:
     bearer: {type: http, scheme: bearer}
+    splunk: {type: http, scheme: splunk}
     basic:
       type: http
       scheme: basic
@@ -841,6 +886,19 @@ components:
                   id: {type: string, description: The ID of the entry's first record.}
                   reason: {type: string, enum: [binary, not_json, no_array, no_id, no_stream, no_string, too_large]}
                   detail: {type: string, description: The cause and the remedy.}
+    Hec:
+      description: >-
+        After a post, status 200 means that all events are committed. Retry on 503. If some entries were not recognized,
+        the body also contains the fields of a /v1/batch response.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [text, code]
+            properties:
+              text: {type: string}
+              code: {type: integer, description: "HEC's status code, such as 0 for success or 17 for healthy."}
+              detail: {type: string, description: The cause of an error and the remedy.}
     Refused:
       description: >-
         The request failed, but some entries may have been stored. Retry on 429 or 503. The status is also 503 if the

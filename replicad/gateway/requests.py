@@ -34,6 +34,7 @@ from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
 from replicad.gateway.logins import LOGIN_REQUIRED
 from replicad.gateway.problems import UnsupportedEncoding
+from replicad.gateway.sources import HEC_RAW_PATH, hec
 from replicad.gateway.sources.batch import Selection, parse_batch
 from replicad.gateway.sources.entry import OWN_HEADERS, key_of, short_text, without_tokens
 from replicad.gateway.sources.envelopes import parse_unwrapped
@@ -111,7 +112,7 @@ class CountOptions(NamedTuple):
 
 
 def token_of(request: web.BaseRequest) -> str:
-    """Return the bearer token or Basic authentication password. Raises Unauthorized or Forbidden."""
+    """Return the Bearer or Splunk token, or the Basic authentication password. Raises Unauthorized or Forbidden."""
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     scheme = scheme.lower()
     token = token.strip(" ")
@@ -127,7 +128,7 @@ def token_of(request: web.BaseRequest) -> str:
             _user, _, token = credentials.partition(":")
         except ValueError:
             token = ""
-    if scheme not in ("basic", "bearer") or not _TOKEN.fullmatch(token):
+    if scheme not in ("basic", "bearer", "splunk") or not _TOKEN.fullmatch(token):
         raise Unauthorized(LOGIN_REQUIRED)
     return token
 
@@ -246,11 +247,7 @@ def batch_parser(request: web.BaseRequest) -> Parser:
     """Return the parser for a batch request or file upload."""
     selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap")
     options = selectors.options
-    selection = Selection(
-        key=[_pointer("id", text) for text in selectors.ids],
-        headers={key: _pointer("header", text) for key, text in selectors.headers.items()},
-        stream=_pointer("stream_from", options["stream_from"]) if "stream_from" in options else (),
-    )
+    selection = _selection(selectors)
     array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
     if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
         raise BadRequest(
@@ -260,6 +257,27 @@ def batch_parser(request: web.BaseRequest) -> Parser:
         raise BadRequest("the file name is not UTF-8; rename the file")
     parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
     return _with_unwrapping(parse, options)
+
+
+def _selection(selectors: _Selectors) -> Selection:
+    options = selectors.options
+    return Selection(
+        key=[_pointer("id", text) for text in selectors.ids],
+        headers={key: _pointer("header", text) for key, text in selectors.headers.items()},
+        stream=_pointer("stream_from", options["stream_from"]) if "stream_from" in options else (),
+    )
+
+
+def hec_parser(request: web.BaseRequest) -> Parser:
+    """Return the parser for an HTTP Event Collector request."""
+    # Senders add parameters of their own, such as channel=, and would discard their data after a 400.
+    selectors = _selectors(request, *hec.METADATA, "stream_from", ignore_unknown=True)
+    options = selectors.options
+    return partial(
+        hec.parse_raw if request.path.startswith(HEC_RAW_PATH) else hec.parse_envelopes,
+        parse=partial(parse_batch, selection=_selection(selectors), is_streamed=True),
+        defaults={header: short_text(options[name]) for name, header in hec.METADATA.items() if options.get(name)},
+    )
 
 
 def otlp_parser(request: web.BaseRequest) -> Parser:
@@ -295,10 +313,12 @@ def batch_routing(request: web.BaseRequest) -> Routing:
     return Routing(default=prefix + UNASSIGNED, prefix=prefix)
 
 
-def _selectors(request: web.BaseRequest, *known: str) -> _Selectors:
+def _selectors(request: web.BaseRequest, *known: str, ignore_unknown: bool = False) -> _Selectors:
     """Parse a webhook or batch query string, accepting id, header, stream and the ``known`` parameters."""
     ids = request.query.getall("id", [])
-    options, texts = _options(_query_without(request, "id"), (*known, "stream", "id"), repeatable="header")
+    options, texts = _options(
+        _query_without(request, "id"), (*known, "stream", "id"), repeatable="header", ignore_unknown=ignore_unknown
+    )
     headers = _pairs(texts, separator=":")
     if max(len(ids), len(headers)) > MAX_SELECTED:
         raise BadRequest(f"too many `id` or `header` parameters; specify at most {MAX_SELECTED} of each")
@@ -610,7 +630,11 @@ def percent_decoded(text: str) -> str:
 
 
 def _options(
-    pairs: Iterable[tuple[str, str]], known: Sequence[str], repeatable: str | None = None
+    pairs: Iterable[tuple[str, str]],
+    known: Sequence[str],
+    repeatable: str | None = None,
+    *,
+    ignore_unknown: bool = False,
 ) -> tuple[dict[str, str], list[str]]:
     """Validate name-value pairs. Return a dict of the ``known`` options and a list of the ``repeatable`` values."""
     options = {}
@@ -622,7 +646,7 @@ def _options(
             values.append(value)
         elif name in known and name not in options:
             options[name] = value
-        else:
+        elif name in known or not ignore_unknown:
             names = ", ".join(filter(None, (*known, repeatable)))
             raise BadRequest(f"option {name[:32]!r} is unknown or repeated; valid options: {names or 'none'}")
     return options, values

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from replicad.gateway.sources.batch import Selection, parse_batch
 from replicad.gateway.sources.entry import Entry
+from replicad.gateway.sources.hec import parse_envelopes, parse_raw
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
 from replicad.gateway.sources.otlp import FORMATS, parse_logs
@@ -19,6 +20,9 @@ PROTOBUF = "application/x-protobuf"
 JSON = "application/json"
 
 BATCH = partial(parse_batch, selection=Selection([("id",)], {"host": ("host",)}))
+_HEC_BATCH = partial(parse_batch, selection=Selection([], {}), is_streamed=True)
+HEC = partial(parse_envelopes, parse=_HEC_BATCH, defaults={})
+HEC_RAW = partial(parse_raw, parse=_HEC_BATCH, defaults={"host": "web-1"})
 OTLP_PROTOBUF = partial(parse_logs, encoding=FORMATS[PROTOBUF])
 OTLP_JSON = partial(parse_logs, encoding=FORMATS[JSON])
 
@@ -32,6 +36,7 @@ class RecordedRequest(NamedTuple):
 
 
 RECORDED = {
+    "hec-docker.json": RecordedRequest("/services/collector/event", JSON, HEC),
     "journal-upload.export": RecordedRequest("/upload", "application/vnd.fdo.journal", parse_journal),
     "kube-apiserver.json": RecordedRequest("/v1/kubernetes?timeout=30s", JSON, parse_events),
     "opentelemetry-collector.protobuf": RecordedRequest("/v1/logs", PROTOBUF, OTLP_PROTOBUF),

@@ -28,9 +28,21 @@ OTLP = Source("otlp", "an OTLP logs request", max_bytes=16 << 20)
 KUBERNETES = Source("kubernetes", "an audit.k8s.io EventList", max_bytes=16 << 20, is_streamed=True)
 #: The limit is lower because converting an entry to JSON can increase its size eightfold.
 JOURNAL = Source("journal", "in the Journal Export Format", max_bytes=4 << 20, is_streamed=True)
+#: Streamed, because hosted senders may not let users limit the batch size.
+HEC = Source("hec", "an HTTP Event Collector request", max_bytes=16 << 20, is_streamed=True)
+
+HEC_EVENT_PATH = "/services/collector/event"
+HEC_RAW_PATH = "/services/collector/raw"
 
 #: Sources keyed by URL path.
-SOURCES = {"/v1/batch": BATCH, "/v1/logs": OTLP, "/v1/kubernetes": KUBERNETES, "/upload": JOURNAL}
+SOURCES = {
+    "/v1/batch": BATCH,
+    "/v1/logs": OTLP,
+    "/v1/kubernetes": KUBERNETES,
+    "/upload": JOURNAL,
+    HEC_EVENT_PATH: HEC,
+    HEC_RAW_PATH: HEC,
+}
 
 # Additional source names that appear in log events and metrics but have no parser.
 WEBHOOK = "webhook"  # /v1/messages with query parameters

@@ -67,7 +67,7 @@ class Selection:
 
 
 def parse_batch(
-    stream: Stream, *, selection: Selection, array_pointer: Pointer = (), file: str = ""
+    stream: Stream, *, selection: Selection, array_pointer: Pointer = (), file: str = "", is_streamed: bool = False
 ) -> Iterator[Entry | None]:
     """Yield the body's entries. A yielded None lets other requests run.
 
@@ -78,14 +78,16 @@ def parse_batch(
         file: Name of the uploaded file. If set, entries are yielded as the body arrives, and each entry's key defaults
             to the file name and its position in the file. Otherwise, the body is read in full first and is never
             rejected because of its content.
+        is_streamed: The body has no size limit, so read only its first ``FILE.max_bytes`` before yielding entries.
 
     Raises:
         ValueError: The file is truncated, or its first entry indicates that the wrong file was uploaded.
     """
     body = Lookahead(stream)
     yield from body.detect_encoding()
+    max_bytes = FILE.max_bytes if file or is_streamed else sys.maxsize
     if not file:
-        yield from body.fill()  # store nothing if the body turns out to be oversized or corrupt
+        yield from body.fill(max_bytes)  # store nothing if the body turns out to be oversized or corrupt
     # A pointer that starts with an index, such as id=/0, implies that each event is an array.
     pointers = selection.key or selection.pointers
     events_are_arrays = any(index_of(pointer[0]) is not None for pointer in pointers)
@@ -93,7 +95,7 @@ def parse_batch(
         body,
         array_pointer=array_pointer,
         events_are_arrays=events_are_arrays,
-        max_bytes=FILE.max_bytes if file else sys.maxsize,
+        max_bytes=max_bytes,
     )
     is_first = True
     for frame in framer.frames():

@@ -43,8 +43,10 @@ class Flaw(StrEnum):
     """The reason that an entry is not recognized as an event. Such entries are still stored."""
 
     BINARY = "binary"
+    METADATA = "metadata"
     NOT_JSON = "not_json"
     NO_ARRAY = "no_array"
+    NO_EVENT = "no_event"
     NO_ID = "no_id"
     NO_STREAM = "no_stream"
     NO_STRING = "no_string"
@@ -56,8 +58,10 @@ class Flaw(StrEnum):
         """The cause and remedy to report to the sender."""
         return {
             Flaw.BINARY: "binary data or mixed encodings; send text, optionally compressed with gzip, deflate or zstd",
+            Flaw.METADATA: "the preceding event's metadata does not fit in headers; send fewer or shorter `fields`",
             Flaw.NOT_JSON: "not valid JSON; fix the sender's output format",
             Flaw.NO_ARRAY: "no array at each=; fix that pointer",
+            Flaw.NO_EVENT: "expected exactly one `event` member; send bare events to /services/collector/raw",
             Flaw.NO_ID: "an identifying value is missing; check the event and the id= pointers",
             Flaw.NO_STREAM: "stream_from= must select exactly one permitted stream; check the event and the pointer",
             Flaw.NO_STRING: "no string at unwrap=; check the event and that pointer",

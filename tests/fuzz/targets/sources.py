@@ -21,7 +21,7 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.posts import checked_messages
 from tests.fuzz.registry import Target
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS, decompressed
-from tests.support.sources import BATCH, OTLP_JSON, OTLP_PROTOBUF, VECTORS, entries_of, in_parts
+from tests.support.sources import BATCH, HEC, HEC_RAW, OTLP_JSON, OTLP_PROTOBUF, VECTORS, entries_of, in_parts
 
 PAYLOAD_BYTES = 200  # small enough that most entries are split into parts
 MAX_PIECES = 20  # maximum number of chunks to read from a compressed body
@@ -112,6 +112,17 @@ TARGETS = (
         (),
         lambda: [form.compress(b"an event\n" * 50) for name, form in COMPRESSIONS.items() if "plain" not in name],
     ),
+    Target(
+        "sources.hec",
+        partial(_parse, HEC),
+        (),
+        ("gateway.sources.hec.parse_envelopes",),
+        lambda: [
+            *_seeds("hec-*"),
+            rb'{"event":"a{"fields":{"part":[1],"replicad:":"\u00fc"},"event":{"_document_id":1}}',
+        ],
+    ),
+    _target("hec_raw", HEC_RAW, "hec.parse_raw", "hec-*", refuses=False),
     _target("journal", partial(parse_journal, max_bytes=300), "journal.parse_journal", "*.export"),
     _target("kubernetes", partial(parse_events, max_bytes=500), "kubernetes.parse_events", "kube-*"),
     _target("otlp_json", OTLP_JSON, "otlp.parse_logs", "opentelemetry-*.json"),

@@ -44,7 +44,7 @@ async def test_applied_covers_all_attempts(clusters: SharedClusters, tmp_path: P
         return (await http.get(f"/v1/records/{key}")).status == 200
 
     async def is_not_ready() -> bool:
-        return (await http.get("/readyz")).status == 503
+        return {(await http.get(path)).status for path in ("/readyz", "/services/collector/health")} == {503}
 
     with running_gateway(tmp_path, cluster.client_env()) as gateway:
         async with gateway.client() as http:

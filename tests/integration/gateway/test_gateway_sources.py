@@ -343,6 +343,57 @@ async def test_a_webhook_names_its_id_and_its_headers(stage: Stage, http: HttpCl
         assert (await http.call("POST", URL(f"/v1/messages?{query}"), token=token)).verdict == "400 BAD_REQUEST no"
 
 
+async def test_hec_paths_store_identical_events_separately(stage: Stage, http: HttpClient) -> None:
+    token = await stage.limited_token("hec", "saas")
+    headers = {"Authorization": f"Splunk {token}", "Content-Encoding": "gzip", "Content-Type": "multipart/form-data"}
+    event = b'{"action": "export"}'
+    envelope = b'{"host":"web-1","event":%b}' % event
+    bodies = dict.fromkeys(("", "/", "/event", "/event/1.0"), envelope) | {"/raw": event, "/raw/1.0": event}
+    for path, body in bodies.items():
+        url = URL(f"/services/collector{path}?channel=1&channel=1&host=default&time=1767225600.123456")
+        async with http.session.options(url) as response:
+            assert response.status == 200
+        for data in (b"", body * 2):
+            async with http.session.post(url, data=gzip.compress(data), headers=headers) as response:
+                assert (response.status, await response.text()) == (200, '{"text":"Success","code":0}')
+    stored = stage.records("hec")
+    assert [record.headers["host"] for record in stored] == ["web-1"] * 8 + ["default"] * 4
+    assert {(record.stream, record.payload) for record in stored} == {("saas", event)}
+    query = "action:export @event_time:2026-01-01"
+    assert list(stage.client.list(author="hec", query=query, level="linearizable")) == stored
+
+
+async def test_hec_responses(http: HttpClient) -> None:
+    for method, path, token, expected in (
+        ("GET", "/health/1.0", "", (200, 17)),
+        ("POST", "", "", (401, 2)),
+        ("POST", "", "wrong", (503, 9)),
+        ("POST", "?id=id", TOKEN, (400, 6)),
+    ):
+        answer = await http.call(method, URL(f"/services/collector{path}"), token=token)
+        assert (answer.status, answer.json["code"]) == expected
+        assert answer.headers["Content-Type"] == "application/json"
+    answer = await http.call("POST", "/services/collector", data=b'{"event":1}{}')
+    assert (answer.status, answer.json["code"], answer.json["first_unrecognized"]["reason"]) == (200, 0, "no_event")
+
+
+async def test_hec_selects_ids_and_streams(stage: Stage, http: HttpClient) -> None:
+    token = await stage.token("hec-ids")
+    url = URL("/services/collector?id=/event/id&stream_from=/index&stream_prefix=hec.")
+    for _ in range(2):
+        await http.call("POST", url, token=token, data=b'{"index":"crm","event":{"id":7}}')
+    assert [record.id.partition("~")[0] for record in stage.records("hec-ids")] == ["hec.crm:7"]
+
+
+async def test_hec_metadata_stays_within_frame_limits(http: HttpClient) -> None:
+    url = URL("/services/collector?host=a&source=a&sourcetype=a&index=a&time=1")
+    many = json.dumps({"event": 1, **dict.fromkeys(range(50), 1)}, separators=(",", ":")) * 1300
+    many += json.dumps({"event": "a" * (1 << 20)}) + json.dumps({"event": "a" * (950 << 10)})  # almost fills a batch
+    large = json.dumps({"event": "a" * (2 << 20), **dict.fromkeys(range(50), "a" * 4096)})
+    answer = await http.call("POST", url, data=gzip.compress((many + large).encode()))
+    assert answer.json == {"text": "Success", "code": 0}
+
+
 async def test_each_rejection_has_its_status_and_is_logged_and_counted(
     stage: Stage, gateway: Gateway, http: HttpClient
 ) -> None:
@@ -360,6 +411,8 @@ async def test_each_rejection_has_its_status_and_is_logged_and_counted(
         ("/v1/batch?id=id", {"token": "wrong"}, 503, "batch token"),
         ("/v1/messages?id=id", {"token": "wrong"}, 401, "webhook token"),
         ("/v1/kubernetes", {}, 400, "kubernetes malformed"),
+        ("/services/collector", {"token": limited}, 503, "hec rate"),
+        ("/services/collector/ack", {}, 404, "other path"),
         ("/v1/logs", {}, 415, "otlp malformed"),
         ("/v1/batch", bomb, 413, "batch too_large"),
         ("/v1/batch", {"data": zstandard.compress(bytes(17 << 20))}, 413, "batch too_large"),

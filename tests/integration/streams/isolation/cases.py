@@ -15,6 +15,7 @@ from grpc_health.v1.health_pb2 import HealthCheckRequest
 from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest
 
 from replicad.config.role import Role
+from replicad.gateway.hec import HEALTH_PATH
 from replicad.gateway.page import page_files
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
@@ -210,6 +211,8 @@ def _post_cases(stage: Stage) -> dict[str, HttpCase]:
         cases[path] = HttpCase(
             _WRITER, [Request(f"{path}?{stream}&{query}", "POST", body, headers) for stream in streams]
         )
+    raw = "/services/collector/raw"
+    cases[raw] = HttpCase(_WRITER, [Request(f"{raw}?{stream}&id=/id", "POST", b'{"id":1}') for stream in streams])
     return cases
 
 
@@ -229,7 +232,7 @@ def _consumer_cases(stage: Stage) -> dict[str, HttpCase]:
 def gateway_cases(stage: Stage) -> dict[str, HttpCase]:
     """Return the test case for each gateway route."""
     ids = [quote(record_id, safe="") for record_id in stage.ids]
-    for_anyone = (*page_files(), "/livez", "/readyz", "/openapi.json", "/v1/policy", "/v1/principal")
+    for_anyone = (*page_files(), "/livez", "/readyz", "/openapi.json", "/v1/policy", "/v1/principal", HEALTH_PATH)
     return {
         **{path: HttpCase(_EITHER, [Request(path)]) for path in for_anyone},
         **_search_cases(stage),

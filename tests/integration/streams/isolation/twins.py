@@ -51,7 +51,7 @@ _DISGUISE = str.maketrans(ascii_letters + digits, "".join(_ROTATED))
 _PADDING_BYTES = (*range(45), 17_000, 66_000)
 #: These routes also report slow disks and late responses. A mismatch is retried, because such differences are transient
 #: whereas a leak persists.
-_HEALTH = (rpcs.STATUS.path, rpcs.FULL_STATUS.path, "/v1/status", "/readyz", "/syncz")
+_HEALTH = (rpcs.STATUS.path, rpcs.FULL_STATUS.path, "/v1/status", "/readyz", "/syncz", "/services/collector/health")
 
 
 class Leak(AssertionError):
