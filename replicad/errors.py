@@ -306,6 +306,7 @@ class ErrorVariant(StrEnum):
     NOT_OWNER = "NOT_OWNER"  # Forbidden: the caller has the role, but the consumer belongs to another principal
     LIMITED = "LIMITED"  # Forbidden: the caller has the role, but is limited to other streams
     OTHER_AUTHOR = "OTHER_AUTHOR"  # Erased: another principal wrote the erased record
+    OTHER_HEADERS = "OTHER_HEADERS"  # IdConflict: the caller already stored this payload, but with different headers
     LOCKED_OUT = "LOCKED_OUT"  # RateLimited: the node blocked this address after too many failed authentications
     OLD_RELEASE = "OLD_RELEASE"  # the node or its master does not support the method or part of the request
     EVENT_TIME_DIFFERS = "EVENT_TIME_DIFFERS"  # Unavailable: the nodes have different search.event_time settings

@@ -26,10 +26,11 @@ from replicad.cli.errors import RAISE_LIMIT, Failure, Interrupted, input_failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, posted_json
 from replicad.client import AsyncClient, Encryption
+from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.posting import LineCounts, LinePoster
 from replicad.client.lines.reading import UnreadableInput
-from replicad.errors import Applied, BadRequest, Erased, IdConflict, ServiceError, TooLarge
+from replicad.errors import Applied, BadRequest, Erased, ErrorVariant, IdConflict, ServiceError, TooLarge
 from replicad.log.streams import stream_of
 from replicad.text.human import count_text
 
@@ -60,6 +61,7 @@ def post_lines(
     ids: LineIds | TextIds,
     line_max: int | None,
     headers: Mapping[str, str],
+    defaults: LineDefaults | None = None,
     write_concern: str | None,
     timeout_s: float | None,
     encryption: Encryption | None,
@@ -80,7 +82,14 @@ def post_lines(
         timeout_s = file_timeout_s if is_file else math.inf
     output = Output(session)
     on_taken_ids = partial(_report_taken_ids, output)
-    poster = LinePoster(ids, headers=headers, line_max=line_max, write_concern=write_concern, on_taken_ids=on_taken_ids)
+    poster = LinePoster(
+        ids,
+        headers=headers,
+        defaults=defaults or LineDefaults(),
+        line_max=line_max,
+        write_concern=write_concern,
+        on_taken_ids=on_taken_ids,
+    )
     delay_reporter = _DelayReporter(poster, output, after_s=delay_note_s)
     started = time.monotonic()
 
@@ -101,7 +110,15 @@ def post_lines(
     try:
         run_until_signal(post_and_report())
     except (ServiceError, UnreadableInput, Failure, Interrupted) as error:
-        raise _with_progress(_failure_of(error, poster), poster, is_file=is_file) from error
+        failure = _with_progress(_failure_of(error, poster), poster, is_file=is_file)
+        if isinstance(error, IdConflict) and error.variant == ErrorVariant.OTHER_HEADERS:
+            failure.remedy = (
+                "records cannot be changed, so use the same --timezone, --year, --program and --header options as"
+                " before, or leave out the lines that were already posted"
+            )
+        elif defaults and defaults.years_passed and not is_file:
+            failure.message += "; the input crossed New Year, so set --year to that of the line at which you resume"
+        raise failure from error
     finally:
         if poster.counts.split:
             output.note(f"split {count_text(poster.counts.split, 'line')} longer than --line-max")

@@ -41,6 +41,7 @@ from replicad.cli.output import Output, posted_fields, posted_text
 from replicad.cli.proofs import cosigners_option
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.ids import TextIds
 from replicad.errors import ExitCode, NotFound, ReplicadError, ServiceError, TooLarge, VerificationError
 from replicad.log.limits import MAX_PAYLOAD_BYTES
@@ -135,6 +136,17 @@ Examples:
     "because they contain timestamps. Each ID is a hash of its line, so it can be used to test guesses about the "
     "content.",
 )
+@click.option(
+    "--timezone",
+    metavar="ZONE",
+    help="Time zone of timestamps that have none, such as America/New_York or -05:00.  [default: UTC]",
+)
+@click.option(
+    "--year",
+    metavar="YEAR",
+    help="Year of the first timestamp, if timestamps have none.  [default: the latest possible year]",
+)
+@click.option("--program", metavar="NAME", help="Program that wrote lines without a syslog tag, such as sshd.")
 @click.argument("text", required=False)
 @common_options
 @click.pass_obj
@@ -153,6 +165,9 @@ def command(
     lines: bool,
     line_max: int | None,
     unique: bool,
+    timezone: str | None,
+    year: str | None,
+    program: str | None,
     text: str | None,
 ) -> None:
     """Post a message, or one message per line of standard input.
@@ -163,6 +178,10 @@ def command(
     encryption = _encryption(key_file, encrypt=encrypt)
     if cosigners is not None and receipt_file is None:
         raise click.UsageError("--cosigners requires --receipt")
+    try:
+        defaults = LineDefaults(timezone=timezone, year=year, program=program)
+    except ValueError as exc:
+        raise click.UsageError(f"--{exc}") from exc
     if lines:
         for option, value in (("--expected-size", expected_size), ("--receipt", receipt_file)):
             if value is not None:
@@ -174,6 +193,7 @@ def command(
             ids=TextIds(headers) if unique else counting_ids(message_id, stream=session.stream),
             line_max=line_max,
             headers=headers,
+            defaults=defaults,
             write_concern=write_concern,
             timeout_s=timeout_s,
             encryption=encryption,
@@ -189,7 +209,7 @@ def command(
         session,
         text,
         message_id=message_id,
-        headers=headers,
+        headers={**headers, **defaults.headers},
         expected_size=expected_size,
         write_concern=write_concern,
         timeout_s=timeout_s or DEFAULT_TIMEOUT_S,

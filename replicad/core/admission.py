@@ -50,6 +50,7 @@ EXPIRED_MESSAGES = 2048
 _NO_MESSAGES = Messages([], [], [], 0)
 _OUTCOME_UNKNOWN = "a message with this ID is being written; retry the post or look up its outcome"
 _CONFLICT = "ID {id!r} is already used at offset {offset} with a different payload or headers; use a new ID"
+_OTHER_HEADERS = "ID {id!r} is already used at offset {offset} with the same payload but different headers"
 _NOT_COMPARED = (
     "ID {id!r} is already used at offset {offset}; "
     "the content was not compared because of too many recent conflicts; use a new ID"
@@ -248,11 +249,14 @@ class Posts:
         if stored.is_erased:
             _add_erased(post, index, offset, is_foreign=is_foreign)
         elif is_foreign and not self._guesses.allows(post.author, offset, now=post.arrived_at):
-            _add_conflict(post, index, offset, is_compared=False)
+            _add_conflict(post, index, offset, text=_NOT_COMPARED)
         elif _same_content(post.messages, index, stored, author=post.author):
             _add_to_runs(post.runs, index, offset, duplicate=True)
             if is_foreign:
                 post.comparisons.append(Comparison(post.messages.ids[index], offset, is_conflict=False))
+        elif not is_foreign and _same_payload(post.messages.payloads[index], stored):
+            # Only the author may learn this. Anyone else could guess the payload without knowing the headers.
+            _add_conflict(post, index, offset, text=_OTHER_HEADERS, variant=ErrorVariant.OTHER_HEADERS)
         else:
             _add_conflict(post, index, offset)
             if is_foreign:
@@ -494,11 +498,10 @@ def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -
     runs.append(Run(index, 1, offset, duplicate))
 
 
-def _add_conflict(post: Post, index: int, offset: int, *, is_compared: bool = True) -> None:
+def _add_conflict(post: Post, index: int, offset: int, *, text: str = _CONFLICT, variant: str = "") -> None:
     """Fail a message because the record at ``offset`` already uses its ID."""
     message_id = post.messages.ids[index]
-    text = _CONFLICT if is_compared else _NOT_COMPARED
-    error = IdConflict(text.format(id=message_id, offset=offset), offset=offset)
+    error = IdConflict(text.format(id=message_id, offset=offset), offset=offset, variant=variant)
     post.errors.append((index, error))
     post.comparisons.append(Comparison(message_id, offset, is_conflict=True))
 
@@ -573,14 +576,19 @@ def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author:
     a tag derived from the plaintext, so equal headers count as a match. Since anyone can copy a tag, this applies only
     if the message and the record have the same author.
     """
-    version, _, _, _, length, payload_digest, stored_headers_digest, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
+    version, _, _, _, length, _, stored_headers_digest, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
     payload = messages.payloads[index]
     headers = messages.headers[index] if messages.headers else NO_HEADERS
     if len(payload) != length or headers_digest(version, stored.salt, headers) != stored_headers_digest:
         return False
-    if sha256(stored.salt + payload).digest() == payload_digest:
+    if _same_payload(payload, stored):
         return True
     return is_marked_encrypted(headers) and _author_of(stored) == author.encode()
+
+
+def _same_payload(payload: bytes, stored: SaltedLeaf) -> bool:
+    *_, payload_digest, _, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
+    return bool(sha256(stored.salt + payload).digest() == payload_digest)
 
 
 def _author_of(stored: SaltedLeaf) -> bytes:

@@ -11,10 +11,12 @@ import time
 from dataclasses import replace
 from typing import NamedTuple
 
+from replicad.client.lines.defaults import LineDefaults
 from replicad.client.post.messages import record_headers_bytes
 from replicad.errors import (
     BadRequest,
     Erased,
+    ErrorVariant,
     Forbidden,
     IdConflict,
     RateLimited,
@@ -36,6 +38,10 @@ STALL_TIMEOUT_S = 60.0
 RETRY_S = 0.5  # delay before retrying a batch, unless the node specifies one
 BATCH_MESSAGES = 3000  # stays within a node's per-request limit even with the maximum number of headers
 BATCH_BYTES = 960 << 10  # flush threshold; larger batches take a node longer to validate
+_OTHER_SETTINGS = (
+    "the entry at offset {} was already imported with a different `timezone`, `year` or `program`, and records cannot"
+    " be changed; use the settings in that record's headers, or import a corrected copy into another stream"
+)
 
 
 class _Unrecognized(NamedTuple):
@@ -62,6 +68,7 @@ class Delivery:
         *,
         sender: SenderIdentity,
         routing: Routing,
+        defaults: LineDefaults,
         payload_bytes: int,
     ) -> None:
         self._cluster = cluster
@@ -70,6 +77,7 @@ class Delivery:
         self._token = token
         self._sender = sender
         self._routing = routing
+        self._defaults = defaults
         self._payload_bytes = payload_bytes
         self._batch: list[EntryMessage] = []
         self._batch_bytes = 0
@@ -77,6 +85,7 @@ class Delivery:
         self._entries = 0
         self.records = 0  # committed so far, including the duplicates
         self.duplicates = 0
+        self.other_settings = 0  # duplicates that keep an earlier time zone, year or program
         self.unrecognized = 0  # entries with a flaw
         self.first_unrecognized: _Unrecognized | None = None
 
@@ -99,16 +108,22 @@ class Delivery:
             self.unrecognized += 1
         if entry.key is None:
             self._meter.without_id[self._source.name] += 1
+        defaults = self._defaults.next_headers(entry.payload)
+        headers = {**entry.headers, **defaults} if defaults else entry.headers
         headers_bytes = 0
-        for name, value in entry.headers.items():
+        for name, value in headers.items():
             headers_bytes += len(name) + len(value)
         for message in messages_of(entry, self._sender, payload_bytes=self._payload_bytes, stream=stream):
+            if defaults:  # added only now, so that the ID does not depend on them
+                message.headers = {**message.headers, **defaults}
             if entry.flaw and not self.first_unrecognized:
                 self.first_unrecognized = _Unrecognized(self._entries, message.id, entry.flaw, entry.flaw.detail)
             self._batch.append(message)
             self._batch_bytes += len(message.id) + len(message.payload) + headers_bytes
             if len(self._batch) >= BATCH_MESSAGES or self._batch_bytes >= BATCH_BYTES:
                 await self._send()
+        if self._source is FILE and self._entries == 1:
+            await self._send()  # on its own, so that a rerun with different settings fails before it stores anything
 
     async def flush(self) -> None:
         """Wait until all entries are committed. Raises ServiceError."""
@@ -152,7 +167,7 @@ class Delivery:
         complete.
         """
         if self._source in (JOURNAL, FILE):  # these uploads have no size limit
-            return not isinstance(error, Unauthorized | Forbidden)
+            return not isinstance(error, Unauthorized | Forbidden | IdConflict)
         return isinstance(error, RateLimited) and self.records > 0
 
     async def _attempt(self, batch: list[EntryMessage]) -> list[EntryMessage]:
@@ -170,6 +185,13 @@ class Delivery:
         for message, result in zip(batch, results, strict=True):
             if isinstance(result, Erased) and result.is_own:  # the ID is derived from the content, so this is a retry
                 duplicates += 1
+            elif isinstance(result, IdConflict) and result.variant == ErrorVariant.OTHER_HEADERS:
+                # The ID covers all headers except the defaults, so those must have changed.
+                if self._source is FILE:
+                    raise IdConflict(_OTHER_SETTINGS.format(result.offset), offset=result.offset, id=message.id)
+                # After an error, a log shipper would either discard the rest of the batch or retry it forever.
+                duplicates += 1
+                self.other_settings += 1
             elif isinstance(result, IdConflict | Erased):
                 conflicting.append(replace(message, id=id_after_conflict(message.id)))
             elif isinstance(result, ServiceError):

@@ -21,6 +21,7 @@ from aiohttp import web
 from replicad.config.role import Role
 from replicad.errors import (
     BadRequest,
+    IdConflict,
     RateLimited,
     ServiceError,
     TooLarge,
@@ -106,6 +107,7 @@ class Ingest:
                     token,
                     sender=sender,
                     routing=routing,
+                    defaults=requests.line_defaults(request),
                     payload_bytes=self._payload_bytes,
                 )
                 with closing(delivery):
@@ -145,6 +147,8 @@ def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> w
         body = FORMATS[request.content_type].response(delivery.warning)
         return web.Response(body=body, content_type=request.content_type, headers=HEADERS)
     fields: dict[str, object] = {"records": delivery.records, "duplicates": delivery.duplicates}
+    if delivery.other_settings:
+        fields["other_settings"] = delivery.other_settings
     if delivery.first_unrecognized:
         fields["unrecognized"] = delivery.unrecognized
         fields["first_unrecognized"] = delivery.first_unrecognized._asdict()
@@ -180,7 +184,7 @@ def error_for_sender(error: ServiceError) -> ServiceError:
 
     Rate limit errors are returned unchanged, as are errors that a retry cannot fix, such as an oversized request.
     """
-    if isinstance(error, BadRequest | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
+    if isinstance(error, BadRequest | IdConflict | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
         return error
     return Unavailable(error.message, retry_after_s=error.retry_after_s)
 

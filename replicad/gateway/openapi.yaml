@@ -113,11 +113,14 @@ paths:
           example: ["user:/user/name"]
         - {name: each, in: query, description: A pointer to the array of entries., schema: {type: string, pattern: "^(/|$)"}}
         - $ref: "#/components/parameters/unwrap"
+        - $ref: "#/components/parameters/timezone"
+        - $ref: "#/components/parameters/year"
+        - $ref: "#/components/parameters/program"
         - name: file
           in: query
           description: >-
             Import the body as a file with this name, with no size limit. Entries without an ID are identified by their
-            position in the file.
+            position in the file. Fails with 409 if an entry was imported with a different timezone, year or program.
           schema: {type: string, minLength: 1, maxLength: 2048}
       requestBody:
         description: >-
@@ -152,6 +155,9 @@ paths:
       parameters:
         - $ref: "#/components/parameters/post_stream"
         - $ref: "#/components/parameters/unwrap"
+        - $ref: "#/components/parameters/timezone"
+        - $ref: "#/components/parameters/year"
+        - $ref: "#/components/parameters/program"
       requestBody:
         description: An ExportLogsServiceRequest of at most 16 MiB. It may be compressed with gzip, deflate or zstd.
         content:
@@ -709,6 +715,21 @@ components:
       in: query
       description: A pointer to a string in each entry, such as /message, to store instead of the entire entry.
       schema: {type: string, pattern: "^/"}
+    timezone:
+      name: timezone
+      in: query
+      description: The time zone of timestamps that have none, as an IANA name or an offset such as -05:00.
+      schema: {type: string, example: America/New_York}
+    year:
+      name: year
+      in: query
+      description: The year of the first timestamp, if timestamps have none. It advances when the entries cross New Year.
+      schema: {type: integer, minimum: 1970, maximum: 2999}
+    program:
+      name: program
+      in: query
+      description: The program that wrote lines without a syslog tag, such as sshd.
+      schema: {type: string, pattern: "^[A-Za-z0-9_./@+-]{1,128}$"}
     post_stream:
       name: stream
       in: query
@@ -832,6 +853,7 @@ components:
             properties:
               records: {type: integer, description: The number of records. Large entries are split into several.}
               duplicates: {type: integer, description: How many of these records were already in the log.}
+              other_settings: {type: integer, description: "How many duplicates keep an earlier timezone, year or program. Omitted if 0."}
               unrecognized: {type: integer, description: The number of entries stored but not recognized as events. Omitted if 0.}
               first_unrecognized:
                 type: object

@@ -28,6 +28,7 @@ from aiohttp import web
 
 from replicad.client.cursor import Range
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.client.read import counting
 from replicad.client.settings import checked_concern, checked_level
 from replicad.errors import BadRequest, Forbidden, Unauthorized
@@ -244,7 +245,7 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
 
 def batch_parser(request: web.BaseRequest) -> Parser:
     """Return the parser for a batch request or file upload."""
-    selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap")
+    selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
     options = selectors.options
     selection = Selection(
         key=[_pointer("id", text) for text in selectors.ids],
@@ -264,7 +265,7 @@ def batch_parser(request: web.BaseRequest) -> Parser:
 
 def otlp_parser(request: web.BaseRequest) -> Parser:
     """Return the parser for an OTLP logs request."""
-    options, _ = _options(request.query.items(), ("stream", "unwrap"))
+    options, _ = _options(request.query.items(), ("stream", "unwrap", *DEFAULT_OPTIONS))
     if request.content_type not in FORMATS:
         raise UnsupportedEncoding(f"Content-Type is {request.content_type[:32]!r}; send {' or '.join(FORMATS)}")
     return _with_unwrapping(partial(parse_logs, encoding=FORMATS[request.content_type]), options)
@@ -274,6 +275,17 @@ def _with_unwrapping(parse: Parser, options: Mapping[str, str]) -> Parser:
     if "unwrap" not in options:
         return parse
     return partial(parse_unwrapped, parse=parse, pointer=_pointer("unwrap", options["unwrap"]))
+
+
+def line_defaults(request: web.BaseRequest) -> LineDefaults:
+    """Parse the time zone, year and program of an ingest request. The caller must check for repeated parameters."""
+    options = {name: request.query[name] for name in DEFAULT_OPTIONS if name in request.query}
+    if "timezone" in options:  # an unescaped plus sign, as in +01:00, is decoded as a space
+        options["timezone"] = options["timezone"].replace(" ", "+")
+    try:
+        return LineDefaults(**options)
+    except ValueError as exc:
+        raise BadRequest(str(exc)) from exc
 
 
 def batch_routing(request: web.BaseRequest) -> Routing:

@@ -39,8 +39,8 @@ MAX_FIELDS_CHECKED = 8  # per kind of caveat; each one may repeat the work of th
 _PLACEHOLDERS = ("", "-", "?")  # these mean that there is no value
 
 _YEAR_HINT = HintCode.ASSUMED_YEAR.hint(
-    "some timestamps have no year, so the latest possible year was assumed, and UTC unless they state a zone; to find"
-    f" them, search for {ASSUMED_YEAR}:*"
+    "some timestamps have no year, so the latest possible year was assumed, and UTC unless a zone was stated; to find"
+    f" them, search for {ASSUMED_YEAR}:*; senders can state both with the `year` and `timezone` options"
 )
 _REPEATED_HINT = HintCode.REPEATED_MESSAGES.hint(
     f"some matches stand for several repeated messages but count only once; their number is in {REPEATED}"

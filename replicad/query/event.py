@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import NamedTuple
 
-from replicad.log.record import PART_HEADER, PROGRAM_HEADER, TIMESTAMP_PREFIX
+from replicad.log.record import PART_HEADER, PROGRAM_HEADER, TIMESTAMP_PREFIX, TIMEZONE_HEADER, YEAR_HEADER
 from replicad.query.formats.json_objects import JSON, element_fields, parse_json
 from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Layer, extracted_fields, parse_layers
 from replicad.query.formats.parsed import (
@@ -29,7 +29,7 @@ from replicad.query.formats.parsed import (
     values_from,
 )
 from replicad.query.text import Payload
-from replicad.query.times import event_time_ms, yearless_time
+from replicad.query.times import RecordTime, record_time
 from replicad.text.json_text import time_text
 from replicad.wire.records import Record
 
@@ -40,7 +40,7 @@ HEADER_PREFIX = "@header."  # selects only the header, not a payload field of th
 FORMAT = "@format"  # the payload's outermost format; absent if it is encrypted or erased
 PROGRAM = "@program"  # the sender of an authentication message, according to the journal or the syslog tag
 ARRAYS = "@arrays"  # the paths of JSON arrays with several objects
-ASSUMED_YEAR = "@assumed_year"  # present only if the event's timestamp has no year
+ASSUMED_YEAR = "@assumed_year"  # present only if neither the event's timestamp nor a header states the year
 TIME = "@time"  # arrival time
 EVENT_TIME = "@event_time"
 TIME_FIELDS = (TIME, EVENT_TIME)  # numeric, and not included in Event.fields
@@ -85,6 +85,7 @@ USUAL_TIME_FIELDS = (
     "Event.System.TimeCreated.#attributes.SystemTime",
     "Event.System.TimeCreated_attributes.SystemTime",
 )
+_UTC_TIME_FIELDS = ("UtcTime", "CreationTime")  # defined as UTC, although their values do not say so
 _READ_TIME_FIELDS = ("observed_time",)  # when OpenTelemetry read the line, so any time in the line is more accurate
 
 _FLAG_VALUES = {True: ("true",), False: ("false",)}
@@ -313,22 +314,46 @@ class Event:
         return fields
 
     def _find_time(self, own_fields: Fields, layers: list[Layer]) -> tuple[int | None, int | None]:
-        """Return the outermost layer's time in Unix milliseconds, and the year if that had to be assumed."""
+        """Return the event time in Unix milliseconds, and the year if that had to be assumed.
+
+        The outermost timestamp wins, unless it omits its year or zone and an inner layer's timestamp is complete.
+        """
         # An operator can prefer a time inside the message by configuring its full name, such as message.time.
         prefixed = {name: values for name, values in self._extracted.items() if name.startswith(MESSAGE_PREFIXES)}
-        time_ms = _first_time_ms(own_fields | prefixed if prefixed else own_fields, self._time_fields)
-        if time_ms is not None:
-            return time_ms, None
+        best = self._first_time(own_fields | prefixed if prefixed else own_fields, self._time_fields)
+        record = self.record
         for parsed, _ in layers:
+            if best and best.is_final:
+                break
             if parsed.timestamp:
-                if assumed := yearless_time(parsed.timestamp, arrival_ms=self.record.time_ms):
-                    return assumed
-                time_ms = event_time_ms(parsed.timestamp)
+                inner = record_time(parsed.timestamp, record.headers, record.time_ms)
             elif parsed.keys:
-                time_ms = _first_time_ms(_without_builtin(parsed.keys), self._time_fields)
-            if time_ms is not None:
-                return time_ms, None
-        return _first_time_ms(own_fields, _READ_TIME_FIELDS), None
+                inner = self._first_time(_without_builtin(parsed.keys), self._time_fields)
+            else:
+                continue
+            if inner and (best is None or inner.overrides(best)):
+                best = inner
+        best = best or self._first_time(own_fields, _READ_TIME_FIELDS)
+        if best is None:
+            return None, None
+        return best.time_ms, None if YEAR_HEADER in record.headers else best.added_year
+
+    def _first_time(self, fields: Fields, time_fields: Sequence[str]) -> RecordTime | None:
+        """Return the first valid timestamp in ``time_fields``, considering only the first value of each field."""
+        headers = self.record.headers
+        yearless = None
+        for name in time_fields:
+            if name not in fields:
+                continue
+            is_utc = name in _UTC_TIME_FIELDS
+            time = record_time(fields[name][0], {} if is_utc else headers, self.record.time_ms)
+            if time and time.added_year is None:
+                # The sender or the operator chose any field that is not a usual one.
+                time.is_final = time.is_final or is_utc or name not in USUAL_TIME_FIELDS
+                return time
+            if YEAR_HEADER in headers or TIMEZONE_HEADER in headers:  # the sender expects incomplete timestamps
+                yearless = yearless or time
+        return yearless
 
 
 def shared_parents(names: Sequence[str]) -> list[str]:
@@ -349,11 +374,3 @@ def _without_builtin(fields: Fields) -> Fields:
     if "@" not in "".join(fields):  # much faster than testing each name
         return dict(fields)
     return {name: values for name, values in fields.items() if not is_builtin_field(name)}
-
-
-def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
-    """Return the first valid timestamp in ``time_fields``, considering only the first value of each field."""
-    for name in time_fields:
-        if name in fields and (time_ms := event_time_ms(fields[name][0])) is not None:
-            return time_ms
-    return None

@@ -1,7 +1,8 @@
 """Parse timestamps in event fields.
 
-A timestamp without a time zone is taken as UTC. Ambiguous formats are not recognized: dates such as ``01/02/2026``, and
-times with only a zone abbreviation such as ``CST``. Only :func:`yearless_time` accepts dates without a year.
+Ambiguous formats are not recognized: dates such as ``01/02/2026``, and times with only a zone abbreviation such as
+``CST``. Only :func:`record_time` accepts dates without a year, and applies the zone and year in a record's headers.
+Otherwise, a timestamp without a time zone is taken as UTC.
 
 The search index stores the results, so increment FORMAT in services/search/index/splits.py if you change them.
 """
@@ -9,8 +10,13 @@ The search index stores the results, so increment FORMAT in services/search/inde
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+
+from replicad.log.record import TIMEZONE_HEADER, YEAR_HEADER
+from replicad.text.zones import parse_year, parse_zone
 
 NS_PER_MS = 10**6
 NS_PER_S = 10**9
@@ -24,8 +30,8 @@ _NUMBER_SINCE_NS = 946_684_800 * NS_PER_S
 _NUMBER_UNTIL_NS = 4_102_444_800 * NS_PER_S
 _NS_DIGITS = (9, 6, 3, 0)  # the powers of ten that convert s, ms, µs and ns to ns
 
-_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-MONTH = f"(?:{'|'.join(_MONTHS)})"  # a regex
+MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+MONTH = f"(?:{'|'.join(MONTHS)})"  # a regex
 _NUMBER = re.compile(r"(\d++)(?:\.(\d++))?(?:[eE]\+?(\d\d?))?", re.ASCII)
 _YEAR_FIRST = re.compile(
     r"""
@@ -34,7 +40,7 @@ _YEAR_FIRST = re.compile(
         [Tt ] (?P<hour> [01]\d | 2[0-3] ) :? (?P<minute> [0-5]\d )
         (?: :? (?P<second> [0-5]\d | 60 ) (?: [.,] (?P<fraction> \d++ ) )? )?
         (?:
-            [ ]? (?: [Zz] | UTC | GMT | (?P<offset> [+-]\d\d (?: :?[0-5]\d )? ) )
+            [ ]? (?P<zone> [Zz] | UTC | GMT | (?P<offset> [+-]\d\d (?: :?[0-5]\d )? ) )
             (?: \[ [\w/+-]+ \]  # Java appends the zone name
               | [ ] (?: [A-Z]{3,5} | (?<=\d[ ]) [+-]\d+ ) (?: [ ]m=\S+ )?  # Go also appends its monotonic clock
             )?
@@ -56,63 +62,120 @@ _DAY_MS = 86_400_000
 _MAX_LEAP_GAP_YEARS = 8
 
 
-def yearless_time(value: str, *, arrival_ms: int) -> tuple[int, int] | None:
-    """Parse a timestamp such as "Dec  1 11:00:00", or return None if it is invalid or includes a year.
+@dataclass(slots=True)  # not frozen, to avoid per-record overhead
+class RecordTime:
+    """A candidate for a record's event time."""
 
-    Returns:
-        The time in Unix milliseconds and its year, which is the latest one that puts it at most a day after
-        ``arrival_ms``. The extra day allows for time zones and clock skew.
+    time_ms: int
+    is_final: bool  # no inner layer can improve on it, normally because it includes its year and zone
+    added_year: int | None = None  # set if the timestamp has no year
+
+    def overrides(self, outer: RecordTime) -> bool:
+        """Return whether this time should replace an outer layer's time that is not final."""
+        # A missing zone explains less than a day. Text in a message must not move the event any further than that.
+        return self.is_final and (outer.added_year is not None or abs(self.time_ms - outer.time_ms) < _DAY_MS)
+
+
+def record_time(value: str, headers: Mapping[str, str], arrival_ms: int) -> RecordTime | None:
+    """Parse a record's timestamp, taking a missing zone or year from its headers.
+
+    Returns None if the value is invalid, or if it depends on a header that is invalid. Any writer can set the headers.
     """
-    match = _MONTH_FIRST.fullmatch(value) if len(value) <= _MAX_CHARS else None
-    if match is None or match["year"] or match["final_year"]:
+    if len(value) > _MAX_CHARS:
         return None
-    latest_ms = min(arrival_ms + _DAY_MS, YEAR_10000_MS - 1)
-    latest_year = (EPOCH + timedelta(milliseconds=latest_ms)).year
-    for year in range(latest_year, latest_year - _MAX_LEAP_GAP_YEARS - 1, -1):
-        time_ms = event_time_ms(_iso_text(str(year), *match.group("month", "day", "time")))
-        if time_ms is not None and time_ms <= latest_ms:
-            return time_ms, year
+    try:
+        if value[:1].isalpha():
+            match = _MONTH_FIRST.fullmatch(value)
+            if match and not (match["year"] or match["final_year"]):
+                return _yearless_time(match, headers, arrival_ms)
+        parsed = _parse(value)
+        if parsed is None:
+            return None
+        exact_ns, has_zone = parsed
+        time_ms = exact_ns // NS_PER_MS
+        if not has_zone and TIMEZONE_HEADER in headers:
+            time_ms = _in_zone(time_ms, headers[TIMEZONE_HEADER], arrival_ms=arrival_ms)
+    except (ValueError, OverflowError):
+        return None
+    return RecordTime(time_ms, has_zone) if 0 <= time_ms < YEAR_10000_MS else None  # Go's unset time is in year 1
+
+
+def _yearless_time(match: re.Match[str], headers: Mapping[str, str], arrival_ms: int) -> RecordTime | None:
+    """Complete a timestamp such as "Dec  1 11:00:00".
+
+    Unless a header states the year, it is the latest one that puts the time at most a day after ``arrival_ms``. The
+    extra day allows for time zones and clock skew.
+    """
+    if YEAR_HEADER in headers:
+        latest_ms = YEAR_10000_MS
+        latest_year = parse_year(headers[YEAR_HEADER])
+        earliest_year = latest_year
+    else:
+        latest_ms = arrival_ms + _DAY_MS
+        latest_year = _year_of(latest_ms // _DAY_MS)
+        earliest_year = latest_year - _MAX_LEAP_GAP_YEARS
+    month, day, time_of_day = match.group("month", "day", "time")
+    for year in range(latest_year, earliest_year - 1, -1):
+        time = record_time(_iso_text(str(year), month, day, time_of_day), headers, arrival_ms)
+        if time and time.time_ms <= latest_ms:
+            time.is_final = False
+            time.added_year = year
+            return time
     return None
 
 
+@lru_cache(maxsize=16)
+def _year_of(unix_day: int) -> int:
+    return (EPOCH + timedelta(days=unix_day)).year
+
+
+def _in_zone(local_ms: int, zone: str, *, arrival_ms: int) -> int:
+    """Convert a local time to Unix milliseconds. Raises ValueError or OverflowError.
+
+    A time that a clock change skips or repeats uses the offset from before the change, unless the record arrived around
+    its second occurrence.
+    """
+    millisecond = timedelta(milliseconds=1)
+    local = (EPOCH + local_ms * millisecond).replace(tzinfo=parse_zone(zone))
+    first_ms = (local - EPOCH) // millisecond
+    second_ms = (local.replace(fold=1) - EPOCH) // millisecond
+    return second_ms if abs(arrival_ms - second_ms) < (second_ms - first_ms) / 2 else first_ms
+
+
 def _iso_text(year: str, month: str, day: str, time_of_day: str) -> str:
-    return f"{year}-{_MONTHS.index(month) + 1:02}-{day:0>2}T{time_of_day}"
-
-
-def event_time_ms(value: str) -> int | None:
-    """Parse a timestamp as non-negative Unix milliseconds, rounded down, or return None."""
-    exact_ns = time_ns(value)
-    if exact_ns is None:
-        return None
-    time_ms = exact_ns // NS_PER_MS
-    return time_ms if 0 <= time_ms < YEAR_10000_MS else None  # Go writes year 1 for an unset time
+    return f"{year}-{MONTHS.index(month) + 1:02}-{day:0>2}T{time_of_day}"
 
 
 def time_ns(value: str) -> int | None:
     """Parse a timestamp as Unix nanoseconds, or return None. A date yields the start of that day."""
-    if len(value) > _MAX_CHARS:
-        return None
+    parsed = _parse(value) if len(value) <= _MAX_CHARS else None
+    return parsed[0] if parsed else None
+
+
+def _parse(value: str) -> tuple[int, bool] | None:
+    """Return a timestamp's Unix nanoseconds and whether it determines its zone. If it does not, UTC is used."""
     if match := _YEAR_FIRST.fullmatch(value):
-        date, hour, minute, second, fraction, offset = match.groups("00")
+        date, hour, minute, second, fraction, _, offset = match.groups("00")
         midnight_s = _midnight_s(date, offset)
         if midnight_s is None:
             return None
         time_s = midnight_s + int(hour) * 3600 + int(minute) * 60 + int(second)
-        return time_s * NS_PER_S + int(fraction[:9].ljust(9, "0"))
+        return time_s * NS_PER_S + int(fraction[:9].ljust(9, "0")), match["zone"] is not None
     if match := _NUMBER.fullmatch(value):
         whole, fraction, exponent = match.groups("0")
-        return _number_ns(int(whole + fraction), exponent=int(exponent) - len(fraction))
-    return _uncommon_time_ns(value)
+        number_ns = _number_ns(int(whole + fraction), exponent=int(exponent) - len(fraction))
+        return None if number_ns is None else (number_ns, True)
+    return _parse_uncommon(value)
 
 
-def _uncommon_time_ns(value: str) -> int | None:
+def _parse_uncommon(value: str) -> tuple[int, bool] | None:
     if match := _DAY_FIRST.fullmatch(value.removeprefix("[").removesuffix("]")):
         day, month, year, time_of_day = match.groups()
-        return time_ns(_iso_text(year, month, day, time_of_day))
+        return _parse(_iso_text(year, month, day, time_of_day))
     if (match := _MONTH_FIRST.fullmatch(value)) and (year := match["year"] or match["final_year"]):
-        return time_ns(_iso_text(year, *match.group("month", "day", "time")))
+        return _parse(_iso_text(year, *match.group("month", "day", "time")))
     if match := _POWERSHELL.fullmatch(value):
-        return int(match[1]) * NS_PER_MS
+        return int(match[1]) * NS_PER_MS, True
     return None
 
 

@@ -24,6 +24,12 @@ def event_with(payload: object, **attributes: Any) -> Event:
     return Event(Record(0, 1, NOON_MS, "id-0", "shop", {}, content, True)._replace(**attributes))
 
 
+def event_time_ms(value: str) -> int | None:
+    """Return the event time of a JSON event with this timestamp, or None if it is undated."""
+    event = event_with({"time": value})
+    return event.time_ms("@event_time") if event.values("@undated") == ("false",) else None
+
+
 def checked_parse(query: str) -> Condition:
     """Parse a query and check its canonical form. If the query is invalid, check and re-raise the BadRequest."""
     try:

@@ -32,7 +32,7 @@ class LineIds:
         self.first = id_in_stream(first_uuid, stream=stream)  # the prefix prevents resuming in a different stream
         self._prefix = self.first[:-_COUNTER_DIGITS]
         self._first_counter = int(self.first[-_COUNTER_DIGITS:], 16)
-        self._may_resume = first_id is not None  # an earlier run may have used the same IDs
+        self.may_resume = first_id is not None  # an earlier run may have used the same IDs
 
     def is_taken(self, conflict: IdConflict | Erased, *, after_new_lines: bool) -> bool:
         """Return whether an ID conflict was caused by another writer.
@@ -42,7 +42,7 @@ class LineIds:
         the conflicting line.
         """
         del conflict
-        return after_new_lines or not self._may_resume
+        return after_new_lines or not self.may_resume
 
     def of(self, line: int) -> str:
         """Return the ID for line number ``line``. The counter wraps around."""
@@ -61,6 +61,8 @@ class TextIds:
     duplicate check only if a new ID is greater than all existing IDs. If a hashed ID sorted after the UUIDs, it would
     defeat this optimization for every client.
     """
+
+    may_resume = True
 
     def __init__(self, headers: Mapping[str, str]) -> None:
         encoded = headers_bytes(headers)

@@ -8,10 +8,13 @@
    resume at the first unconfirmed line. Any later lines that are already in the log are then deduplicated.
 5. A line whose record was erased counts as a duplicate only if it has the same author and its ID is derived from its
    text. Otherwise it could be a corrected version, which must not be dropped silently.
+6. A line that the same author stored with different headers stops the run. If an earlier run may have used the same
+   IDs, the first line is posted on its own, so that a rerun with the wrong settings stores nothing.
 """
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -20,11 +23,12 @@ from dataclasses import dataclass
 from typing import cast
 
 from replicad.client.aio import AsyncClient
+from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.reading import pieces_of, read_lines
 from replicad.client.substitutes import substitute_id
 from replicad.client.types import NewMessage, Posted, PostResult
-from replicad.errors import Applied, BadRequest, Erased, IdConflict, ServiceError, TooLarge
+from replicad.errors import Applied, BadRequest, Erased, ErrorVariant, IdConflict, ServiceError, TooLarge
 
 
 class _Piece(bytes):
@@ -71,6 +75,7 @@ class LinePoster:
     Args:
         ids: Assigns an ID to each line.
         headers: The headers for every message.
+        defaults: The time zone, year and program, which override ``headers``.
         line_max: Lines longer than this many bytes are split into several messages. None disables splitting.
         write_concern: The write concern, or None for the cluster's default.
         on_taken_ids: Called with the conflicts before the affected lines are reposted under new IDs.
@@ -81,6 +86,7 @@ class LinePoster:
         ids: LineIds | TextIds,
         *,
         headers: Mapping[str, str],
+        defaults: LineDefaults,
         line_max: int | None,
         write_concern: str | None,
         on_taken_ids: Callable[[Sequence[IdConflict | Erased]], None],
@@ -89,6 +95,8 @@ class LinePoster:
         self.counts = LineCounts()
         self.was_line_rejected = False  # the error affected only one line, so later lines may be in the log
         self._headers = headers
+        self._defaults = defaults
+        self._has_confirmed = asyncio.Event()
         self._line_max = line_max
         self._write_concern = write_concern
         self._on_taken_ids = on_taken_ids
@@ -141,6 +149,8 @@ class LinePoster:
             if isinstance(result, Posted):
                 if not result.duplicate:
                     self._has_new_lines = True
+            elif result.variant == ErrorVariant.OTHER_HEADERS:
+                break
             elif isinstance(result, Erased) and result.is_own:
                 if not isinstance(self.ids, TextIds) or result.offset is None:
                     break
@@ -166,6 +176,8 @@ class LinePoster:
         """Yield the messages for all lines, marking each as in flight."""
         # Cache attributes in locals, because the inner loop runs once per line.
         headers = self._headers
+        defaults = self._defaults
+        is_probing = self.ids.may_resume
         in_flight = self._in_flight
         line_max = self._line_max
         async for lines in read_lines(descriptor, split_long=line_max is not None):
@@ -174,16 +186,21 @@ class LinePoster:
             if not in_flight:
                 self._waiting_since = time.monotonic()
             for line, line_id in zip(lines, line_ids, strict=True):
+                if defaults.headers:
+                    headers = {**self._headers, **defaults.next_headers(line)}
                 if line_max is not None and len(line) > line_max:
-                    for message in self._split(line, line_max, line_id):
+                    for message in self._split(line, line_max, line_id, headers):
                         in_flight.append(message)
                         yield message
                 else:
                     message = NewMessage(line, line_id, headers)
                     in_flight.append(message)
                     yield message
+                if is_probing:
+                    await self._has_confirmed.wait()
+                    is_probing = False
 
-    def _split(self, line: bytes, line_max: int, line_id: str) -> Iterator[NewMessage]:
+    def _split(self, line: bytes, line_max: int, line_id: str, headers: Mapping[str, str]) -> Iterator[NewMessage]:
         """Split a long line into several messages, with the IDs ``ID``, ``ID.1``, ``ID.2`` and so on."""
         self.counts.split += 1
         pieces = list(pieces_of(line, line_max))
@@ -191,7 +208,7 @@ class LinePoster:
             is_last = number == len(pieces) - 1
             payload = piece if is_last else _Piece(piece)
             message_id = f"{line_id}.{number}" if number else line_id
-            yield NewMessage(payload, message_id, self._headers)
+            yield NewMessage(payload, message_id, headers)
 
     def _confirm(self, results: Sequence[Posted]) -> None:
         """Confirm the oldest in-flight messages, one per result."""
@@ -200,6 +217,7 @@ class LinePoster:
         self._waiting_since = time.monotonic()
         messages = [self._in_flight.popleft() for _ in results]
         self.counts.add_confirmed(messages, results)
+        self._has_confirmed.set()
 
 
 def _until_first_error(results: Sequence[PostResult]) -> list[Posted]:

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from replicad.address import is_loopback, join_address, split_address
 from replicad.admin import bundle
 from replicad.cli import lines, options
+from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.reading import read_lines
 from replicad.config import model, values
 from replicad.config.diff import plan
@@ -142,6 +143,14 @@ def log_line(data: bytes) -> None:
         if payload is forged:
             assert event.values("_UID") == ("1000",)
             assert event.fields.keys().isdisjoint(["@program", "event.action", "event.id", "USER", "type"])
+
+
+def stated_time(data: bytes) -> None:
+    """Date a line with arbitrary time zone and year headers, which any writer can set."""
+    zone, year, line, *_ = (*data.decode(errors="replace").split("|", 2), "", "")
+    event = event_with(line.encode(), headers={"event_timezone": zone, "event_year": year})
+    assert 0 <= event.time_ms("@event_time") < YEAR_10000_MS
+    assert LineDefaults(year="2025").next_headers(line.encode()) == {"event_year": "2025"}
 
 
 def _bundles() -> list[bytes]:
@@ -423,6 +432,13 @@ TARGETS = (
     ),
     Target("text.query", query, (BadRequest,), ("query.parser.parse_query",), _queries),
     Target("text.log_line", log_line, (), _FORMAT_PARSERS, _log_lines),
+    Target(
+        "text.stated_time",
+        stated_time,
+        (),
+        ("text.zones.parse_zone", "text.zones.parse_year"),
+        lambda: [b"America/New_York|2025|Nov  2 01:30:00 h a: b", b'-05:00||{"ts":"9999-12-31 23:59:60"}'],
+    ),
     Target("text.bundle", bundle_body, (OperatorError,), ("admin.bundle.parse_bundle",), _bundles),
     Target("text.id_key", id_key_file, (KeyFileError,), ("security.id_key.load_id_key",), lambda: [b"0f" * 32]),
     Target("text.key_file", key_file, (KeyFileError,), ("security.signing_key.load_signer",), _key_files),

@@ -151,6 +151,19 @@ def test_a_line_whose_id_another_writer_took_gets_a_new_id(cli: CommandLine, opt
     assert sorted(payloads(cli, since=first["offset"] + 1)) == [b"after the theft", b"its id is taken", b"thief"]
 
 
+@pytest.mark.parametrize("ids", ["--unique", f"--id={FIRST_ID.format(0xE000)}"])
+def test_a_rerun_with_different_settings_stores_nothing(cli: CommandLine, ids: str) -> None:
+    lines = b"Dec 31 23:30:00 h app: old\nJan  1 00:30:00 h app: new\n"
+    grown = lines + b"Jan  1 00:31:00 h app: later\n"
+    stated = ("--timezone", "-05:00", "--year", "2020", "--program", "app")
+    first, _ = cli.objects("post", "--lines", ids, *stated, stdin=lines)
+    assert "--timezone" in cli.fails(6, "post", "--lines", ids, stdin=grown)["remedy"]
+    rerun = cli.objects("post", "--lines", ids, *stated, stdin=grown)
+    assert [posted["duplicate"] for posted in rerun] == [True, True, False]
+    query = "@event_time:2021-01-01 @header.event_program:app"
+    assert len(cli.objects("list", query, "--from", str(first["offset"]))) == 3
+
+
 def test_ctrl_c_reports_the_progress_and_how_to_resume(cli: CommandLine) -> None:
     with cli.started("post", "--lines", "--output", "json") as process:
         assert process.stdin

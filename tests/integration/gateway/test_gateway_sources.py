@@ -130,6 +130,41 @@ async def test_recorded_requests_are_stored_once_for_each_sender(
     assert found['gateway_last_entry_timestamp_seconds{principal="other"}'] > 0
 
 
+async def test_changed_settings_stop_an_import_but_not_a_shipper(stage: Stage, http: HttpClient) -> None:
+    headers = {"Authorization": f"Bearer {await stage.token('zoned')}"}
+
+    async def send(query: str, body: str, status: int = 200) -> Any:
+        async with http.session.post(URL(f"/v1/batch?{query}", encoded=True), data=body, headers=headers) as response:
+            assert response.status == status, await response.text()
+            return json.loads(await response.text())
+
+    lines = "Dec 31 23:30:00 h app: old\nJan  1 00:30:00 h app: new\n"
+    grown = f"{lines}Jan  1 00:31:00 h app: later\n"
+    stated = "file=a&timezone=+01:00&year=2020&program=app"
+    await send(stated, lines)
+    for query in ("file=a", "file=a&timezone=UTC&year=2020&program=app"):
+        assert (await send(query, grown, 409))["name"] == "ID_CONFLICT"
+    assert await send(stated, grown) == {"records": 3, "duplicates": 2}
+    first, *_ = stage.records("zoned")
+    assert first.headers == {"event_timezone": "+01:00", "event_year": "2020", "event_program": "app"}
+    assert stage.client.count("@event_time:2020-12-31", author="zoned", level="linearizable").total == 3
+
+    await send("file=b", lines)
+    await send("file=b&program=app", lines, 409)
+    for invalid in ("timezone=EST", "year=20", "program=", "year=2020&year=2021"):
+        await send(invalid, lines, 400)
+
+    await send("id=/id", '{"id":1}')
+    assert await send("id=/id&timezone=UTC", '{"id":1}{"id":2}') == {"records": 2, "duplicates": 1, "other_settings": 1}
+    assert [record.headers for record in stage.records("zoned")[5:]] == [{}, {"event_timezone": "UTC"}]
+
+    # Another writer's record neither stops an import nor reveals that its payload matches.
+    taken_id = id_of(Entry("3", b'{"id":3}', {}), SenderIdentity("zoned", None))
+    stage.client.post('{"id":3}', id=taken_id, headers={"event_year": "1999"})
+    assert await send("file=c&id=/id", '{"id":3}') == {"records": 1, "duplicates": 0}
+    assert stage.records("zoned")[-1].id == f"{taken_id}~2"
+
+
 async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: HttpClient) -> None:
     client = stage.client
     own_token = await stage.token("finder")

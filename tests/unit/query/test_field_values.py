@@ -8,9 +8,8 @@ from itertools import product
 import pytest
 
 from replicad.query.conditions import HasValue
-from replicad.query.times import event_time_ms
 from replicad.query.values import Pattern, ValueTest
-from tests.support.queries import NOON_MS, checked_parse
+from tests.support.queries import NOON_MS, checked_parse, event_time_ms
 
 MANY_DIGITS = "9" * (1 << 20)
 

@@ -10,8 +10,7 @@ import pytest
 from replicad.query.event import EVENT_TIME, Event
 from replicad.query.formats.parsed import MAX_FIELDS, MAX_PARSED_BYTES
 from replicad.query.parser import parse_query
-from replicad.query.times import event_time_ms, yearless_time
-from tests.support.queries import event_with
+from tests.support.queries import event_time_ms, event_with
 
 T = "2025-03-14T09:30:00Z"
 SSHD = f"{T} web-1 sshd[7]: "
@@ -218,10 +217,9 @@ def test_zone_abbreviation_is_not_mistaken_for_utc() -> None:
     ],
 )
 def test_assumed_year(written: str, arrival: str, expected: str) -> None:
-    assert yearless_time(written, arrival_ms=event_time_ms(arrival) or 0) == (
-        event_time_ms(expected),
-        int(expected[:4]),
-    )
+    event = event_with(written.encode(), time_ms=event_time_ms(arrival))
+    assert event.time_ms(EVENT_TIME) == event_time_ms(expected)
+    assert event.values("@assumed_year") == (expected[:4],)
 
 
 @pytest.mark.parametrize(

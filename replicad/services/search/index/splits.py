@@ -25,6 +25,7 @@ from replicad.errors import ReplicadError
 from replicad.files import is_dir, write_new
 from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
+from replicad.text.zones import ZONE_DATA_VERSION
 
 FORMAT = 7  # splits in any other format are rebuilt
 MANIFEST_NAME = "split.json"
@@ -94,7 +95,7 @@ def format_of(settings: SearchSettings, limits: IndexLimits) -> str:
     """Describe everything other than the records that determines a split's content."""
     # Tokenization depends on the Unicode version, so a Python upgrade can invalidate the index.
     words = unicodedata.unidata_version if settings.words else "no words"
-    fields = ascii(time_fields_with(settings.event_time)) if settings.fields else "no fields"
+    fields = f"{time_fields_with(settings.event_time)!a} {ZONE_DATA_VERSION}" if settings.fields else "no fields"
     _, _, file_format = tantivy.__version__.rpartition(", ")  # such as "tantivy v0.27.0, index_format v7"
     return f"{FORMAT}; {file_format}; {limits.value_chars}; {words}; {fields}"
 

@@ -1,0 +1,68 @@
+"""The time zone, year and program that a sender states for lines that omit them. The gateway uses this too.
+
+They are stored as headers but left out of derived IDs, so that changing them cannot duplicate a line.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from replicad.log.record import PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER
+from replicad.query.times import MONTH, MONTHS
+from replicad.text.zones import parse_year, parse_zone
+
+DEFAULT_OPTIONS = ("timezone", "year", "program")
+
+_PROGRAM = re.compile(r"[\w./@+-]{1,128}", re.ASCII)
+#: A timestamp without a year, at the start of a line or of a JSON string. Dates within a message do not count.
+_YEARLESS = re.compile(
+    rf'(?:\{{.{{0,4096}}?": ?"|\xef\xbb\xbf)?(?:<\d{{1,3}}>|\[)?(?:\w{{3}} )?({MONTH})  ?\d\d? \d\d:'.encode(),
+    re.DOTALL,
+)
+_HALF_YEAR_MONTHS = 6
+
+
+class LineDefaults:
+    """Provides the headers for the consecutive lines of one input.
+
+    Args:
+        timezone: An IANA name or a UTC offset.
+        year: The year of the first line. It advances when the lines cross New Year.
+        program: The program that wrote the lines, as it would appear in a syslog tag.
+
+    Raises:
+        ValueError: An argument is invalid. The message starts with its name.
+    """
+
+    def __init__(self, *, timezone: str | None = None, year: str | None = None, program: str | None = None) -> None:
+        self.headers: dict[str, str] = {}  # for the first line
+        if timezone is not None:
+            parse_zone(timezone)
+            self.headers[TIMEZONE_HEADER] = timezone
+        if year is not None:
+            parse_year(year)
+            self.headers[YEAR_HEADER] = year
+        if program is not None:
+            if not _PROGRAM.fullmatch(program):
+                raise ValueError(f"program {program[:32]!r} is invalid; use a name without a PID, such as sshd")
+            self.headers[PROGRAM_HEADER] = program
+        self._month = 0  # of the previous timestamp, from 1
+        self.years_passed = 0
+
+    def next_headers(self, line: bytes) -> Mapping[str, str]:
+        """Return the headers for the input's next line."""
+        if YEAR_HEADER in self.headers and (years_passed := self._advance(line)):
+            return {**self.headers, YEAR_HEADER: str(int(self.headers[YEAR_HEADER]) + years_passed)}
+        return self.headers
+
+    def _advance(self, line: bytes) -> int:
+        """Return the difference between this line's year and the first line's."""
+        if match := _YEARLESS.match(line):
+            month = MONTHS.index(match[1].decode()) + 1
+            if (self._month, month) == (1, 12):  # lines can be slightly out of order around midnight
+                return max(0, self.years_passed - 1)
+            if self._month - month > _HALF_YEAR_MONTHS:
+                self.years_passed += 1
+            self._month = month
+        return self.years_passed

@@ -1,0 +1,99 @@
+"""Tests for timestamps that omit their time zone or year."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from replicad.client.lines.defaults import LineDefaults
+from replicad.query.event import ASSUMED_YEAR, EVENT_TIME, UNDATED, Event
+from tests.support.queries import event_time_ms, event_with
+
+T = "2025-03-14T09:30:00Z"
+NEW_YORK = "America/New_York"
+SSHD = " web-1 sshd[7]: Failed password for root from 192.0.2.7 port 4022 ssh2"
+NGINX = 'Mar 14 10:30:00 web-1 nginx: 192.0.2.7 - - [14/Mar/2025:09:30:00 +0000] "GET /admin HTTP/1.1" 403 9'
+
+
+def event_of(payload: object, arrival: str = "2026-12-01", **stated: str) -> Event:
+    headers = {f"event_{name}": value for name, value in stated.items()}
+    content = payload.encode() if isinstance(payload, str) else payload
+    return event_with(content, headers=headers, time_ms=event_time_ms(arrival))
+
+
+@pytest.mark.parametrize(
+    ("payload", "stated"),
+    [
+        ("Mar 14 09:30:00" + SSHD, {"year": "2025"}),
+        ("Mar 14 05:30:00" + SSHD, {"year": "2025", "timezone": NEW_YORK}),
+        ({"log": "Mar 14 15:00:00" + SSHD}, {"year": "2025", "timezone": "+0530"}),
+        ({"time": "Mar 14 09:30:00"}, {"year": "2025"}),
+        ("2025/03/14 06:00:00 [error] failed", {"year": "2020", "timezone": "-03:30"}),
+        ({"time": "2025-03-14T10:30:00"}, {"timezone": "Europe/Berlin"}),
+        # A complete timestamp wins.
+        (T + SSHD, {"year": "2020", "timezone": NEW_YORK}),
+        (T + SSHD, {"year": "last", "timezone": "Mars/Olympus"}),
+        ({"time": "Mar  1 00:00:00", "ts": 1741944600}, {"timezone": NEW_YORK}),
+        ({"UtcTime": "2025-03-14 09:30:00"}, {"timezone": NEW_YORK}),
+        (NGINX, {}),
+        (NGINX, {"year": "2020", "timezone": NEW_YORK}),
+        ({"time": "2025-03-14 10:30:00", "log": T + SSHD}, {}),
+        ({"@timestamp": T, "message": "Mar  1 00:00:00" + SSHD}, {"timezone": NEW_YORK}),
+        # However, it overrides neither a written date nor the sender's explicit choice.
+        ("2025-03-14 09:30:00 user=x time=2020-01-01T00:00:00Z", {}),
+        ("2025-03-14T08:00:00Z" + SSHD, {"time": "2025-03-14 10:30:00", "timezone": "+01"}),
+        ({"observed_time": "2026-01-01T00:00:00Z", "body": "Mar 14 09:30:00" + SSHD}, {"year": "2025"}),
+    ],
+)
+def test_event_time(payload: object, stated: dict[str, str]) -> None:
+    event = event_of(payload, **stated)
+    assert event.time_ms(EVENT_TIME) == event_time_ms(T)
+    assert not event.values(ASSUMED_YEAR)
+
+
+@pytest.mark.parametrize(
+    ("written", "zone", "arrival", "expected", "year"),
+    [
+        ("Mar 14 04:30:00", "-05:00", T, T, "2025"),
+        ("Dec 31 23:00:00", NEW_YORK, "2027-01-01T04:00:01", "2027-01-01T04:00", "2026"),
+        ("Jan  1 01:00:00", "Pacific/Auckland", "2026-12-31T12:00:01", "2026-12-31T12:00", "2027"),
+        ("Mar  9 02:30:00", NEW_YORK, "2025-03-09T06:30:00", "2025-03-09T07:30", "2025"),  # skipped
+        ("Nov  2 01:30:00", NEW_YORK, "2025-11-02T05:30:01", "2025-11-02T05:30", "2025"),  # repeated
+        ("Nov  2 01:30:00", NEW_YORK, "2025-11-02T06:30:01", "2025-11-02T06:30", "2025"),
+        ("Nov  2 01:30:00", NEW_YORK, "2025-12-01", "2025-11-02T05:30", "2025"),
+    ],
+)
+def test_stated_zone_with_assumed_year(written: str, zone: str, arrival: str, expected: str, year: str) -> None:
+    event = event_of(written + SSHD, arrival, timezone=zone)
+    assert event.time_ms(EVENT_TIME) == event_time_ms(expected)
+    assert event.values(ASSUMED_YEAR) == (year,)
+
+
+@pytest.mark.parametrize("name", ["timezone", "year"])
+@pytest.mark.parametrize("value", ["", "EST", "America", "../../etc/passwd", "localtime", "+25:00", "25", "\0"])
+def test_invalid_setting_is_rejected_or_leaves_the_record_undated(name: str, value: str) -> None:
+    with pytest.raises(ValueError, match=f"^{name}"):
+        LineDefaults(**{name: value})
+    event = event_of("Mar 14 09:30:00" + SSHD, **{name: value})
+    assert event.values(UNDATED) == ("true",)
+    assert event.values("source.ip") == ("192.0.2.7",)
+
+
+@pytest.mark.parametrize("written", ["Feb 29 09:30:00", "0001-01-01T00:00:00", "9999-12-31T23:59:60"])
+def test_impossible_time_is_undated(written: str) -> None:
+    assert event_of(written + SSHD, year="2025", timezone=NEW_YORK).values(UNDATED) == ("true",)
+
+
+@pytest.mark.parametrize("layout", ["%s", "<38>%s", "\ufeff%s", json.dumps({"host": "a", "message": "%s"})])
+@pytest.mark.parametrize(
+    ("months", "years"),
+    [
+        ("Nov Dec Jan Dec Jan - Feb Dec Jan", [0, 0, 1, 0, 1, 1, 1, 1, 2]),
+        ("Jan Dec Jan Sep Aug", [0, 0, 0, 0, 0]),
+    ],
+)
+def test_year_advances_at_new_year(layout: str, months: str, years: list[int]) -> None:
+    defaults = LineDefaults(year="2020")
+    lines = [layout % f"{month}  1 00:00:00 h app: due Dec 31 00:00:00" for month in months.split()]
+    assert [int(defaults.next_headers(line.encode())["event_year"]) - 2020 for line in lines] == years
