@@ -8,8 +8,12 @@ scrape_configs:
     params:
       format: [prometheus]
       # Servers that accept only keys log ssh_abort instead of a failed login.
-      q: ["(event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort"]
+      # A negative count, which only a forged record can have, would cancel out real failures.
+      q:
+        - >-
+          @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
       by: [source.ip, event.action]
+      sum: [event.count]
       since: [10m]
     scrape_interval: 1m
     scrape_timeout: 35s # the gateway times out after 30s
@@ -22,12 +26,57 @@ scrape_configs:
       - targets: ["gateway.example.org:8443"]
         labels: {component: count, query: ssh}
 
-  # Checks that the job above can see sshd logs at all, so it must use the same token.
+  - job_name: replicad-ssh-networks
+    metrics_path: /v1/count
+    params:
+      format: [prometheus]
+      q:
+        - >-
+          @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
+          source.network:*
+      by: [source.network, event.action]
+      sum: [event.count]
+      since: [10m]
+    scrape_interval: 1m
+    scrape_timeout: 35s
+    scheme: https
+    tls_config:
+      ca_file: /etc/prometheus/replicad-ca.crt
+    authorization:
+      credentials_file: /etc/prometheus/replicad-count.token
+    static_configs:
+      - targets: ["gateway.example.org:8443"]
+        labels: {component: count, query: ssh-networks}
+
+  # Counts only existing accounts, because an unknown name may be a password that was typed at the wrong prompt.
+  - job_name: replicad-ssh-accounts
+    metrics_path: /v1/count
+    params:
+      format: [prometheus]
+      q:
+        - >-
+          @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
+          user.name:* NOT "invalid user" NOT "illegal user"
+      by: [user.name, event.action]
+      sum: [event.count]
+      since: [10m]
+    scrape_interval: 1m
+    scrape_timeout: 35s
+    scheme: https
+    tls_config:
+      ca_file: /etc/prometheus/replicad-ca.crt
+    authorization:
+      credentials_file: /etc/prometheus/replicad-count.token
+    static_configs:
+      - targets: ["gateway.example.org:8443"]
+        labels: {component: count, query: ssh-accounts}
+
+  # Checks that the jobs above can see sshd logs at all, so it must use the same token.
   - job_name: replicad-ssh-logs
     metrics_path: /v1/count
     params:
       format: [prometheus]
-      q: ["event.action:(ssh_login OR ssh_abort)"]
+      q: ["@program:sshd event.action:(ssh_login OR ssh_abort)"]
       since: [7d]
     scrape_interval: 1m
     scrape_timeout: 35s

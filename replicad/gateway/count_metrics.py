@@ -7,13 +7,13 @@ alert: the total is always exact, and the response reports what was left out.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from copy import copy
 from hashlib import sha256
 
 from replicad.client.read.counting import Counts, ResultTooLarge, count_all
-from replicad.errors import Unavailable
+from replicad.errors import BadRequest, ErrorVariant, Unavailable
 from replicad.gateway.requests import CountOptions
 from replicad.gateway.search_results import MAX_VALUE_CHARS
 from replicad.process import exposition
@@ -28,6 +28,8 @@ HASH_DIGITS = 16
 METRICS = (
     Metric("count_records", "Records that match the query, including those in omitted groups."),
     Metric("count_group_records", "Matching records with these values in the `by` fields.", label="value,second_value"),
+    Metric("count_value", "The sum of the `sum` field across all groups, including omitted ones."),
+    Metric("count_group_value", "The sum of the `sum` field in this group.", label="value,second_value"),
     Metric("count_truncated", "1 if groups were omitted, in which case an absent series does not mean zero."),
     Metric("count_shortened_labels", "Label values that were shortened because of their length."),
 )
@@ -41,7 +43,8 @@ async def count_metrics(
 ) -> bytes:
     """Run a count and render it in the Prometheus text format. Raises ServiceError if it fails or is stale.
 
-    If grouping exceeds the memory limits or takes longer than ``grouping_s``, only the total is reported.
+    If grouping exceeds the memory limits, takes longer than ``grouping_s`` or fails because of one record, only the
+    total is reported.
     """
     request = options.request
     try:
@@ -49,7 +52,9 @@ async def count_metrics(
         async with asyncio.timeout(grouping_s if request.by else None):
             counts = await count_all(request, call, top=top, max_value_chars=MAX_VALUE_CHARS)
         is_truncated = counts.distinct > len(counts.rows)
-    except (ResultTooLarge, TimeoutError):
+    except (BadRequest, TimeoutError) as error:
+        if not isinstance(error, ResultTooLarge | TimeoutError) and error.variant != ErrorVariant.UNGROUPABLE:
+            raise
         ungrouped = copy(request)
         ungrouped.ClearField("by")
         counts = await count_all(ungrouped, call)
@@ -61,16 +66,21 @@ async def count_metrics(
 
 def _values(counts: Counts, *, is_truncated: bool) -> Values:
     groups = Counter[tuple[str, ...]]()
+    sums = defaultdict[tuple[str, ...], float](float)
     shortened = 0
     if counts.by:
         for row in counts.rows:
             # Prometheus treats empty and missing labels alike, so those two groups must share one series.
             value, second_value = (text or "" for text in (*row.values, None)[:2])
-            groups[_label(value), _label(second_value)] += row.count
+            labels = (_label(value), _label(second_value))
+            groups[labels] += row.count
+            sums[labels] += float(row.sum or 0)
             shortened += sum(len(text) > LABEL_CHARS for text in (value, second_value))
     return {
         "count_records": counts.total,
         "count_group_records": groups,
+        "count_value": float(counts.total_sum) if counts.sum_field else None,
+        "count_group_value": sums if counts.sum_field else None,
         "count_truncated": int(is_truncated),
         "count_shortened_labels": shortened,
     }

@@ -274,7 +274,7 @@ paths:
           description: >-
             `prometheus` returns gauges, with the values of the `by` fields copied into labels. A stale count then fails
             with 503, and only the total is returned if grouping exceeds the size limits or 10 s. `top` defaults to 100
-            and cannot exceed 1000, and `every`, `buckets`, `rarest`, `distinct` and `sum` are rejected.
+            and cannot exceed 1000, and `every`, `buckets`, `rarest` and `distinct` are rejected.
           schema: {type: string, enum: [json, prometheus], default: json}
         - name: by
           in: query

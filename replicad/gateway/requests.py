@@ -471,11 +471,10 @@ def count_options(request: web.BaseRequest) -> CountOptions:
             "`buckets` cannot be combined with `every`, `by`, `top` or `rarest`; specify a fixed bucket width "
             "instead, such as every=1h"
         )
-    if "distinct" in options or "sum" in options:
-        if is_prometheus:  # its fallback for too many groups, the number of records, could not stand in for them
-            raise BadRequest("format=prometheus does not support `distinct` or `sum`; use format=json")
-        if "buckets" in options:
-            raise BadRequest("`buckets` cannot be combined with `distinct` or `sum`; specify a width, such as every=1h")
+    if is_prometheus and "distinct" in options:  # even its fallback, the ungrouped count, could be too large
+        raise BadRequest("format=prometheus does not support `distinct`; use format=json")
+    if "buckets" in options and ("distinct" in options or "sum" in options):
+        raise BadRequest("`buckets` cannot be combined with `distinct` or `sum`; specify a width, such as every=1h")
     count_request = counting.count_request(
         record_filter,
         by=request.query.getall("by", None),

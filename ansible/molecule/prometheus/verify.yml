@@ -29,4 +29,5 @@
           - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.count.token') is search('for-counts')
           - verify_config.stdout is search('security-rules.yml')
           - (replicad_prometheus_lines.msg | from_yaml).scrape_configs[1].params.by == ['source.ip', 'event.action']
+          - (replicad_prometheus_lines.msg | from_yaml).scrape_configs[3].params.by == ['user.name', 'event.action']
         quiet: true

@@ -105,6 +105,7 @@ class Counts:
         distinct_field: The ``distinct`` argument, or "". If set, the rows are ranked by it instead of by frequency.
         sum_field: Likewise for ``sum``.
         not_numbers: How many values the sums omit because they are not numbers, including those of excluded rows.
+        total_sum: The sum across all rows, including excluded ones, or 0 without ``sum``.
     """
 
     total: int
@@ -119,6 +120,7 @@ class Counts:
     distinct_field: str = ""
     sum_field: str = ""
     not_numbers: int = 0
+    total_sum: Decimal = Decimal(0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,6 +302,7 @@ async def _count_once(
         request.distinct,
         request.sum,
         sums.not_numbers,
+        sums.total_sum,
     )
 
 
@@ -350,6 +353,7 @@ class _Sums:
         self._sums = defaultdict[tuple[int, Values], Decimal](Decimal)
         self._value_chars = 0
         self.not_numbers = 0
+        self.total_sum = Decimal(0)
 
     def add(self, response: pb.CountResponse) -> None:
         """Add a response to the totals. Raises BadRequest if the result grows too large."""
@@ -370,6 +374,7 @@ class _Sums:
                 if not SUM_TEXT.fullmatch(row.sum):
                     raise PeerError("malformed", "the node sent an invalid sum")
                 self._sums[key] = EXACT.add(self._sums[key], Decimal(row.sum))
+                self.total_sum = EXACT.add(self.total_sum, Decimal(row.sum))
                 self.not_numbers += row.not_numbers
         if len(self._counts) > MAX_ROWS:
             raise self._too_large(f"{MAX_ROWS:,} rows")

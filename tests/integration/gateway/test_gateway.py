@@ -156,7 +156,7 @@ async def test_every_response_format_includes_explanation(http: HttpClient) -> N
     assert distinct["rows"] == [{"time": None, "values": [], "count": 3, "distinct": 2}]
     summed = (await http.get(f"/v1/count?{options}&sum=user.name")).json
     assert (summed["rows"][0]["sum"], summed["not_numbers"]) == ("0", 3)
-    assert (await http.get("/v1/count?sum=n&format=prometheus")).status == 400
+    assert (await http.get("/v1/count?distinct=n&format=prometheus")).status == 400
     days = (await http.get(f"/v1/count?{options}&every=1d")).json
     assert [row["time"] for row in days["rows"]] == [f"2023-05-0{day}T00:00:00.000Z" for day in (1, 2, 3)]
     assert (await http.get(f"/v1/count?{options}&buckets=3")).json["rows"] == days["rows"]

@@ -47,10 +47,11 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
         "ReplicadTimestampOverdue",
         "ReplicadAuditorCheckFailed",
         "ReplicadAuditorSilent",
+        "ReplicadSshJobsMissing",
     )
     assert {*re.findall(r"Replicad\w+", " ".join(faults + days + delivered)), *simulated} == set(ALERTS)
     for name in simulated:
-        assert f'alertname="{name}"' in (HERE / "minutes.yml").read_text()
+        assert f'alertname="{name}"' in (HERE / "minutes.yml").read_text() + (HERE / "security.yml").read_text()
 
 
 @pytest.mark.parametrize("name", ALERTS)

@@ -12,7 +12,9 @@ from replicad.errors import BadRequest, Unavailable
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.requests import count_options
 from replicad.gateway.search_results import MAX_VALUE_CHARS
+from replicad.services.search.engine.collectors import Grouping, Tally
 from replicad.v1 import log_pb2 as pb
+from tests.support.queries import event_with
 from tests.support.scraping import samples_in
 
 
@@ -73,3 +75,23 @@ async def test_hostile_values_cannot_inject_or_duplicate_series() -> None:
 async def test_unsupported_options_are_rejected(query: str) -> None:
     with pytest.raises(BadRequest, match=query.partition("=")[0]):
         await scrape(query, {})
+
+
+async def test_sums_rank_the_groups_and_survive_an_ungroupable_record() -> None:
+    tallied = [{"a": {"ip": "x", "n": 1}}, {"a": {"ip": "x", "n": "many"}}, {"a": {"ip": "y", "n": 5}}]
+    events = list(map(event_with, tallied))
+
+    async def call(request: pb.CountRequest) -> pb.CountResponse:
+        tally = Tally(Grouping(tuple(request.by), sum=request.sum))
+        assert all(map(tally.add, events))
+        response = pb.CountResponse(explanation=pb.Explanation(query_version=1))
+        tally.write(response)
+        return response
+
+    options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=a.ip&sum=a.n&top=1"))
+    samples = samples_in((await count_metrics(call, options)).decode())
+    assert (samples['count_group_value{second_value="",value="y"}'], samples["count_value"]) == (5, 6)
+
+    events.append(event_with({"a": [{"n": 1}, {"n": 2}], "a.n": 3}))
+    samples = samples_in((await count_metrics(call, options)).decode())
+    assert samples == {"count_records": 4, "count_value": 12, "count_truncated": 1, "count_shortened_labels": 0}

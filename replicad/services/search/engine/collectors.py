@@ -16,7 +16,7 @@ from typing import NamedTuple, Self
 
 from google.protobuf.message import Message
 
-from replicad.errors import BadRequest
+from replicad.errors import BadRequest, ErrorVariant
 from replicad.log.splice import field_bytes
 from replicad.query.canonical import in_quotes
 from replicad.query.conditions import Condition
@@ -239,14 +239,16 @@ class Tally(Aggregate):
         except ValueError as exc:
             raise BadRequest(
                 f"the values of {grouping.measured} at offset {event.record.offset} cannot be assigned to groups,"
-                f" because {exc}; group by other fields, or {_exclusion(event)}"
+                f" because {exc}; group by other fields, or {_exclusion(event)}",
+                variant=ErrorVariant.UNGROUPABLE,
             ) from None
         except TooManyRows:
             record = event.record
             other_count = "count by one field at a time" if len(grouping.by) > 1 else "count by another field"
             raise BadRequest(
                 f"the record {record.id} at offset {record.offset} has too many values to be counted by these fields;"
-                f" {other_count}, or {_exclusion(event)}"
+                f" {other_count}, or {_exclusion(event)}",
+                variant=ErrorVariant.UNGROUPABLE,
             ) from None
         return True
 
