@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from replicad.client.lines.defaults import LineDefaults
 from replicad.client.post.messages import record_headers_bytes
+from replicad.client.retry import copy_error
 from replicad.errors import (
     BadRequest,
     Erased,
@@ -188,7 +189,7 @@ class Delivery:
             elif isinstance(result, IdConflict) and result.variant == ErrorVariant.OTHER_HEADERS:
                 # The ID covers all headers except the defaults, so those must have changed.
                 if self._source is FILE:
-                    raise IdConflict(_OTHER_SETTINGS.format(result.offset), offset=result.offset, id=message.id)
+                    raise copy_error(result, _OTHER_SETTINGS.format(result.offset))
                 # After an error, a log shipper would either discard the rest of the batch or retry it forever.
                 duplicates += 1
                 self.other_settings += 1

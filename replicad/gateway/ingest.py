@@ -21,7 +21,7 @@ from aiohttp import web
 from replicad.config.role import Role
 from replicad.errors import (
     BadRequest,
-    IdConflict,
+    ErrorVariant,
     RateLimited,
     ServiceError,
     TooLarge,
@@ -184,7 +184,9 @@ def error_for_sender(error: ServiceError) -> ServiceError:
 
     Rate limit errors are returned unchanged, as are errors that a retry cannot fix, such as an oversized request.
     """
-    if isinstance(error, BadRequest | IdConflict | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
+    if error.variant == ErrorVariant.OTHER_HEADERS:  # raised only for file imports
+        return error
+    if isinstance(error, BadRequest | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
         return error
     return Unavailable(error.message, retry_after_s=error.retry_after_s)
 

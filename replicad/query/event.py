@@ -321,10 +321,10 @@ class Event:
         # An operator can prefer a time inside the message by configuring its full name, such as message.time.
         prefixed = {name: values for name, values in self._extracted.items() if name.startswith(MESSAGE_PREFIXES)}
         best = self._first_time(own_fields | prefixed if prefixed else own_fields, self._time_fields)
+        if best and best.is_final:
+            return best.time_ms, None
         record = self.record
-        for parsed, _ in layers:
-            if best and best.is_final:
-                break
+        for parsed, _ in layers[1:] if best and layers[0].parsed.format == JSON else layers:
             if parsed.timestamp:
                 inner = record_time(parsed.timestamp, record.headers, record.time_ms)
             elif parsed.keys:
@@ -333,6 +333,8 @@ class Event:
                 continue
             if inner and (best is None or inner.overrides(best)):
                 best = inner
+                if best.is_final:
+                    break
         best = best or self._first_time(own_fields, _READ_TIME_FIELDS)
         if best is None:
             return None, None

@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import yaml
 
 from replicad.admin.erasure import Terms
 from replicad.client.cursor import Range
@@ -20,6 +21,7 @@ from replicad.services.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
+from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.queries import NOON_MS
 from tests.support.searching import SearchedLog
 
@@ -196,3 +198,23 @@ def test_rotated_files_are_listed_as_they_happened(log: SearchedLog) -> None:
     days = [20, 21, 10, 11, 1, 2]
     post(log, *(f"2025-03-{day:02}T09:30:00Z web-1 cron[7]: tick" for day in days))
     assert [days[offset] for offset in log.timeline(Timeline(Range(0, newest_first=True, limit=2)))] == [21, 20]
+
+
+def test_index_and_scan_agree_on_stated_zones_and_on_the_ssh_jobs(tmp_path: Path) -> None:
+    line = "Mar 14 23:30:00 web-1 sshd[7]: Failed password for root from 192.0.2.7 port 4022 ssh2"
+    zones = ("America/New_York", "+01:00", "Mars/Olympus")
+    forged = [json.dumps({"message": line, "event.count": count}) for count in (-9, [1, -9], f"-{'0' * 999}9", "x")]
+    with closing(SearchedLog(tmp_path, IndexLimits(min_records=1))) as log:
+        log.add([(line.encode(), {"event_timezone": zone, "event_year": "2025"}) for zone in zones])
+        log.add([(payload.encode(), {}) for payload in forged])
+        log.build()
+        for scan in (False, True):
+            assert log.search(Filter.of(query="@event_time:2025-03-15"), scan=scan) == [0]
+            assert log.search(Filter.of(query="@undated:true"), range(3), scan=scan) == [2]
+            for job in yaml.safe_load(COUNT_SCRAPE.read_text())["scrape_configs"]:
+                params = job["params"]
+                if "sum" in params:
+                    counts = log.counts(
+                        Filter.of(query=params["q"][0]), by=params["by"], sum=params["sum"][0], scan=scan
+                    )
+                    assert counts.total_sum == 3
