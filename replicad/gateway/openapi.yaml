@@ -203,6 +203,9 @@ paths:
         - *stream_prefix
         - *id_pointers
         - *header_pointers
+        - $ref: "#/components/parameters/timezone"
+        - $ref: "#/components/parameters/year"
+        - $ref: "#/components/parameters/program"
         - {name: time, in: query, description: The default `event_time` header., schema: {type: string}}
         - {name: host, in: query, description: The default `host` header., schema: {type: string}}
         - {name: source, in: query, description: The default `source` header., schema: {type: string}}

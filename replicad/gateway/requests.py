@@ -272,7 +272,7 @@ def _selection(selectors: _Selectors) -> Selection:
 def hec_parser(request: web.BaseRequest) -> Parser:
     """Return the parser for an HTTP Event Collector request."""
     # Senders add parameters of their own, such as channel=, and would discard their data after a 400.
-    selectors = _selectors(request, *hec.METADATA, "stream_from", ignore_unknown=True)
+    selectors = _selectors(request, *hec.METADATA, *DEFAULT_OPTIONS, "stream_from", ignore_unknown=True)
     options = selectors.options
     return partial(
         hec.parse_raw if request.path.startswith(HEC_RAW_PATH) else hec.parse_envelopes,

@@ -22,14 +22,14 @@ from replicad.gateway.sources.entry import OWN_HEADERS, TRUNCATED, Entry, Flaw, 
 from replicad.gateway.sources.json_stream import check_one_value, members_of, skip_value
 from replicad.gateway.sources.lookahead import Lookahead
 from replicad.gateway.sources.stream import Parser, Stream, Work
-from replicad.log.record import MAX_HEADER_KEY_BYTES, header_key_fault
+from replicad.log.record import MAX_HEADER_KEY_BYTES, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER, header_key_fault
 
 #: The header for each standard member of an envelope. Query parameters with the same names provide defaults.
 METADATA = {"time": "event_time", "host": "host", "source": "source", "sourcetype": "sourcetype", "index": "index"}
 MAX_FIELDS = 50  # leaves room within MAX_HEADERS for METADATA and the headers that the gateway adds later
 
 #: A custom field must not change how its record is interpreted.
-_RESERVED = frozenset({"", *OWN_HEADERS, *METADATA.values(), "event_timezone", "event_year", "event_program"})
+_RESERVED = frozenset({"", *OWN_HEADERS, *METADATA.values(), TIMEZONE_HEADER, YEAR_HEADER, PROGRAM_HEADER})
 #: Cannot match inside valid JSON, where quotes in strings are escaped and objects follow a comma, colon or bracket.
 _NEXT_ENVELOPE = re.compile(rb'(?<![,:\[\s]) ?\{ ?"(?:event|fields|%b)" ?:' % "|".join(METADATA).encode())
 #: GitHub's audit events have unique IDs, but GitHub cannot send id=.

@@ -398,6 +398,16 @@ async def test_hec_paths_store_identical_events_separately(stage: Stage, http: H
     assert list(stage.client.list(author="hec", query=query, level="linearizable")) == stored
 
 
+async def test_hec_applies_line_defaults(stage: Stage, http: HttpClient) -> None:
+    token = await stage.token("hec-zone")
+    line = "Dec 31 23:00:00 web-1 shop: export"
+    for path, body in (("raw", line), ("event", json.dumps({"event": line}))):
+        url = URL(f"/services/collector/{path}?timezone=-05:00&year=2020&program=shop")
+        await http.call("POST", url, token=token, data=body)
+    query = "@event_time:2021-01-01 event_program:shop"
+    assert len(list(stage.client.list(author="hec-zone", query=query, level="linearizable"))) == 2
+
+
 async def test_hec_responses(http: HttpClient) -> None:
     for method, path, token, expected in (
         ("GET", "/health/1.0", "", (200, 17)),
@@ -421,7 +431,7 @@ async def test_hec_selects_ids_and_streams(stage: Stage, http: HttpClient) -> No
 
 
 async def test_hec_metadata_stays_within_frame_limits(http: HttpClient) -> None:
-    url = URL("/services/collector?host=a&source=a&sourcetype=a&index=a&time=1")
+    url = URL("/services/collector?host=a&source=a&sourcetype=a&index=a&time=1&timezone=UTC&year=2025&program=a")
     many = json.dumps({"event": 1, **dict.fromkeys(range(50), 1)}, separators=(",", ":")) * 1300
     many += json.dumps({"event": "a" * (1 << 20)}) + json.dumps({"event": "a" * (950 << 10)})  # almost fills a batch
     large = json.dumps({"event": "a" * (2 << 20), **dict.fromkeys(range(50), "a" * 4096)})
