@@ -338,7 +338,7 @@ class Event:
         for parsed, _ in layers[1:] if best and layers[0].parsed.format == JSON else layers:
             if parsed.timestamp:
                 inner = record_time(parsed.timestamp, record.headers, record.time_ms)
-            elif parsed.keys:
+            elif parsed.keys and not (best and parsed.follows_prose):
                 inner = self._first_time(_without_builtin(parsed.keys), self._time_fields)
             else:
                 continue

@@ -72,7 +72,7 @@ class _Headers:
             if value != b'""':
                 self._add(self.standard, METADATA[name], value)
         elif name == "fields" and value.startswith(b"{"):
-            for field in members_of(value):
+            for field in members_of(value, strict=True):
                 yield
                 if field is not None:
                     self._add_custom(*field)
@@ -106,7 +106,7 @@ def _unwrap(envelope: Entry, defaults: Mapping[str, str]) -> Iterator[Entry | No
     event_count = 0
     headers = _Headers(envelope.headers)
     metadata = bytearray()
-    for member in members_of(envelope.payload):
+    for member in members_of(envelope.payload, strict=True):
         if member is None:
             yield None
             continue

@@ -156,22 +156,23 @@ def _collect_scalars(
     scalars.update(dict.fromkeys(targets, value.content))
 
 
-def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
+def members_of(content: bytes, *, strict: bool = False) -> Iterator[tuple[str, bytes] | None]:
     """Yield a JSON object's (name, value) pairs. If the content is not an object, no pairs are produced.
 
-    A yielded None lets other requests run.
+    A yielded None lets other requests run. A member whose name exceeds NAME_BYTES is skipped, or raises ValueError if
+    ``strict`` is set.
     """
     stream = Stream(content)
     if (yield from _peek(stream)) != b"{":
         return
-    for name in _steps(stream):
+    for name in _steps(stream, strict=strict):
         yield None
         if name is not None:
             value = yield from _value(stream, constants=_CONSTANTS)
             yield name, value.content
 
 
-def _steps(stream: Stream) -> Iterator[str | None]:
+def _steps(stream: Stream, *, strict: bool = False) -> Iterator[str | None]:
     """Yield the member names of the next JSON object, or the indexes of the next array.
 
     After each name or index, the caller must consume the corresponding value. A yielded None lets other requests run.
@@ -184,6 +185,8 @@ def _steps(stream: Stream) -> Iterator[str | None]:
     while has_more:
         step = (yield from _name(stream)) if is_object else str(index)
         if step is None:
+            if strict:
+                raise ValueError("a JSON object member's name is too long")
             yield from skip_value(stream)
         yield step
         has_more = yield from _comma(stream, closing)

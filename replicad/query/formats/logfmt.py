@@ -47,7 +47,7 @@ def parse_logfmt(line: str) -> Parsed | None:
     if start > 0 and (line.count('"', 0, start) % 2 or any(key.startswith(("event.", "source.")) for key, _ in pairs)):
         return Parsed(LOGFMT, is_complete=False)
     fields, is_complete = unique_fields(pairs)
-    return Parsed(LOGFMT, keys=fields, is_complete=is_complete)
+    return Parsed(LOGFMT, keys=fields, follows_prose=start > 0, is_complete=is_complete)
 
 
 def _pairs_until_end(line: str, position: int) -> list[tuple[str, str]] | None:

@@ -58,6 +58,7 @@ class Parsed:
         timestamp: The time in the line's header, as written. Times in ``keys`` are not repeated here.
         body: For a line with a header, the rest of the line.
         program: For an authentication message, the value of ``@program``.
+        follows_prose: Whether ``keys`` are at the end of a sentence, where a client may have supplied them.
         is_complete: False if the text is ambiguous, malformed or exceeds a limit, so that fields may be missing.
     """
 
@@ -68,6 +69,7 @@ class Parsed:
     body: str = ""
     arrays: list[ObjectArray] = field(default_factory=list)
     program: str = ""
+    follows_prose: bool = False
     is_complete: bool = True
 
 

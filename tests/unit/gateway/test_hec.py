@@ -114,3 +114,8 @@ def test_only_huge_bodies_are_stored_before_they_end(count: int, is_streamed: bo
     stream = Stream(b'{"event":1}' * count, is_complete=False)
     first = next(entry for entry in HEC(stream) if entry or stream.is_waiting)
     assert (first is not None) == is_streamed
+
+
+def test_envelope_with_an_oversized_name_is_stored_whole() -> None:
+    envelope = b'{"event":"a","fields":{"%b":"b"}}' % (b"k" * 70_000)
+    assert [(entry.payload, entry.flaw) for entry in entries_of(HEC, envelope)] == [(envelope, Flaw.NOT_JSON)]

@@ -188,6 +188,8 @@ def test_forwarded_audit_records(separator: str) -> None:
         (f"{APACHE} [client ::1:80] AH01618: user [client {IP}] not found: /", 'source.ip:="::1" user.name:*client*'),
         (f"{APACHE} [client [::1]:80] AH01617: user bo: authentication failure", 'source.ip:="::1" user.name:bo'),
         ("[Fri Mar 14 09:30:00 2025] [error] [client ::1:80] denied", '@format:web_error source.ip:="::1:80"'),
+        (f"Mar 14 09:30:00 h ftpd: no such user a=b time={T}", "@assumed_year:*"),
+        (f"Mar 14 09:30:00 h dockerd: a=b time={T}", "@event_time:2025-03-14 NOT @assumed_year:*"),
         (f"User mira logged in from {IP}", ""),
         ({"msg": f"Failed login for mira from {IP} a=b c d=e"}, ""),
     ],

@@ -79,6 +79,8 @@ class Manifest:
     size_bytes: int
     checksums: dict[str, str]  # by file name
     erasures: str = ""  # needed because erasure does not change the root
+    #: Set only if a record names its time zone. The rules change often, which must not invalidate other splits.
+    zone_data: str = ""
 
     def split_at(self, path: Path) -> Split:
         return Split(
@@ -95,7 +97,7 @@ def format_of(settings: SearchSettings, limits: IndexLimits) -> str:
     """Describe everything other than the records that determines a split's content."""
     # Tokenization depends on the Unicode version, so a Python upgrade can invalidate the index.
     words = unicodedata.unidata_version if settings.words else "no words"
-    fields = f"{time_fields_with(settings.event_time)!a} {ZONE_DATA_VERSION}" if settings.fields else "no fields"
+    fields = ascii(time_fields_with(settings.event_time)) if settings.fields else "no fields"
     _, _, file_format = tantivy.__version__.rpartition(", ")  # such as "tantivy v0.27.0, index_format v7"
     return f"{FORMAT}; {file_format}; {limits.value_chars}; {words}; {fields}"
 
@@ -115,7 +117,8 @@ def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
     verify_file(directory / MANIFEST_NAME, checksum)
     try:
         values = json.loads((directory / MANIFEST_NAME).read_bytes())
-        return Manifest(**values) if values["format"] == expected_format else None
+        is_current = values["format"] == expected_format and values.get("zone_data") in ("", ZONE_DATA_VERSION)
+        return Manifest(**values) if is_current else None
     except (ValueError, KeyError, TypeError) as exc:  # the split may have been copied from elsewhere
         raise BrokenSplit(f"{MANIFEST_NAME} is malformed") from exc
 

@@ -16,6 +16,7 @@ import tantivy
 from replicad.config.model import SearchSettings
 from replicad.log.block import EncodedBlock
 from replicad.log.limits import MAX_INT64
+from replicad.log.record import TIMEZONE_HEADER
 from replicad.query.scanning import end_step
 from replicad.services.search.index.documents import SCHEMA, DocumentFactory
 from replicad.services.search.index.splits import (
@@ -30,6 +31,7 @@ from replicad.services.search.index.splits import (
     verify_file,
 )
 from replicad.storage.store import parsing_block
+from replicad.text.zones import ZONE_DATA_VERSION
 from replicad.wire.records import block_records
 
 HEAP_BYTES = 96_000_000  # tantivy starts a new segment when its buffer reaches this size
@@ -75,6 +77,7 @@ class _SplitWriter:
         self._arrival_times: list[int] = []
         self._event_times: list[int] = []
         self._size_bytes = 0
+        self._zone_data = ""
         directory.parent.mkdir(mode=0o700, exist_ok=True)
         directory.mkdir(mode=0o700)
         if base is not None:
@@ -98,6 +101,7 @@ class _SplitWriter:
         self._arrival_times += [base.arrival_times[0], base.arrival_times[-1]]
         self._event_times += [base.event_times[0], base.event_times[-1]]
         self._size_bytes = base.size_bytes
+        self._zone_data = manifest.zone_data
 
     def add(self, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> int:
         records = []
@@ -111,6 +115,8 @@ class _SplitWriter:
             self._arrival_times.append(record.time_ms)
             self._event_times += [0, MAX_INT64] if event_ms is None else [event_ms]
             self._size_bytes += size_bytes
+            if "/" in record.headers.get(TIMEZONE_HEADER, ""):
+                self._zone_data = ZONE_DATA_VERSION
             end_step()
         # Submitting the documents together avoids waking tantivy's thread for each one.
         with _writing():
@@ -134,6 +140,7 @@ class _SplitWriter:
             event_times=[min(self._event_times), max(self._event_times) + 1],
             size_bytes=self._size_bytes,
             erasures=erasures,
+            zone_data=self._zone_data,
             checksums=self._checksums(),
         )
         return seal(self._directory, manifest)
