@@ -34,8 +34,8 @@ RELEASE_READY := $(RELEASE_VENV)/.ready
 DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
-# The parts of `make test-release`. With `make test`, `make test-extended` and `make test-cluster`, they run every test.
-RELEASE_TESTS := test-portability test-thorough test-fuzz test-faults test-sources test-archive test-recipes test-runtime test-hosts test-containers test-dist test-molecule
+# The parts of `make test-release`. With `make test` and `make test-extended`, they run every test.
+RELEASE_TESTS := test-portability test-cluster test-thorough test-fuzz test-faults test-sources test-archive test-recipes test-runtime test-hosts test-containers test-dist test-molecule
 COVERED_TESTS := $(addprefix tests/,unit scenario property smoke simulation integration)
 # Package tests that run on systemd hosts, and the subset that needs only one host.
 HOST_TESTS := tests/packaging/test_?_*.py
@@ -125,7 +125,7 @@ test-programs:  ## install the external programs that optional tests require; ne
 	scripts/unpack_rsyslog.sh
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run test-portability and the next eleven targets, which CI omits or shortens; needs root
+test-release: test-programs  ## run test-portability, test-cluster and the next eleven targets, which CI omits or shortens; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
 test-thorough: $(READY)  ## run the slow tests, and the property tests with more examples
