@@ -56,7 +56,7 @@ scrape_configs:
       q:
         - >-
           @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
-          user.name:* NOT "invalid user" NOT "illegal user"
+          user.name:* NOT ssh.invalid_user:true
       by: [user.name, event.action]
       sum: [event.count]
       since: [10m]

@@ -41,7 +41,7 @@ from replicad.cli.output import Output, posted_fields, posted_text
 from replicad.cli.proofs import cosigners_option
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.lines.defaults import LineDefaults
+from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.client.lines.ids import TextIds
 from replicad.errors import ExitCode, NotFound, ReplicadError, ServiceError, TooLarge, VerificationError
 from replicad.log.limits import MAX_PAYLOAD_BYTES
@@ -182,6 +182,8 @@ def command(
         defaults = LineDefaults(timezone=timezone, year=year, program=program)
     except ValueError as exc:
         raise click.UsageError(f"--{exc}") from exc
+    if unique:
+        _reject_default_headers(headers)
     if lines:
         for option, value in (("--expected-size", expected_size), ("--receipt", receipt_file)):
             if value is not None:
@@ -296,6 +298,13 @@ def _check_line_options(text: str | None, message_id: str | None, *, unique: boo
             "--unique cannot be combined with --encrypt: IDs are not encrypted, so deriving them from the plaintext "
             "would leak information; omit --unique or --encrypt"
         )
+
+
+def _reject_default_headers(headers: Mapping[str, str]) -> None:
+    """As ordinary headers, these would become part of the IDs, so changing one would duplicate the input."""
+    for name in DEFAULT_OPTIONS:
+        if f"event_{name}" in headers:
+            raise click.UsageError(f"with --unique, use --{name} instead of --header event_{name}")
 
 
 def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:

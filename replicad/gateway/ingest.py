@@ -45,7 +45,7 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.gateway.sources import BATCH, FILE, HEC, KUBERNETES, OTLP, Source
+from replicad.gateway.sources import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
 from replicad.gateway.sources.otlp import FORMATS
@@ -85,6 +85,7 @@ class Ingest:
         """Store a request's entries and return the response."""
         token = ""
         principal_name = ""  # for logging; unknown until a node has accepted the token
+        delivery = None
         if source is BATCH and "file" in request.query:
             source = FILE
         try:
@@ -117,6 +118,8 @@ class Ingest:
             if isinstance(error, IncompleteBody):
                 error = RequestTimeout(error.message)  # the data is not at fault, so the sender must keep it
             self._meter.count_rejected(source.name, error, request, peer, principal_name)
+            if source is HEC and delivery is None and isinstance(error, BadRequest):
+                error = Unavailable(error.message)  # a mistake in the URL, which the operator can still correct
             # Without a token, return the usual 401, which lists the supported authentication schemes.
             respond = hec.failure if source is HEC else problem
             response = respond(error_for_sender(error) if token else error)
@@ -166,7 +169,9 @@ def _body(source: Source, request: web.BaseRequest) -> Body:
     if source is BATCH:
         remedy += ", or import a file with file=NAME"
     max_bytes = math.inf if source.is_streamed else source.max_bytes
-    return Body(request, max_bytes=max_bytes, remedy=remedy, detect_compression=True)
+    # Whoever writes the first of a sender's raw lines must not be able to make the entire batch look corrupt.
+    is_raw = request.path.startswith(HEC_RAW_PATH) and "Content-Encoding" not in request.headers
+    return Body(request, max_bytes=max_bytes, remedy=remedy, detect_compression=not is_raw)
 
 
 def _parser(source: Source, request: web.BaseRequest) -> Parser:

@@ -48,6 +48,7 @@ class LineDefaults:
                 raise ValueError(f"program {program[:32]!r} is invalid; use a name without a PID, such as sshd")
             self.headers[PROGRAM_HEADER] = program
         self._month = 0  # of the previous timestamp, from 1
+        self._month_before_new_year = 0
         self.years_passed = 0
 
     def next_headers(self, line: bytes) -> Mapping[str, str]:
@@ -62,7 +63,11 @@ class LineDefaults:
             month = MONTHS.index(match[1].decode()) + 1
             if (self._month, month) == (1, 12):  # lines can be slightly out of order around midnight
                 return max(0, self.years_passed - 1)
-            if self._month - month > _HALF_YEAR_MONTHS:
+            if self._month == 1 and month == self._month_before_new_year:
+                self.years_passed -= 1  # it was not New Year, but a host that booted with an unset clock
+                self._month_before_new_year = 0
+            elif self._month - month > _HALF_YEAR_MONTHS:
+                self._month_before_new_year = self._month
                 self.years_passed += 1
             self._month = month
         return self.years_passed

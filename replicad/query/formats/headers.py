@@ -38,12 +38,14 @@ _RFC_3164 = re.compile(
     [ ]++ (?!{_LEVEL}[ :])
     (?: (?P<host> [\w.:-]++ ) (?<!:) [ ]++ )?  # absent in messages sent to the local socket
     (?: <? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ] )?  # added by BusyBox and BSD
-    (?: (?=(?P<cef>CEF:)) | (?P<program> [^\s\[\]:="{{]++ ) (?: \[ (?P<pid>\d++) \] )? : (?:[ ]|\Z) )?
+    (?: (?=(?P<cef>CEF:)) | (?P<program> [^\s\[\]:="{{]++ ) (?: \[ (?P<pid>\d++) \] | \] )? : (?:[ ]|\Z) )?
     (?: \[ID [ ] \d++ [ ] \w++\.\w++ \] [ ] )?  # added by Solaris
     """,
     re.ASCII | re.VERBOSE,
 )
 _REPETITION = re.compile(r" ?message repeated (\d{1,9}) times: \[ ?(.*)\]", re.ASCII | re.DOTALL)  # written by rsyslog
+#: By default, rsyslog silently cuts a message at 8,096 bytes, and then rewrites its header.
+_TRUNCATED_LINE_BYTES = range(8050, 8250)
 _TRUNCATED_REPETITION_BYTES = 799  # rsyslog quotes at most 800, including a leading space
 #: A zone abbreviation or AM/PM is included in the timestamp, which then fails to parse instead of being misread.
 _ZONE_NAME = r"UTC|GMT|(?!POST|HOST|TEST|LIST|REST)[A-Z]{1,2}[SD]T|[CEMW]ET|[CEW]AT|MSK|HKT|SGT|PKT|BRT|WIB|[AP]M"
@@ -103,6 +105,7 @@ def _syslog(header: re.Match[str]) -> Parsed:
     parsed = _repetition(body) or Parsed("syslog", body=body)
     parsed.standard |= fields_from(values, absent="-")
     parsed.timestamp = header["time"]
+    parsed.is_complete &= len(header.string.encode()) not in _TRUNCATED_LINE_BYTES
     return parsed
 
 

@@ -175,6 +175,8 @@ def extracted_fields(layers: list[Layer], *, taken: Fields) -> tuple[Fields, boo
                 is_complete = False
             else:
                 fields[name] = values
+        if layer.parsed.program:  # an envelope's own event.action would hide this message from alerts
+            is_complete &= all(taken.get(name, values) == values for name, values in standard.items())
     has_text_body = outermost.body and outermost.format != TEXT and layers[1].parsed.format != JSON
     if has_text_body and MESSAGE not in taken:
         fields.setdefault(MESSAGE, (outermost.body,))

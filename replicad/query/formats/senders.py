@@ -24,6 +24,7 @@ _PROGRAM_FIELDS = (
 _ALIASES = {
     "sshd-session": "sshd",
     "sshd-auth": "sshd",
+    "sshd.pam": "sshd",  # Alpine
     "sudo-rs": "sudo",
     "sudo.ws": "sudo",
     "sudoedit": "sudo",
@@ -32,7 +33,7 @@ _ALIASES = {
 #: Running as root is not enough, because programs such as dockerd relay the output of untrusted processes.
 _ROOT_PROGRAMS = frozenset(
     {*AUDIT_PROGRAMS, "sshd", "sudo", "su", "runuser", "login", "passwd", "chpasswd", "cron", "crond"}
-    | {"(systemd)", "(sd-pam)", "gdm-session-wor", "lightdm", "sddm-helper"}
+    | {"atd", "(systemd)", "(sd-pam)", "gdm-session-wor", "lightdm", "sddm-helper"}
 )
 #: These log under the ID of the user who runs them.
 _SETUID_PATHS = frozenset(

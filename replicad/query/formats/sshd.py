@@ -73,6 +73,7 @@ _MESSAGES = (
     _message(rf"Disconnected from {_UNAUTHENTICATED}", f" {_PEER}{_END}", "ssh_abort"),
     _message(rf"Disconnecting {_UNAUTHENTICATED}", f" {_PEER}(?=: )", "ssh_abort"),
     _message(rf"Connection from {_UNAUTHENTICATED}", _PEER_BEFORE_REASON, "ssh_abort"),
+    _message(rf"Timeout before authentication for (?:connection from )?{_ADDRESS}", action="ssh_abort"),
     _message(r"Disconnected from user ", f" {_PEER}{_END}", "ssh_logout"),
     # Clients that have not named a user
     _message(rf"Connection (?:from|closed by|reset by) {_ADDRESS}"),
@@ -80,7 +81,6 @@ _MESSAGES = (
     _message(rf"Received (?:disconnect|request) from {_ADDRESS}"),
     _message(rf"Unable to negotiate with {_ADDRESS}"),
     _message(rf"Did not receive identification string from {_ADDRESS}"),
-    _message(rf"Timeout before authentication for (?:connection from )?{_ADDRESS}"),
     _message(rf"Read error from remote host {_ADDRESS}"),
     _message(rf"Closing connection to {_PEER}"),
     _message(rf"Finished discarding for {_PEER}"),
@@ -125,6 +125,10 @@ def parse_sshd(text: str, *, repetitions: str = "1") -> Parsed:
         if start := message.start.match(unprefixed):
             break
     else:
+        if text.startswith("fatal: ") and text.endswith(" [preauth]"):  # all that a malformed request leaves behind
+            return Parsed(
+                SSHD, standard={"event.action": ("ssh_abort",), EVENT_COUNT: (repetitions,)}, is_complete=False
+            )
         return Parsed(SSHD, is_complete=bool(_OWN_ADDRESS.match(text)) or not has_address(text))
 
     parsed = Parsed(SSHD)
@@ -146,6 +150,8 @@ def parse_sshd(text: str, *, repetitions: str = "1") -> Parsed:
         "source.port": groups.get("port"),
         "user.name": groups.get("user"),
     }
+    if start[0].lower().endswith(("invalid user ", "illegal user ")):
+        values["ssh.invalid_user"] = "true"
     if message.outcome == "failure" or message.action == "ssh_abort":  # for the password guessing alerts
         values[EVENT_COUNT] = repetitions
         values["source.network"] = host and network_of(host)

@@ -158,6 +158,7 @@ def test_a_rerun_with_different_settings_stores_nothing(cli: CommandLine, ids: s
     stated = ("--timezone", "-05:00", "--year", "2020", "--program", "app")
     first, _ = cli.objects("post", "--lines", ids, *stated, stdin=lines)
     assert "--timezone" in cli.fails(6, "post", "--lines", ids, stdin=grown)["remedy"]
+    assert cli.run("post", "--lines", "--unique", "--header", "event_year=2021", stdin=grown).code == 2
     rerun = cli.objects("post", "--lines", ids, *stated, stdin=grown)
     assert [posted["duplicate"] for posted in rerun] == [True, True, False]
     query = "@event_time:2021-01-01 @header.event_program:app"

@@ -413,13 +413,18 @@ async def test_hec_responses(http: HttpClient) -> None:
         ("GET", "/health/1.0", "", (200, 17)),
         ("POST", "", "", (401, 2)),
         ("POST", "", "wrong", (503, 9)),
-        ("POST", "?id=id", TOKEN, (400, 6)),
+        ("POST", "?id=id", TOKEN, (503, 9)),
+        ("POST", "?timezone=EST", TOKEN, (503, 9)),
     ):
         answer = await http.call(method, URL(f"/services/collector{path}"), token=token)
         assert (answer.status, answer.json["code"]) == expected
         assert answer.headers["Content-Type"] == "application/json"
     answer = await http.call("POST", "/services/collector", data=b'{"event":1}{}')
     assert (answer.status, answer.json["code"], answer.json["first_unrecognized"]["reason"]) == (200, 0, "no_event")
+    answer = await http.call(
+        "POST", "/services/collector/raw", data=b"\x1f\x8b\x08\nthis body is not compressed at all\n"
+    )
+    assert (answer.status, answer.json["code"]) == (200, 0)
 
 
 async def test_hec_selects_ids_and_streams(stage: Stage, http: HttpClient) -> None:

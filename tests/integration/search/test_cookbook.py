@@ -81,8 +81,8 @@ class Log(NamedTuple):
         assert ran.code == 0
         if question == "Which calls came from the internal network?":  # AWS services appear by name
             assert "'sourceIPAddress' are not a valid address" in ran.err
-        else:
-            assert ran.err == ""
+        else:  # the sshd messages of the container and the forger are unparsed
+            assert [note for note in ran.err.splitlines() if "@unparsed:true" not in note] == []
         if prints_rows:
             return ran.out.replace("\t", " ").splitlines()
         return [name_of(record["text"]) for record in ran.objects]
@@ -139,6 +139,7 @@ def test_an_impersonated_user_is_also_found_in_the_audit_file(log: Log, question
         ("Delete* eventSource:*", "bucket second-bucket denied"),
         ("10.0.0.0/8 MESSAGE:*", "login late-failure forged container"),
         ("li@example.org", "mail"),
+        ("@unparsed:true", "forged container"),
         ("10.1.2.3", "login"),
         ("2001:db8::1", "new-login"),
         ("/etc/shadow", "forged sudo auditd exec exec-ended"),

@@ -90,6 +90,7 @@ def test_impossible_time_is_undated(written: str) -> None:
     ("months", "years"),
     [
         ("Nov Dec Jan Dec Jan - Feb Dec Jan", [0, 0, 1, 0, 1, 1, 1, 1, 2]),
+        ("Aug Jan Aug Jan Aug Sep", [0, 1, 0, 1, 0, 0]),  # boots with an unset clock
         ("Jan Dec Jan Sep Aug", [0, 0, 0, 0, 0]),
     ],
 )
