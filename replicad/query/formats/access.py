@@ -31,8 +31,8 @@ _CLIENT = re.compile(
 #: A line that is truncated, or customized between the timestamp and the status.
 _START = re.compile(r'[^"=\[]{1,1024}+\[\d\d/\w{3}/\d{4}:[^\]]{8,24}\] "', re.ASCII)
 _MAX_FORWARDED_ADDRESSES = 16
-_REQUEST = re.compile(r"([A-Za-z_-]++) ++(.+?)(?: HTTP/(\d(?:\.\d)?))?", re.ASCII)
-_URL = re.compile(r"(?:[A-Za-z]++://[^/?#]*+)?(?P<path>[^?#]*+)(?:\?(?P<query>[^#]++))?")
+_REQUEST = re.compile(r"([A-Za-z_-]++) ++(.+?)(?: HTTP/(\d++(?:\.\d++)?))?", re.ASCII)
+_URL = re.compile(r"(?:[A-Za-z][\w+.-]*+://[^/?#]*+)?(?P<path>[^?#]*+)(?:\?(?P<query>[^#]++))?")
 
 
 def parse_access(line: str) -> Parsed | None:

@@ -60,7 +60,11 @@ def parse_layers(payload: bytes, *, program: str = "") -> list[Layer]:
         payload: The record's content.
         program: The program that wrote it, if the record's headers state one.
     """
-    sender = Sender(program_name(program), is_default=True) if program and payload else _UNKNOWN_SENDER
+    sender = _UNKNOWN_SENDER
+    if program and payload:
+        program = program_name(program)
+        # Clients can inject entire lines into nginx's error log, so a tag in one of its lines proves nothing.
+        sender = Sender(program, is_default=program != "nginx")
     if outermost := parse_json(payload):
         inner = _inside_envelope(outermost, sender, prefix="")
         layers = [Layer(outermost), *islice(inner, MAX_LAYERS)]
@@ -121,6 +125,7 @@ def _message(line: str, sender: Sender) -> Parsed | None:
         line = line.removesuffix("#015")  # rsyslog's escape for the first half of a CRLF
     if sender.program and (parsed := _authentication(line, sender)):
         parsed.program = "" if sender.is_quoted else sender.program
+        parsed.is_complete &= not sender.is_quoted  # it may be relayed or forged, and alerts do not count it
         return parsed
     if sender.claimed_program and (claim := _authentication(line, Sender(sender.claimed_program))):
         return Parsed(TEXT, is_complete=claim.is_complete and not claim.standard)

@@ -143,6 +143,7 @@ def test_stated_program_applies_only_to_lines_that_name_none() -> None:
     for payload in (FAILED, f"{T} {FAILED}", f"{T} stderr F {FAILED}", {"log": f"{FAILED}\r\n"}, {"line": FAILED}):
         assert is_login(payload), payload
     assert is_login(SSHD + FAILED, program="cron")
+    assert not is_login(SSHD + FAILED, program="nginx")
     assert not is_login(f"{T} web-1 shop[7]: {FAILED}")
     assert not is_login({"MESSAGE": FAILED, "_UID": "1000"})
 
@@ -192,6 +193,7 @@ def test_forwarded_audit_records(separator: str) -> None:
         (f"Mar 14 09:30:00 h ftpd: no such user a=b time={T}", "@assumed_year:*"),
         (f"Mar 14 09:30:00 h dockerd: a=b time={T}", "@event_time:2025-03-14 NOT @assumed_year:*"),
         (f"{T} h gdm-password]: pam_unix(gdm:session): session closed for user bo", "user.name:bo"),
+        (f'{IP} - - [{T}] "GET a+b://h/.env HTTP/1.10" 200 9', "url.path:/.env"),
         (f"User mira logged in from {IP}", ""),
         ({"msg": f"Failed login for mira from {IP} a=b c d=e"}, ""),
     ],
@@ -210,6 +212,7 @@ def test_parsed(payload: object, query: str) -> None:
         ({"message": SSHD + FAILED, "event": {"action": "x"}}, "message.event.action:ssh_login"),
         (f"{SSHD}fatal: userauth_pubkey: incomplete message [preauth]", "event.action:ssh_abort"),
         (f"{T} h cron: ".ljust(8119, "x"), ""),
+        (f"{T} h relay: {SSHD}{FAILED}", LOGIN_FAILURE),
         ("Mar 14 09:30:00 h last message repeated 5 times", ""),
         (f"{T} h sudo: [...] aaaa /bin/cat /etc/shadow", "@program:sudo"),
         (f"{T} h sudo: [...] bo : PWD=/ ; USER=root ; COMMAND=/bin/forged", "NOT (event:* OR user:*)"),
