@@ -61,6 +61,8 @@ class Tuning:
     waiting_posts: int | None = None
     #: How long a batch waits for partially received unary posts. Enough for about 20 posts.
     gather_s: float = 0.01
+    #: How long concurrent unary posts wait for the previous batch to commit, so that they can share the next one.
+    hold_s: float = 0.02
     #: The burst allowed by rate limits, in seconds at the full rate. A client that posts once per second can thus be a
     #: second late without being rejected.
     burst_s: float = 2.0
@@ -96,6 +98,10 @@ class Tuning:
     # --- search ---
     #: Maximum number of records in a split of the search index. Read only at startup.
     index_split_records: int = 1 << 17
+    #: Number of term processes, or None to derive it from the available CPUs and memory.
+    index_processes: int | None = None
+    #: Batches of fewer steps do not use term processes. Read only at startup.
+    index_parallel_steps: int = 4
     #: A query process is killed if it sends no heartbeat for this long, which leaves time for a retry within a
     #: client's default timeout. Read only at startup.
     search_hang_s: float = 7.0

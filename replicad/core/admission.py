@@ -72,6 +72,7 @@ class Post:
     deadline: float
     expected_size: int | None  # for a conditional post, the offset at which a new message must be stored
     arrived_at: float
+    hold_until: float
     queried_ids: Sequence[str] = ()  # IDs currently being looked up on disk
     looked_up: set[str] = field(default_factory=set)  # IDs whose lookup has completed
     on_disk: dict[str, int] = field(default_factory=dict)  # offsets of the IDs that were found
@@ -111,6 +112,7 @@ class Posts:
         # Stage 2: new messages that have not been batched yet.
         self._queue: deque[Part] = deque()
         self._queued_bytes = 0
+        self.hold_until = 0.0  # the earliest Submit.hold_until among the posts that depend on the queue
 
         # Stage 3: posts waiting for their write concern, including posts whose messages are still queued.
         self._admitted: dict[int, Post] = {}  # by ticket
@@ -124,7 +126,14 @@ class Posts:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
             return [Respond(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
         post = Post(
-            submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline, submit.expected_size, now
+            submit.ticket,
+            submit.messages,
+            submit.author,
+            submit.nodes,
+            submit.deadline,
+            submit.expected_size,
+            now,
+            submit.hold_until,
         )
         if post.expected_size is None and self.ids.all_new(submit.messages.ids):
             self._admit_all(post)
@@ -138,11 +147,13 @@ class Posts:
         """Admit a post whose messages are all new, assigning them consecutive offsets."""
         messages = post.messages
         post.runs.append(Run(0, len(messages), self.next_offset, duplicate=False))
-        self._enqueue(messages, post.author)
+        self._enqueue(messages, post)
         self._await_concern(post)
 
-    def _enqueue(self, messages: Messages, author: str) -> None:
-        """Assign offsets to new messages and queue them for the next batch."""
+    def _enqueue(self, messages: Messages, post: Post) -> None:
+        """Assign offsets to a post's new messages and queue them for the next batch."""
+        author = post.author
+        self.hold_until = min(self.hold_until, post.hold_until) if self._queue else post.hold_until
         self.ids.add(messages.ids, self.next_offset)
         self.next_offset += len(messages)
         self._queue.append(Part(messages, author))
@@ -188,6 +199,7 @@ class Posts:
             return self._admit_each(post, offsets)
         needed_size = unread[-1] + 1
         if needed_size > stored_size:
+            self.hold_until = min(self.hold_until, post.hold_until)
             self._parked.append(_ParkedPost(needed_size, post))
             self._parked_deadline = min(self._parked_deadline, post.deadline)
             return []
@@ -236,7 +248,7 @@ class Posts:
         if new_indexes and post.expected_size is not None and post.expected_size != self.next_offset:
             return [Respond(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
         if new_indexes:
-            self._enqueue(_select(messages, new_indexes), post.author)
+            self._enqueue(_select(messages, new_indexes), post)
         if post.runs:
             self._await_concern(post)
             return []

@@ -320,6 +320,7 @@ class Submit:
     deadline: float  # on the same clock as `now`
     expected_size: int | None = None  # for a single-message post, the offset at which a new message must be stored
     more_until: float = 0.0  # how long the batch may wait for another incoming post, as a deadline; 0.0 if none
+    hold_until: float = 0.0  # likewise, how long it may wait for the previous batch to commit
 
 
 @dataclass(frozen=True, slots=True)

@@ -218,7 +218,7 @@ class Master:
         self._shrink_backlog()
         if self._gather_until <= now:
             self._gather_until = NEVER
-        if self.posts.queued and self._gather_until == NEVER:
+        if self.posts.queued and self._gather_until == NEVER and not self._is_holding():
             self._build_batches(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
             effects += self._reject_queued(self._full_error())
@@ -233,6 +233,7 @@ class Master:
         return min(
             self.posts.next_deadline(),
             self._gather_until,
+            self.posts.hold_until if self._is_holding() else NEVER,
             self._writes.retry_at,
             self._hand_over_at,
             self._commit_unsent_since + self.settings.announce_s,
@@ -430,6 +431,10 @@ class Master:
             return
         is_stuck = self._now >= self._committed_at + settings.unhealthy_s or self.reachable < settings.commit_quorum
         self.posts.backlog.committed(log.stored_size if is_stuck else log.commit_size, self._now)
+
+    def _is_holding(self) -> bool:
+        """Return whether the queued posts are waiting for the previous batch to commit, so that more can join them."""
+        return self._now < self.posts.hold_until and self.posts.queued and self.log.commit_size < self.log.tip
 
     def _build_batches(self, effects: list[Effect]) -> None:
         """Build batches from the queued messages and append the resulting effects to ``effects``.

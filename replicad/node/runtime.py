@@ -510,13 +510,14 @@ class Runtime:
         on_result: Callable[[FrameResult], None],
         expected_size: int | None = None,
         more_until: float = 0.0,
+        hold_until: float = 0.0,
     ) -> int:
         """Submit a post to the master and return a ticket that can be used to withdraw it.
 
         ``on_result`` is called once with the result. The other arguments are the fields of :class:`Submit`.
         """
         ticket = self._pending.add_post(on_result)
-        self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until))
+        self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until, hold_until))
         return ticket
 
     def withdraw(self, tickets: Sequence[int]) -> None:

@@ -487,7 +487,10 @@ class Node:
         """Submit a client's frame to this master, and call ``told`` with the result."""
         self._tickets += 1
         more_until = self.world.now + 0.01 if self.cluster.profile.announces and self.world.chance(0.7) else 0.0
-        submit = Submit(self._tickets, attempt.frame(), "anonymous", attempt.nodes, attempt.deadline, None, more_until)
+        hold_until = more_until + 0.01 if more_until else 0.0
+        submit = Submit(
+            self._tickets, attempt.frame(), "anonymous", attempt.nodes, attempt.deadline, None, more_until, hold_until
+        )
         for message in attempt.messages:
             message.posted()
         self._attempts[submit.ticket] = (submit, attempt, told)

@@ -222,9 +222,15 @@ class MasterScript(Script):
         """Submit a client frame with these message IDs. Frames are numbered from #1."""
         return self.submit(messages(*ids, payloads=payloads), w=w, timeout_s=timeout_s)
 
-    def submit(self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0, more_until: float = 0.0) -> list[str]:
+    def submit(
+        self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0, more_until: float = 0.0, hold_until: float = 0.0
+    ) -> list[str]:
         self._tickets += 1
-        return self.feed(Submit(self._tickets, batch, "anonymous", w, self.now + timeout_s, more_until=more_until))
+        return self.feed(
+            Submit(
+                self._tickets, batch, "anonymous", w, self.now + timeout_s, more_until=more_until, hold_until=hold_until
+            )
+        )
 
     def confirm(self, ticket: int) -> list[str]:
         return self.feed(Confirm(ticket))

@@ -44,6 +44,9 @@ from replicad.wire.posts import PostFrame
 QUEUE_BYTES = 64 << 20  # accepted but uncommitted bytes before posts block; 0.5 s of disk writes at 128 MiB/s
 MAX_TIMEOUT_S = 3600.0  # the longest timeout that a client can request
 
+#: Fewer concurrent unary posts are replicated independently, because grouping them would save little.
+MIN_GROUPED_POSTS = 4
+
 # A frame counts as one pending post, plus one per WEIGHT_MESSAGES messages and one per WEIGHT_BYTES bytes.
 WEIGHT_MESSAGES = 8  # each message may produce a separate error
 WEIGHT_BYTES = 16 << 10  # applies to requests that stay in memory until they complete
@@ -127,6 +130,7 @@ class Intake:
         self._delayed = Shares()  # number of results delayed by the throttle, by author
         self._waiting_limit = node.tuning.waiting_posts or node.runtime.machine.settings.waiting_frames
         self._line_by_author: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # frames wait in order
+        self.unary_posts = 0  # in progress
         self._arrivals = _Arrivals(node.live)
         gate.on_post_arriving = self._arrivals.call_started
 
@@ -223,8 +227,19 @@ class Intake:
             on_result=on_result,
             expected_size=frame.expected_size,
             more_until=self._arrivals.expected_until,
+            hold_until=self._hold_until(call, needs_majority=nodes >= master.settings.commit_quorum),
         )
         return pending.ticket
+
+    def _hold_until(self, call: Call, *, needs_majority: bool) -> float:
+        """Return the deadline until which a post may wait for the previous batch to commit, or 0.0 if it must not.
+
+        When CPUs are scarce, gRPC delivers the next RPC too late for _Arrivals to notice it. Each post would then pay
+        for its own signature, messages and fsyncs, which delays the next RPC even more.
+        """
+        if call.rpc is rpcs.POST and needs_majority and self.unary_posts >= MIN_GROUPED_POSTS:
+            return asyncio.get_running_loop().time() + self._node.tuning.hold_s
+        return 0.0
 
     def reject(self, results: PostResults, error: ServiceError, *, sequence: int, message_count: int) -> None:
         """Report ``error`` as the result of frame number ``sequence``, and update the error metrics."""

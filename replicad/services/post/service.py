@@ -82,7 +82,11 @@ class PostService(Service):
         """Handle Post: submit a single-message frame."""
         node = self._node
         master = node.master_for_posts()
-        result = await self._result_of(call)
+        self._intake.unary_posts += 1
+        try:
+            result = await self._result_of(call)
+        finally:
+            self._intake.unary_posts -= 1
         if isinstance(result.error, SizeMismatch):
             # If this master has unknowingly been replaced, its successor may have applied an earlier attempt.
             await node.confirm_master("a post with expected_size", node.tuning.read_wait_s)

@@ -61,6 +61,26 @@ def test_a_post_waits_for_announced_ones_only_for_a_limited_time() -> None:
     assert script.machine.wake_at() > script.now
 
 
+@pytest.mark.parametrize("release", ["commit", "deadline", "other post", "duplicate"])
+def test_held_posts_share_a_batch_behind_an_uncommitted_one(release: str) -> None:
+    script = opened()
+    due = script.now + 0.002
+    assert script.submit(messages("a"), w=2, hold_until=due)[0] == "disk: store 1..2 e1 commit=1"
+    script.disk()
+    assert script.submit(messages("b"), w=2, hold_until=due) == []
+    assert script.submit(messages("c"), w=2, hold_until=due + 1) == []
+    assert script.machine.wake_at() == due
+    if release == "commit":
+        assert "disk: store 2..4 e1 commit=2" in script.acks("n2", 2)
+    elif release == "deadline":
+        assert "disk: store 2..4 e1 commit=1" in script.tick(0.0021)
+    elif release == "other post":
+        assert "disk: store 2..5 e1 commit=1" in script.post("d")
+    else:
+        assert "disk: store 2..4 e1 commit=1" in script.post("b")
+    assert script.machine.wake_at() > script.now
+
+
 def test_a_batch_exceeds_the_record_limit_only_for_a_single_frame() -> None:
     script = opened(batch_records=3, unstored_batches=1)
     script.post("a")
