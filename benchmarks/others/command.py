@@ -26,7 +26,7 @@ from benchmarks.others.postgresql import PostgreSql  # noqa: E402
 from benchmarks.others.redis import Redis  # noqa: E402
 from benchmarks.others.replicad import Replicad  # noqa: E402
 from benchmarks.others.system import BenchmarkError, Results, Size, System  # noqa: E402
-from benchmarks.search.command import compare_with_postgresql  # noqa: E402
+from benchmarks.search.command import compare_with_others  # noqa: E402
 from replicad.cli.tables import columns_text  # noqa: E402
 from replicad.errors import OperatorError  # noqa: E402
 
@@ -79,7 +79,9 @@ def _compare(systems: Sequence[System], options: argparse.Namespace) -> None:
     rows = [*summary.rate_rows(results), *summary.disk_rows(results, size.events)]
     if "W10" in workloads and PostgreSql.name in names:
         print(f"W10: loading {options.records} records", file=sys.stderr)
-        timings = compare_with_postgresql(options.dir, options.records)
+        timings, rates = compare_with_others(options.dir, options.records, opensearch=options.opensearch)
+        names += [name for name in rates if name not in names]
+        rows.append(summary.Row("W10: realistic events until searchable", summary.RATE, rates))
         rows += summary.search_rows(timings)
     markdown = summary.markdown(rows, names)
     print(markdown)
@@ -108,6 +110,7 @@ def main(argv: list[str]) -> int:
     add("--seconds", type=float, default=5.0, help="duration of each timed workload (default: %(default)s)")
     add("--events", type=int, default=200_000, help="events to post in W9 (default: %(default)s)")
     add("--records", type=int, default=1_000_000, help="records to search in W10 (default: %(default)s)")
+    add("--opensearch", type=Path, metavar="PREFIX", help="add OpenSearch from this conda environment to W10")
     add("--readme", action="store_true", help="update the table and chart in benchmarks/README.md")
     add("--workload", action="append", choices=WORKLOADS, help="run only this workload; can be repeated")
     add("--dir", type=Path, default=Path("/var/tmp"), help="data directory (default: %(default)s)")  # noqa: S108
@@ -122,7 +125,7 @@ def main(argv: list[str]) -> int:
             print(f"skipping {system.name}; run: apt install {missing}", file=sys.stderr)
         else:
             systems.append(system)
-    is_complete = len(systems) > len(OTHERS) and wrk.is_installed() and not options.workload
+    is_complete = len(systems) > len(OTHERS) and wrk.is_installed() and options.opensearch and not options.workload
     if options.readme and not is_complete:
         parser.error("--readme requires all systems and workloads, so that unfavorable results are not omitted")
     try:

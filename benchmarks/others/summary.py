@@ -96,8 +96,7 @@ def disk_rows(results: Results, events: int) -> Iterator[Row]:
 def search_rows(timings: Mapping[str, Timing]) -> Iterator[Row]:
     for query, timing in timings.items():
         if PostgreSql.name in timing.times_ms:
-            times_ms = {system: timing.times_ms[system] for system in (Replicad.name, PostgreSql.name)}
-            yield Row(f"W10: {query} query", "ms", times_ms)
+            yield Row(f"W10: {query} query", "ms", timing.times_ms)
 
 
 def markdown(rows: Sequence[Row], systems: Sequence[str]) -> str:

@@ -20,7 +20,7 @@ from benchmarks.compare import ROOT, CompareError, checkout
 from benchmarks.others.replicad import Replicad
 from benchmarks.others.system import BenchmarkError
 from benchmarks.rig import signals_interrupt
-from benchmarks.search import post_latency, report, timing
+from benchmarks.search import indexing_speed, post_latency, report, timing
 from benchmarks.search.dataset import ALL_STREAMS, FIRST_STREAM, Dataset
 from benchmarks.search.engine import Engine, prepare, progress
 from benchmarks.search.node import Node, source_version
@@ -30,15 +30,25 @@ from benchmarks.search.queries import queries
 from replicad.errors import ReplicadError
 
 
-def compare_with_postgresql(parent: Path, events: int) -> dict[str, timing.Timing]:
-    """Return the timings for the summary table. Raises BenchmarkError if any answer is wrong."""
+def compare_with_others(
+    parent: Path, events: int, *, opensearch: Path | None
+) -> tuple[dict[str, timing.Timing], dict[str, float]]:
+    """Return the query timings, and each system's events per second until searchable, for the summary table.
+
+    Raises:
+        BenchmarkError: An answer is wrong.
+    """
     with _open_dataset(parent, keep=False, size=events, streams=1) as dataset:
         node = Node(Replicad.name, source=ROOT, directory=dataset.directory / "replicad")
-        timings, _ = timing.measure([node, JsonbTable(dataset.directory / "postgresql")], dataset)
+        engines: list[Engine] = [node, JsonbTable(dataset.directory / "postgresql")]
+        if opensearch:
+            engines.append(OpenSearch(prefix=opensearch, directory=dataset.directory / "opensearch"))
+        timings, resources = timing.measure(engines, dataset)
+    print(report.resource_table(resources, events))
     for name, result in timings.items():
         if result.mismatches:
             raise BenchmarkError(f"wrong result for {name}: {result.mismatches}")
-    return timings
+    return timings, {name: events / used.indexing.searchable_s for name, used in resources.items()}
 
 
 @contextmanager
@@ -75,6 +85,9 @@ def _run(options: argparse.Namespace) -> int:
         if options.postgresql:
             peers.append(JsonbTable(dataset.directory / "postgresql"))
 
+        if options.indexing_speed:
+            indexing_speed.compare(nodes, dataset, runs=options.runs)
+            return 0
         prepare(nodes[0], dataset, reindex=options.reindex)
         print(f"Events: {dataset.size:,}. Streams: {dataset.streams:,}. Token: {options.limited or 'unrestricted'}.\n")
         if options.post_latency:
@@ -126,6 +139,7 @@ def _parse(argv: list[str]) -> argparse.Namespace:
     add("--opensearch", type=Path, metavar="PREFIX", help="compare with OpenSearch from this conda environment")
     add("--postgresql", action="store_true", help="compare with PostgreSQL")
     add("--post-latency", action="store_true", help="instead of queries, measure posts during scans and index rebuilds")
+    add("--indexing-speed", action="store_true", help="instead of queries, measure rebuilds and sustained indexing")
     add("--seconds", type=float, default=12.0, help="duration of a --post-latency sample (default: %(default)s)")
     options = parser.parse_args(argv)
     if min(options.events, options.streams, options.runs, options.seconds) <= 0:

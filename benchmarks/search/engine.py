@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import sys
+import tempfile
 import time
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -21,6 +22,7 @@ class Indexing(NamedTuple):
     cpu_s: float
     peak_bytes: int
     version: str  # identifies the code that built the index
+    searchable_s: float = 0.0  # from the first event sent until all were stored and indexed; 0 if unknown
 
 
 class Reply(NamedTuple):
@@ -56,6 +58,15 @@ def prepare(engine: Engine, dataset: Dataset, *, reindex: bool = False) -> Index
         progress(f"{engine.name}: loading and indexing {dataset.size:,} events")
         file.write_text(json.dumps(engine.build(dataset)._asdict()))
     return Indexing(**json.loads(file.read_text()))
+
+
+@contextmanager
+def spooled(lines: Iterable[str], directory: Path) -> Iterator[Iterator[str]]:
+    """Generate the lines in advance, so that generating them does not count toward a system's loading time."""
+    with tempfile.TemporaryFile("w+", encoding="utf-8", dir=directory) as file:
+        file.writelines(f"{line}\n" for line in lines)
+        file.seek(0)
+        yield (line.removesuffix("\n") for line in file)
 
 
 def progress(text: str) -> None:

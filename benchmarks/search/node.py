@@ -18,7 +18,7 @@ from benchmarks.indexing import UNINDEXED, disk_usage
 from benchmarks.mixed_events import json_text
 from benchmarks.others.system import BenchmarkError, run
 from benchmarks.search.dataset import Dataset
-from benchmarks.search.engine import Indexing, Reply, Session, progress
+from benchmarks.search.engine import Indexing, Reply, Session, progress, spooled
 from benchmarks.search.queries import LIMIT, Query
 from benchmarks.search.usage import STALL_S, Meter, wait_until_idle
 from replicad.client import Client, NewMessage, Posted
@@ -56,33 +56,39 @@ class Node:
         self._python = ["env", f"PYTHONPATH={source}", sys.executable]
         self._reader_token = new_token()
 
-    def load(self, dataset: Dataset) -> None:
-        """Create the cluster and post the events, unless an earlier run has done so."""
+    def load(self, dataset: Dataset) -> float:
+        """Create the cluster and post the events, unless an earlier run has. Return the seconds until searchable."""
         marker = self.directory / "loaded"
         if marker.exists():
-            return
+            return float(marker.read_text() or 0)
         shutil.rmtree(self.directory, ignore_errors=True)
         run([*self._python, "-c", _CREATE, str(self.directory)])
-        messages = (
-            NewMessage(json_text(event), f"{dataset.stream_of(number)}:{number:010}")
-            for number, event in dataset.events()
-        )
-        with self.running(), self.admin() as client:
+        lines = (json_text(event) for _, event in dataset.events())
+        with spooled(lines, self.directory) as texts, self.running(), self.admin() as client:
+            started_at = time.monotonic()
+            messages = (
+                NewMessage(text, f"{dataset.stream_of(number)}:{number:010}") for number, text in enumerate(texts)
+            )
             for results in client.post_many(messages):
                 assert all(isinstance(result, Posted) for result in results), results
-        marker.touch()
+            self.wait_for_index()
+            searchable_s = time.monotonic() - started_at
+        marker.write_text(str(searchable_s))
+        return searchable_s
 
     def build(self, dataset: Dataset) -> Indexing:
-        self.load(dataset)
+        searchable_s = self.load(dataset)
         self.delete_index()  # rebuilding separates the cost of indexing from the cost of posting
         with self.running() as pid, Meter(pid) as meter:
-            self._wait_for_index(pid)
-        return Indexing(meter.cpu_s, meter.peak_bytes, self.version)
+            self.wait_for_index()
+            wait_until_idle(pid)
+        return Indexing(meter.cpu_s, meter.peak_bytes, self.version, searchable_s)
 
     @contextmanager
     def session(self) -> Iterator[Session]:
         with self.running() as pid, self.reader() as client:
-            self._wait_for_index(pid)
+            self.wait_for_index()
+            wait_until_idle(pid)
             yield Session(pid, partial(_execute, client), disk_usage(self._data_dir))
 
     @contextmanager
@@ -123,10 +129,11 @@ class Node:
         file.touch(mode=0o600)
         file.write_text(yaml.safe_dump({"principals": [reader]}))
 
-    def _wait_for_index(self, pid: int) -> None:
-        """Wait until the index has caught up and the node is idle. Raises BenchmarkError if indexing stalls."""
+    def wait_for_index(self) -> float:
+        """Wait until the index has caught up, and return the seconds waited. Raises BenchmarkError if it stalls."""
         highest = 0
-        advanced_at = time.monotonic()
+        started_at = time.monotonic()
+        advanced_at = started_at
         reported_at = advanced_at
         with self.admin() as client:
             size = client.status().commit_size
@@ -141,7 +148,7 @@ class Node:
                     progress(f"{self.name}: indexed {indexed:,} of {size:,} records")
                     reported_at = now
                 time.sleep(POLL_S)
-        wait_until_idle(pid)
+        return time.monotonic() - started_at
 
 
 def _execute(client: Client, query: Query) -> Reply:

@@ -25,7 +25,7 @@ from benchmarks.indexing import DiskUsage
 from benchmarks.mixed_events import Event, json_text
 from benchmarks.others.system import BenchmarkError, run, servers, wait_until
 from benchmarks.search.dataset import Dataset
-from benchmarks.search.engine import Indexing, Reply, Session
+from benchmarks.search.engine import Indexing, Reply, Session, spooled
 from benchmarks.search.queries import LIMIT, Answer, Query
 from benchmarks.search.usage import Meter, wait_until_idle
 from replicad.dev import free_ports
@@ -71,18 +71,20 @@ class OpenSearch:
 
     def build(self, dataset: Dataset) -> Indexing:
         self._install()
-        with self._running() as (pid, connection), Meter(pid) as meter:
+        lines = (_document(number, event) for number, event in dataset.events())
+        with spooled(lines, self.directory) as documents, self._running() as (pid, connection), Meter(pid) as meter:
             _request(connection, "PUT", "/events", json.dumps(_INDEX))
-            events = dataset.events()
-            while batch := list(islice(events, BATCH_EVENTS)):
-                body = "".join(f'{{"index":{{}}}}\n{_document(number, event)}\n' for number, event in batch)
+            started_at = time.monotonic()
+            while batch := list(islice(documents, BATCH_EVENTS)):
+                body = "".join(f'{{"index":{{}}}}\n{document}\n' for document in batch)
                 errors = _request(connection, "POST", "/events/_bulk?filter_path=items.*.error", body)
                 if errors:
                     raise BenchmarkError(f"OpenSearch rejected an event: {errors['items'][0]}")
             _request(connection, "POST", "/events/_refresh")
+            searchable_s = time.monotonic() - started_at
             wait_until_idle(pid)
             _request(connection, "POST", "/events/_flush")
-        return Indexing(meter.cpu_s, meter.peak_bytes, self.version)
+        return Indexing(meter.cpu_s, meter.peak_bytes, self.version, searchable_s)
 
     @contextmanager
     def session(self) -> Iterator[Session]:

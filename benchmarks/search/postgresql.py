@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -37,6 +38,7 @@ class JsonbTable:
             for number, event in dataset.events():
                 print(number, json_text(event).replace("\\", "\\\\"), sep="\t", file=out)
         with primary(self.directory, standbys=0) as server:
+            started_at = time.monotonic()
             server.execute("CREATE TABLE events (number bigint PRIMARY KEY, event jsonb)", f"COPY events FROM '{file}'")
             file.unlink()
             with Meter(server.pid) as meter:
@@ -45,9 +47,10 @@ class JsonbTable:
                     "CREATE INDEX by_fields ON events USING gin (event jsonb_path_ops)",
                     f"CREATE INDEX by_words ON events USING gin ({SQL_WORDS})",
                 )
+                searchable_s = time.monotonic() - started_at
                 wait_until_idle(server.pid)
             server.execute("VACUUM ANALYZE events", "CHECKPOINT")
-        return Indexing(meter.cpu_s, meter.peak_bytes, self.version)
+        return Indexing(meter.cpu_s, meter.peak_bytes, self.version, searchable_s)
 
     @contextmanager
     def session(self) -> Iterator[Session]:
