@@ -11,7 +11,7 @@ from concurrent.futures import Executor, ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from multiprocessing.connection import Connection
 
-from replicad.process.memory import memory_limit_bytes
+from replicad.process.resources import cpu_limit, memory_limit_bytes
 
 _MEMORY_PER_WORKER = 256 << 20  # a worker needs about 70 MiB, and must leave the rest to a node on the same host
 _NICENESS = 10  # likewise, that node's posts come first
@@ -19,8 +19,7 @@ _NICENESS = 10  # likewise, that node's posts come first
 
 def worker_count() -> int:
     """Return how many worker processes this process has the cores and the memory for."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    return max(1, min(cores, memory_limit_bytes() // _MEMORY_PER_WORKER))
+    return max(1, min(round(cpu_limit()), memory_limit_bytes() // _MEMORY_PER_WORKER))
 
 
 @contextmanager

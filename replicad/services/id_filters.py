@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 
 from replicad.errors import CorruptionError, StorageError
-from replicad.process.memory import memory_limit_bytes
+from replicad.process.resources import memory_limit_bytes
 from replicad.progress import Progress
 from replicad.services.context import NodeContext
 from replicad.services.service import Service

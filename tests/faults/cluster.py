@@ -49,7 +49,8 @@ RETENTION_TUNING = {
     "retention_overdue_s": 10**9,
 }
 #: Creates several splits per round, and keeps a killed search process from masking the next fault in the verdict.
-SEARCH_TUNING = {"index_split_records": 1024, "search_failed_s": 1.0}
+#: Term processes run even for the smallest batches, so that they are killed too.
+SEARCH_TUNING = {"index_processes": 2, "index_parallel_steps": 0, "index_split_records": 1024, "search_failed_s": 1.0}
 
 
 class FaultCluster:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from itertools import pairwise
@@ -87,7 +87,13 @@ def fill(log: SearchedLog, random: Random) -> list[KnownRecord]:
         ids = [record.id for record in batch]
         log.add([(record.payload, record.headers) for record in batch], author=author, time_ms=arrival_ms, ids=ids)
         records += batch
-        steps = [log.build, log.build, log.build, lambda: log.builder.extend(len(log.records)), log.builder.abort]
+        steps: list[Callable[[], object]] = [
+            log.build,
+            log.build,
+            log.build,
+            lambda: log.builder.extend(len(log.records)),
+            log.builder.abort,
+        ]
         for step in random.choices(steps, k=random.randint(0, 2)):
             step()
     if log.index.splits and random.random() < 0.3:

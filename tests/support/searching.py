@@ -84,7 +84,8 @@ class SearchedLog:
         self.index = SearchIndex(data_dir, self.store, self.index_limits, SearchSettings())
         self.query_pool = new_pool()
         self.indexing_pool = new_pool()
-        self.builder = IndexBuilder(self.index, self.store, self.indexing_pool)
+        self.term_pool = new_pool()
+        self.builder = IndexBuilder(self.index, self.store, self.indexing_pool, self.term_pool)
         self.principal: Principal = ANONYMOUS  # who searches
         self.records = list[Record]()
         self.tuning = Tuning()
@@ -119,8 +120,8 @@ class SearchedLog:
         append = self._sealer.seal([Part(messages, author)], tree=self._tree, epoch=1, time_ms=time_ms)
         self.store.append([append], commit_size=len(self.records))
 
-    def build(self) -> None:
-        while self.builder.extend(len(self.records)):
+    def build(self, *, processes: int = 0) -> None:
+        while self.builder.extend(len(self.records), processes=processes):
             pass
 
     def restart(self, *, words: bool = True, fields: bool = True, event_time: tuple[str, ...] = ()) -> list[str]:
@@ -128,7 +129,7 @@ class SearchedLog:
         self.index = SearchIndex(
             self.data_dir, self.store, self.index_limits, SearchSettings(words, fields, event_time)
         )
-        self.builder = IndexBuilder(self.index, self.store, self.indexing_pool)
+        self.builder = IndexBuilder(self.index, self.store, self.indexing_pool, self.term_pool)
         self.builder.abort()
         return self.scrub()
 
@@ -257,6 +258,7 @@ class SearchedLog:
     def close(self) -> None:
         self.query_pool.close()
         self.indexing_pool.close()
+        self.term_pool.close()
         self.store.close()
 
 

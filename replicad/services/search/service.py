@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from replicad.config.digests import QUERY_VERSION_GROUP
@@ -57,12 +58,14 @@ class SearchService(Service):
         self._failures = 0
         self._last_failure = ""
         self._failed_at = -math.inf  # monotonic time
-        limits = IndexLimits(split_records=node.tuning.index_split_records)
+        limits = IndexLimits(
+            split_records=node.tuning.index_split_records, parallel_steps=node.tuning.index_parallel_steps
+        )
         self._index = SearchIndex(Path(node.config.data_dir), node.runtime.store, limits, node.config.search)
         hang_s = node.tuning.search_hang_s
         self._query_pool = ProcessPool(hang_s=hang_s, on_failure=self._record_failure)
-        indexing_pool = ProcessPool(hang_s=INDEXING_PATIENCE * hang_s, on_failure=self._record_failure)
-        self._indexer = Indexer(node.live, node.runtime, self._index, indexing_pool, log=node.logger)
+        new_pool = partial(ProcessPool, hang_s=INDEXING_PATIENCE * hang_s, on_failure=self._record_failure)
+        self._indexer = Indexer(node.live, node.runtime, self._index, new_pool, log=node.logger)
         self._responder = SearchResponder(node.runtime, self._reader, self._index, self._query_pool, SearchLimits())
         self._knows_orders = asyncio.Event()
 

@@ -9,17 +9,21 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
 import pytest
+import tantivy
 
+from benchmarks.mixed_events import json_text, mixed_events
 from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
 from replicad.limits.quota import Quota
 from replicad.services.search.index.builder import MAX_FAILURES
+from replicad.services.search.index.documents import MARKS, OFFSET, SCHEMA, VALUES, WORDS
 from replicad.services.search.index.splits import IndexLimits
 from replicad.services.search.process import pool as process
 from replicad.services.search.process.pool import ProcessFailed, ProcessPool
@@ -47,9 +51,12 @@ def log(tmp_path: Path, failures: list[ProcessFailed]) -> Iterator[SearchedLog]:
     new_pool = partial(ProcessPool, hang_s=HANG_S, on_failure=failures.append)
     with (
         patch.object(process, "CHILD_MODULE", faulty_process.__name__),
-        closing(SearchedLog(tmp_path, IndexLimits(step_bytes=1, min_records=1), new_pool=new_pool)) as log,
+        closing(
+            SearchedLog(tmp_path, IndexLimits(step_bytes=1, min_records=1, parallel_steps=0), new_pool=new_pool)
+        ) as log,
     ):
         log.indexing_pool._hang_s = PATIENCE_S
+        log.term_pool._hang_s = PATIENCE_S
         yield log
 
 
@@ -69,16 +76,55 @@ def test_poison_record_fails_the_query_with_its_offset(log: SearchedLog, fault: 
     assert log.search(Filter(query="NOT other"), range(101, 201)) == list(range(101, 201))
 
 
-def test_poison_record_neither_blocks_indexing_nor_is_skipped(log: SearchedLog, failures: list[ProcessFailed]) -> None:
+@pytest.mark.parametrize("processes", [0, 2])
+def test_poison_record_neither_blocks_indexing_nor_is_skipped(
+    log: SearchedLog, failures: list[ProcessFailed], processes: int
+) -> None:
     log.add([*ORDINARY, (b"poison crash", {"host": "web"}), *ORDINARY])
     for _ in range(MAX_FAILURES + 1):
         with pytest.raises(ProcessFailed):
-            log.build()
-    log.build()
+            log.build(processes=processes)
+    log.build(processes=processes)
     assert (log.restart(), log.index.records) == ([], 201)
     assert log.search(Filter(query="host:web")) == [100]
     assert log.count(Filter(query="ordinary")) == (200, {(0,): 200})
-    assert len(failures) == MAX_FAILURES + 1
+    assert len(failures) == MAX_FAILURES + 1 + bool(processes)
+
+
+def postings_of(log: SearchedLog) -> dict[tuple[int, str, str], list[object]]:
+    """Return the offsets for each term in each split."""
+    postings = {}
+    for split in log.index.splits:
+        searcher = tantivy.Index.open(split.path).searcher()
+        for field in (WORDS, VALUES, MARKS):
+            for term, count in searcher.terms_with_prefix(field, ""):
+                query = tantivy.Query.term_query(SCHEMA, field, term, "basic")
+                hits = searcher.search(query, count, order_by_field=OFFSET).hits
+                postings[split.offsets.start, field, term] = [offset for offset, _ in hits]
+    return postings
+
+
+def test_four_term_processes_build_the_same_index(tmp_path: Path, failures: list[ProcessFailed]) -> None:
+    new_pool = partial(ProcessPool, hang_s=PATIENCE_S, on_failure=failures.append)
+    limits = IndexLimits(step_bytes=1, min_records=1, batch_records=400, split_records=700)
+    results = []
+    for processes in (0, 4):
+        with closing(SearchedLog(tmp_path / str(processes), limits, new_pool=new_pool)) as log:
+            log.add([(json_text(event).encode(), {}) for event in islice(mixed_events(), 1000)])
+            log.build(processes=processes)
+            assert (len(log.term_pool._idle), log.index.records, failures) == (processes, 1000, [])
+            phrase = Filter(query='"Failed password" OR eventSource:ec2*')
+            assert log.search(phrase, limit=7) == log.search(phrase, scan=True) != []
+            results.append(([split._replace(path="") for split in log.index.splits], postings_of(log)))
+    assert results[0] == results[1]
+
+
+def test_writer_finishes_the_batch_if_term_processes_fail(log: SearchedLog) -> None:
+    log.add(ORDINARY * 10)
+    log.builder.extend(1000, processes=2)
+    log.term_pool.close()
+    log.build(processes=2)
+    assert (log.index.records, log.search(Filter(query="ordinary"))) == (1000, list(range(1000)))
 
 
 def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list[ProcessFailed]) -> None:

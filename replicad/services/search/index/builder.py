@@ -21,6 +21,8 @@ from replicad.log.erasure import Orders
 from replicad.services.reading.reader import contents_bytes
 from replicad.services.search.index import writer
 from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.documents import TermExtractor
+from replicad.services.search.index.extraction import ReadAhead
 from replicad.services.search.index.splits import Split, delete
 from replicad.services.search.process.pool import ProcessFailed, ProcessPool
 from replicad.storage.store import Store
@@ -29,6 +31,7 @@ MAX_FAILURES = 3  # consecutive failures at one offset before its step is added 
 #: The maximum length of a section, in units of IndexLimits.split_records. If splits reach their byte limit first, each
 #: section ends with a partly filled split, so short sections would increase the number of splits.
 SECTION_SPLITS = 8
+PROCESSES_PER_THREAD = 2  # term processes for each of the writer's tantivy threads
 
 
 @dataclass(slots=True)
@@ -38,6 +41,8 @@ class _Batch:
     next_offset: int
     commit_at: float  # monotonic time
     orders: Orders  # applied before any of its records were read
+    read_ahead: ReadAhead
+    is_parallel: bool = False  # whether it may use term processes
 
     @property
     def split_offsets(self) -> range:
@@ -47,10 +52,11 @@ class _Batch:
 class IndexBuilder:
     """Extends a SearchIndex. All methods block, and must be called from the same thread."""
 
-    def __init__(self, index: SearchIndex, store: Store, pool: ProcessPool) -> None:
+    def __init__(self, index: SearchIndex, store: Store, pool: ProcessPool, term_pool: ProcessPool) -> None:
         self._index = index
         self._store = store
         self._pool = pool
+        self._term_pool = term_pool
         self._limits = index.limits
         self._batch: _Batch | None = None
         self._lost = range(0)  # offsets of failed batches, which are now committed after every step
@@ -61,12 +67,13 @@ class IndexBuilder:
         """The first offset of the split that is being written, if any."""
         return self._batch.split_offsets.start if self._batch else None
 
-    def extend(self, commit_size: int, *, min_backlog: int = 0) -> int:
+    def extend(self, commit_size: int, *, min_backlog: int = 0, processes: int = 0) -> int:
         """Index some records and return their number, which is 0 if there is nothing to do.
 
         Args:
             commit_size: The number of committed records.
             min_backlog: Do not start a batch for fewer records than this at the end of the log.
+            processes: The number of term processes that may run now.
 
         Raises:
             CorruptionError: The next record is corrupt. The records before it have been committed.
@@ -76,8 +83,9 @@ class IndexBuilder:
         if batch is None:
             return 0
         try:
-            return self._step(batch)
+            return self._step(batch, processes)
         except Exception as exc:
+            batch.read_ahead.close()
             start = batch.offsets.start
             if isinstance(exc, ProcessFailed) and self._batch is not None:  # otherwise it has not seen any records
                 self._failures[start] = self._failures.get(start, 0) + 1
@@ -90,8 +98,11 @@ class IndexBuilder:
 
     def abort(self) -> None:
         """Discard the current batch, or what a crash has left of one. Never raises."""
+        if self._batch:
+            self._batch.read_ahead.close()
         self._batch = None
         self._pool.stop_idle()
+        self._term_pool.stop_idle()
         with suppress(OSError):
             delete(self._index.draft)
 
@@ -109,9 +120,9 @@ class IndexBuilder:
         if base is not None and (self._is_full(base) or self._failures.get(gap.start, 0) >= MAX_FAILURES - 1):
             base = None
         room = limits.split_records - (len(base.offsets) if base else 0)
-        return _Batch(
-            base, gap[: min(room, limits.batch_records)], gap.start, time.monotonic() + limits.batch_s, orders
-        )
+        offsets = gap[: min(room, limits.batch_records)]
+        read_ahead = ReadAhead(self._term_pool, TermExtractor(self._index.settings, limits), self._read)
+        return _Batch(base, offsets, gap.start, time.monotonic() + limits.batch_s, orders, read_ahead)
 
     def _newest_section(self, gap: range, commit_size: int) -> range:
         """Return the end of a large gap, or all of a small one. Sections get longer with their age."""
@@ -140,28 +151,53 @@ class IndexBuilder:
             raise CorruptionError(f"the record at offset {offsets.start} is missing", offset=offsets.start)
         return blocks
 
-    def _step(self, batch: _Batch) -> int:
-        index = self._index
+    def _step(self, batch: _Batch, processes: int) -> int:
         start = batch.next_offset
-        is_opaque = self._failures.get(start, 0) >= MAX_FAILURES
         try:
-            blocks = self._read(range(start, batch.offsets.stop))
             if self._batch is None:
-                delete(index.draft)
-                self._pool.run(partial(writer.begin, index.draft, batch.base, index.settings, self._limits))
-                self._batch = batch
-            size_bytes = self._pool.run(partial(writer.add, index.draft, blocks, is_opaque=is_opaque))
+                self._begin(batch, processes)
+            size_bytes = self._add(batch, processes)
         except CorruptionError:
             if start > batch.offsets.start:
                 self._commit(batch)
             raise
-        batch.next_offset = blocks[-1].end
         is_complete = batch.next_offset == batch.offsets.stop or size_bytes >= self._limits.split_bytes
         if is_complete or start in self._lost or time.monotonic() >= batch.commit_at:
             self._commit(batch)
         return batch.next_offset - start
 
+    def _begin(self, batch: _Batch, processes: int) -> None:
+        index = self._index
+        start = batch.offsets.start
+        steps = len(batch.offsets) / (self._read(batch.offsets)[-1].end - start)  # if all are like the first
+        has_failed = start in self._lost or start in self._failures
+        batch.is_parallel = steps >= self._limits.parallel_steps and not has_failed
+        threads = 1
+        if batch.is_parallel:
+            batch.read_ahead.fill(batch.offsets, processes=processes)  # while the writer starts
+            threads = max(1, processes // PROCESSES_PER_THREAD)
+        delete(index.draft)
+        self._pool.run(partial(writer.begin, index.draft, batch.base, index.settings, self._limits, threads=threads))
+        self._batch = batch
+
+    def _add(self, batch: _Batch, processes: int) -> int:
+        """Add the next step to the draft, and return the split's size in bytes."""
+        draft = self._index.draft
+        remaining = range(batch.next_offset, batch.offsets.stop)
+        if batch.is_parallel:
+            batch.read_ahead.fill(remaining, processes=processes)
+        if step := batch.read_ahead.take():
+            size_bytes = self._pool.run(partial(writer.add_terms, draft, step.terms))
+            batch.next_offset = step.end
+        else:
+            blocks = self._read(remaining)
+            is_opaque = self._failures.get(remaining.start, 0) >= MAX_FAILURES
+            size_bytes = self._pool.run(partial(writer.add, draft, blocks, is_opaque=is_opaque))
+            batch.next_offset = blocks[-1].end
+        return size_bytes
+
     def _commit(self, batch: _Batch) -> None:
+        batch.read_ahead.close()
         root = self._store.root_at(batch.next_offset)
         erasures = batch.orders.affecting(batch.split_offsets).digest
         split = self._pool.run(partial(writer.commit, self._index.draft, batch.split_offsets, root, erasures))

@@ -16,6 +16,8 @@ If you change any of this, increment FORMAT in splits.py.
 from __future__ import annotations
 
 from base64 import b64encode
+from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import lru_cache
 from hashlib import blake2b
@@ -25,6 +27,9 @@ from typing import NamedTuple
 import tantivy
 
 from replicad.config.model import SearchSettings
+from replicad.log.block import EncodedBlock
+from replicad.log.limits import MAX_INT64
+from replicad.log.record import TIMEZONE_HEADER
 from replicad.query.addresses import ipv4_in
 from replicad.query.event import (
     AUTHOR,
@@ -40,10 +45,12 @@ from replicad.query.event import (
 )
 from replicad.query.formats.layers import MESSAGE_FIELDS
 from replicad.query.formats.parsed import Fields, RepeatedValues
+from replicad.query.scanning import end_step
 from replicad.query.text import Payload
 from replicad.query.words import spaced_words
 from replicad.services.search.index.splits import IndexLimits
-from replicad.wire.records import Record
+from replicad.storage.store import parsing_block
+from replicad.wire.records import Record, block_records
 
 OFFSET = "offset"
 TIME_COLUMNS = {TIME: "arrival_time", EVENT_TIME: "event_time"}
@@ -139,49 +146,101 @@ def _shape_of(scope: str, names: tuple[str, ...]) -> _Shape:
 _cached_shape_of = lru_cache(_CACHED_SHAPES)(_shape_of)
 
 
-class IndexedRecord(NamedTuple):
-    document: tantivy.Document
-    event_ms: int | None  # None if unknown
+@dataclass(slots=True)
+class BlockTerms:
+    """The terms of consecutive records. Each list has one item per record."""
+
+    first_offset: int
+    words: list[list[str]]  # each line is a separate value, so that a phrase cannot span two of them
+    values: list[list[str]]
+    marks: list[str]
+    arrival_times: list[int]
+    event_times: list[int | None]  # None if unknown
     size_bytes: int  # see IndexLimits.split_bytes
+    has_named_zone: bool
+
+    def event_time_bounds(self) -> list[int]:
+        known = [time_ms for time_ms in self.event_times if time_ms is not None]
+        return [min(known), max(known)] if len(known) == len(self.event_times) else [0, MAX_INT64]
+
+    def documents(self) -> list[tantivy.Document]:
+        documents = []
+        for index, words in enumerate(self.words):
+            document = tantivy.Document(**{WORDS: words, VALUES: self.values[index], MARKS: self.marks[index]})
+            document.add_integer(OFFSET, self.first_offset + index)
+            document.add_integer(TIME_COLUMNS[TIME], min(self.arrival_times[index], MAX_TIME_MS))
+            document.add_integer(TIME_COLUMNS[EVENT_TIME], self.event_times[index] or 0)
+            documents.append(document)
+        return documents
 
 
-class DocumentFactory:
-    """Builds documents according to the node's search settings."""
+class TermExtractor:
+    """Extracts terms according to the node's search settings."""
 
     def __init__(self, settings: SearchSettings, limits: IndexLimits) -> None:
         self._settings = settings
         self._limits = limits
         self._time_fields = time_fields_with(settings.event_time)
 
-    def build(self, record: Record, *, is_opaque: bool) -> IndexedRecord:
-        """Return the record's document. If ``is_opaque``, the payload is not examined."""
-        event_ms = None
-        fields: Fields = {}
-        if is_opaque or record.time_ms >= MAX_TIME_MS:
-            terms = _Terms(record.stream, fields, max_chars=0)
-            terms.mark(Kind.OPAQUE)
+    def extract(self, blocks: Sequence[EncodedBlock], *, is_opaque: bool = False) -> list[BlockTerms]:
+        """Return each block's terms. If ``is_opaque``, payloads are not examined. Raises CorruptionError."""
+        extracted = []
+        for block in blocks:
+            with parsing_block(block.first_offset):
+                records = block_records(block.decode(), commit_size=block.end)
+            extracted.append(self.terms_of(records, is_opaque=is_opaque))
+            end_step()
+        return extracted
+
+    def terms_of(self, records: Sequence[Record], *, is_opaque: bool = False) -> BlockTerms:
+        """Return the terms of one or more consecutive records."""
+        arrival_times = [record.time_ms for record in records]
+        event_times: list[int | None] = [None] * len(records)
+        if is_opaque or max(arrival_times) >= MAX_TIME_MS:
+            all_terms = [_Terms(record, {}, max_chars=0) for record in records]
+            for terms in all_terms:
+                terms.mark(Kind.OPAQUE)
         else:
-            event = Event(record, self._time_fields)
+            events = [Event(record, self._time_fields) for record in records]
+            all_terms = self._examine(events)
             if self._settings.fields:
-                fields = event.fields
-                event_ms = event.time_ms(EVENT_TIME)
-                del fields[ID]  # the store has its own ID index
-            else:
-                fields = _metadata_of(event)
-            terms = _Terms(record.stream, fields, max_chars=self._limits.value_chars)
-            if self._settings.words and len(event.payload.content) <= self._limits.words_bytes:
-                terms.add_text(event.payload.readings())
-                terms.check_messages(fields)
+                event_times = [event.time_ms(EVENT_TIME) for event in events]
+        return BlockTerms(
+            first_offset=records[0].offset,
+            words=[list(map(bytes.decode, terms.lines)) for terms in all_terms],
+            values=[terms.values for terms in all_terms],
+            marks=[" ".join(terms.marks) for terms in all_terms],
+            arrival_times=arrival_times,
+            event_times=event_times,
+            size_bytes=sum(map(_Terms.size_bytes, all_terms)),
+            has_named_zone=any("/" in record.headers.get(TIMEZONE_HEADER, "") for record in records),
+        )
+
+    def _examine(self, events: list[Event]) -> list[_Terms]:
+        """Run each stage on all events before the next one, which is much faster than one event at a time."""
+        all_fields = list(map(_indexed_fields if self._settings.fields else _metadata_of, events))
+        all_terms = [
+            _Terms(event.record, fields, max_chars=self._limits.value_chars)
+            for event, fields in zip(events, all_fields, strict=True)
+        ]
+        all_readings = list(map(self._readings_of, events))
+        for terms, readings in zip(all_terms, all_readings, strict=True):
+            if readings:
+                terms.add_text(readings)
+                terms.check_messages()
             else:
                 terms.mark(Kind.NO_WORDS)
+        return all_terms
 
-        document = terms.document()
-        document.add_integer(OFFSET, record.offset)
-        document.add_integer(TIME_COLUMNS[TIME], min(record.time_ms, MAX_TIME_MS))
-        document.add_integer(TIME_COLUMNS[EVENT_TIME], event_ms or 0)
-        content_bytes = len(record.payload) + sum(map(len, record.headers.values()))
-        extra_terms = len(terms.values) + terms.mark_count - 2 * len(fields)
-        return IndexedRecord(document, event_ms, max(content_bytes, EXTRA_TERM_BYTES * extra_terms))
+    def _readings_of(self, event: Event) -> list[bytes]:
+        payload = event.payload
+        return payload.readings() if self._settings.words and len(payload.content) <= self._limits.words_bytes else []
+
+
+def _indexed_fields(event: Event) -> Fields:
+    fields = event.fields
+    del fields[ID]  # the store has its own ID index
+    return fields
 
 
 def _metadata_of(event: Event) -> Fields:
@@ -192,16 +251,18 @@ def _metadata_of(event: Event) -> Fields:
 class _Terms:
     """Collects the terms of one record."""
 
-    __slots__ = ("_lines", "_marks", "_scope", "mark_count", "values")
+    __slots__ = ("_fields", "_mark_count", "_record", "_scope", "lines", "marks", "values")
 
-    def __init__(self, stream: str, fields: Fields, *, max_chars: int) -> None:
-        self._scope = f"{stream}:"
-        self._lines: list[bytes] = []
+    def __init__(self, record: Record, fields: Fields, *, max_chars: int) -> None:
+        self._record = record
+        self._fields = fields
+        self._scope = f"{record.stream}:"
+        self.lines: list[bytes] = []
         names = tuple(fields)
         is_small = len(names) <= _MAX_CACHED_SHAPE_FIELDS and len("".join(names)) <= _MAX_CACHED_SHAPE_CHARS
         shape = (_cached_shape_of if is_small else _shape_of)(self._scope, names)
-        self._marks = [shape.marks]
-        self.mark_count = shape.mark_count
+        self.marks = [shape.marks]
+        self._mark_count = shape.mark_count
         terms: list[str] = []
         for prefix, (field, values) in zip(shape.prefixes, fields.items(), strict=True):
             if type(values) is RepeatedValues:
@@ -214,8 +275,8 @@ class _Terms:
         self.values = terms
 
     def mark(self, kind: Kind, field: str = "") -> None:
-        self._marks.append(key_of(kind, field) + self._scope)
-        self.mark_count += 1
+        self.marks.append(key_of(kind, field) + self._scope)
+        self._mark_count += 1
 
     def add_text(self, readings: list[bytes]) -> None:
         for reading in readings:
@@ -223,26 +284,26 @@ class _Terms:
             if len(line) > MAX_WORD_BYTES and max(map(len, line.split()), default=0) > MAX_WORD_BYTES:
                 self.mark(Kind.NO_WORDS)
                 return
-            if not self._lines or line.split() != self._lines[-1].split():  # unescaping often changes no word
-                self._lines.append(line)
+            if not self.lines or line.split() != self.lines[-1].split():  # unescaping often changes no word
+                self.lines.append(line)
             is_ascii = reading.isascii()
             for address in ipv4_in(reading):
                 self.values.append(f"{_ADDRESS_KEYS[is_ascii]}{self._scope}{address.hex()}")
 
-    def check_messages(self, fields: Fields) -> None:
+    def check_messages(self) -> None:
         """Mark the record unless the words of its payload suffice to find those of its message fields."""
+        fields = self._fields
         if fields.keys().isdisjoint(MESSAGE_FIELDS):
             return
         messages = [message.encode(errors="replace") for name in MESSAGE_FIELDS for message in fields.get(name, ())]
         lines = [spaced_words(reading) for message in messages for reading in Payload(message).readings()]
-        indexed = b" %b " % b" ".join(self._lines)
+        indexed = b" %b " % b" ".join(self.lines)
         words = b" %b " % b" ".join(lines)
         # A message usually appears verbatim, which is much faster to check.
         if words not in indexed and not set(indexed.split()).issuperset(words.split()):
             self.mark(Kind.OTHER_WORDS)
 
-    def document(self) -> tantivy.Document:
-        marks = " ".join(self._marks)
-        # Each line is a separate value, so a phrase cannot span two of them.
-        lines = list(map(bytes.decode, self._lines))
-        return tantivy.Document(**{WORDS: lines, VALUES: self.values, MARKS: marks})
+    def size_bytes(self) -> int:
+        content_bytes = len(self._record.payload) + sum(map(len, self._record.headers.values()))
+        extra_terms = len(self.values) + self._mark_count - 2 * len(self._fields)
+        return max(content_bytes, EXTRA_TERM_BYTES * extra_terms)

@@ -9,7 +9,7 @@ import asyncio
 import math
 import shutil
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -20,15 +20,16 @@ from replicad.errors import CorruptionError, OffsetExpired
 from replicad.log.erasure import NO_ORDERS
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
+from replicad.process.resources import cpu_limit, memory_limit_bytes
 from replicad.services.search.index.builder import MAX_FAILURES, IndexBuilder
 from replicad.services.search.index.catalog import SearchIndex
+from replicad.services.search.index.extraction import process_count
 from replicad.services.search.index.lag import IndexLag
 from replicad.services.search.index.pacing import PacedThread
 from replicad.services.search.process.pool import ProcessFailed, ProcessPool
 from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts
-HURRIED_SHARE = 1 / 2  # the same while the lag is too high, or the splits have not been verified since startup
 RETRY_S = 5.0  # the delay after encountering corrupt records, which the scrub repairs
 #: While the log keeps growing, wait for this many records or for IndexLimits.batch_s, because commits are expensive.
 MIN_BACKLOG = 1024
@@ -42,19 +43,33 @@ GROW_ABOVE_BYTES = 384 << 20
 EVICT_BELOW_BYTES = 128 << 20
 
 
+def hurried_share(cpus: float) -> float:
+    """Return the CPUs for indexing on a busy node whose lag is too high. Posts cannot use much more than one."""
+    return max(0.6 * cpus, cpus - 1.5)
+
+
 class Indexer:
     """Indexes committed records, and verifies the splits after startup and as often as the log is scrubbed."""
 
     def __init__(
-        self, live: LiveConfig, runtime: Runtime, index: SearchIndex, pool: ProcessPool, *, log: Logger
+        self,
+        live: LiveConfig,
+        runtime: Runtime,
+        index: SearchIndex,
+        new_pool: Callable[[], ProcessPool],
+        *,
+        log: Logger,
     ) -> None:
         self._live = live
         self._runtime = runtime
         self._index = index
-        self._pool = pool
+        self._pool = new_pool()  # of one process, the writer
+        self._term_pool = new_pool()
+        self._cpus = cpu_limit()
+        self._memory_bytes = memory_limit_bytes()
         self._log = log
-        self._builder = IndexBuilder(index, runtime.store, pool)
-        self._thread = PacedThread(runtime, live.tuning, pool, self._busy_share)
+        self._builder = IndexBuilder(index, runtime.store, self._pool, self._term_pool)
+        self._thread = PacedThread(runtime, live.tuning, [self._pool, self._term_pool], self._busy_share)
         self._lag = IndexLag(live.tuning)
         self.purged_orders = NO_ORDERS  # no file contains content that these orders erased
         self._is_out_of_space = False
@@ -81,6 +96,7 @@ class Indexer:
                 await asyncio.sleep(wait_s)
         finally:
             self._pool.close()
+            self._term_pool.close()
             await self._thread.close(self._builder.abort)
 
     def problem(self) -> Problem | None:
@@ -108,7 +124,13 @@ class Indexer:
 
     def _busy_share(self) -> float:
         self._observe_lag()
-        return HURRIED_SHARE if self._lag.must_hurry or self._is_starting else BUSY_SHARE
+        return hurried_share(self._cpus) if self._lag.must_hurry or self._is_starting else BUSY_SHARE
+
+    def _term_processes(self) -> int:
+        if self._live.tuning.index_processes is not None:
+            return self._live.tuning.index_processes
+        cpus = self._busy_share() if self._thread.is_node_busy() else self._cpus
+        return process_count(cpus=cpus, memory_bytes=self._memory_bytes)
 
     async def _attempt(self) -> float:
         """Do whatever is due, and return the delay in seconds until the next attempt."""
@@ -117,7 +139,8 @@ class Indexer:
             await self._check_if_due()
             await self._delete_expired()  # first, because it stands in for the orders that this node never saw
             await self._delete_erased()
-            if records := await self._thread.run(partial(self._extend, self._runtime.commit_on_disk)):
+            extend = partial(self._extend, self._runtime.commit_on_disk, processes=self._term_processes())
+            if records := await self._thread.run(extend):
                 self._lag.note_indexed(records, used_s=self._thread.last_cpu_s)
                 return 0.0
         except CorruptionError as exc:
@@ -199,7 +222,7 @@ class Indexer:
             self._partly_expired_to = begin
             self._partly_expired_at = time.time()
 
-    def _extend(self, commit_size: int) -> int:
+    def _extend(self, commit_size: int, *, processes: int) -> int:
         """Index some records, if that is due and the disk has room, and return their number. This blocks."""
         builder = self._builder
         is_between_batches = builder.draft_start is None
@@ -217,15 +240,18 @@ class Indexer:
         state = (commit_size, self._index.records, min_backlog)
         if state == self._idle_state:
             return 0
-        records = builder.extend(commit_size, min_backlog=min_backlog)
+        records = builder.extend(commit_size, min_backlog=min_backlog, processes=processes)
         self._idle_state = None if records else state
         if records:
             self._extended_at = time.monotonic()
             if builder.draft_start is None:
                 self._failures = 0
+                self._cpus = cpu_limit()  # the limits of a running service can be changed
+                self._memory_bytes = memory_limit_bytes()
         return records
 
     def _release_process(self) -> None:
+        self._term_pool.stop_idle(idle_s=IDLE_PROCESS_S)
         if self._pool.cpu_s >= self._recycle_at_cpu_s:
             self._recycle_at_cpu_s = self._pool.cpu_s + RECYCLE_CPU_S
             self._pool.stop_idle()

@@ -57,7 +57,7 @@ class IndexLag:
             remedy = f"free space on {node}; see docs/operate/disk-space.md"
         elif self._bad_periods >= BAD_PERIODS:
             cause = "is not catching up"
-            remedy = f"check the log on {node} for index_failed; otherwise reduce the post rate or use a faster CPU"
+            remedy = f"check the log on {node} for index_failed; otherwise reduce the post rate or add CPUs"
         else:
             return None
         text = f"searches are slow: the search index is {self._records} records behind and {cause}"

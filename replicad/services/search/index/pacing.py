@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
@@ -32,17 +32,20 @@ class PacedThread:
     """A thread that rests after each piece of work while the node is busy with posts.
 
     Attributes:
-        last_cpu_s: The CPU time of the last piece of work, including the time spent in the indexing process.
+        last_cpu_s: The CPU time of the last piece of work, including the time spent in child processes.
     """
 
-    def __init__(self, runtime: Runtime, tuning: Tuning, pool: ProcessPool, busy_share: Callable[[], float]) -> None:
-        """``busy_share`` returns the fraction of a core that indexing may currently use on a busy node."""
+    def __init__(
+        self, runtime: Runtime, tuning: Tuning, pools: Sequence[ProcessPool], busy_share: Callable[[], float]
+    ) -> None:
+        """``busy_share`` returns the number of CPUs that indexing may currently use on a busy node."""
         self._runtime = runtime
         self._tuning = tuning
-        self._pool = pool
+        self._pools = pools
         self._busy_share = busy_share
         self._executor = ThreadPoolExecutor(1, "replicad-index")
         self._thread_cpu_s = 0.0
+        self._charged_cpu_s = 0.0  # term processes keep working during a rest, which the next one accounts for
         self._sample = self._take_sample()
         self._was_busy = False  # between the last two samples
         self.last_cpu_s = 0.0
@@ -57,11 +60,11 @@ class PacedThread:
                 self._thread_cpu_s = time.thread_time()
 
         started = time.monotonic()
-        cpu_before_s = self._thread_cpu_s + self._pool.cpu_s
         result = await asyncio.wrap_future(self._executor.submit(timed))
-        cpu_s = self._thread_cpu_s + self._pool.cpu_s - cpu_before_s
+        cpu_s = self._thread_cpu_s + sum(pool.cpu_s for pool in self._pools) - self._charged_cpu_s
+        self._charged_cpu_s += cpu_s
         self.last_cpu_s = cpu_s
-        while self._is_node_busy():  # the rest ends early if the posts stop or the share grows
+        while self.is_node_busy():  # the rest ends early if the posts stop or the share grows
             # Time spent waiting for the CPU counts as rest.
             rest_until = started + min(cpu_s / self._busy_share(), cpu_s + MAX_REST_S)
             wait_s = min(self._tuning.index_idle_s, rest_until - time.monotonic())
@@ -76,7 +79,7 @@ class PacedThread:
             await asyncio.wait_for(asyncio.wrap_future(self._executor.submit(last_work)), CLOSE_S)
         self._executor.shutdown(wait=False)
 
-    def _is_node_busy(self) -> bool:
+    def is_node_busy(self) -> bool:
         """Return whether the node is replicating and, apart from indexing, uses more than BUSY_LOAD."""
         sample = self._take_sample()
         elapsed_s = sample.at - self._sample.at

@@ -46,6 +46,8 @@ class IndexLimits:
     min_records: int = BLOCK_RECORDS
     #: The amount of log data that is sent to the indexing process at a time.
     step_bytes: int = 512 << 10
+    #: A batch of less than this many steps is not worth starting term processes for.
+    parallel_steps: int = Tuning().index_parallel_steps
     #: The words of a larger payload are not indexed, so it is a candidate for every text search.
     words_bytes: int = 2 << 20
     #: Longer field values are not indexed.

@@ -6,6 +6,7 @@ new directory and adds a segment there. This is safe because tantivy replaces fi
 
 from __future__ import annotations
 
+import pickle
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -15,10 +16,7 @@ import tantivy
 
 from replicad.config.model import SearchSettings
 from replicad.log.block import EncodedBlock
-from replicad.log.limits import MAX_INT64
-from replicad.log.record import TIMEZONE_HEADER
-from replicad.query.scanning import end_step
-from replicad.services.search.index.documents import SCHEMA, DocumentFactory
+from replicad.services.search.index.documents import SCHEMA, BlockTerms, TermExtractor
 from replicad.services.search.index.splits import (
     BrokenSplit,
     IndexLimits,
@@ -30,19 +28,17 @@ from replicad.services.search.index.splits import (
     seal,
     verify_file,
 )
-from replicad.storage.store import parsing_block
 from replicad.text.zones import ZONE_DATA_VERSION
-from replicad.wire.records import block_records
 
-HEAP_BYTES = 96_000_000  # tantivy starts a new segment when its buffer reaches this size
+HEAP_BYTES = 96_000_000  # tantivy starts a new segment when a thread's buffer reaches this size
 _REPLACED_FILES = ("meta.json", ".managed.json")  # all other file names are unique to their content
 
 _writers: dict[Path, _SplitWriter] = {}
 
 
-def begin(directory: Path, base: Split | None, settings: SearchSettings, limits: IndexLimits) -> None:
+def begin(directory: Path, base: Split | None, settings: SearchSettings, limits: IndexLimits, *, threads: int) -> None:
     """Create the directory and start a split in it, which extends ``base`` if given. Raises OSError or BrokenSplit."""
-    _writers[directory] = _SplitWriter(directory, base, settings, limits)
+    _writers[directory] = _SplitWriter(directory, base, settings, limits, threads=threads)
 
 
 def add(directory: Path, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> int:
@@ -52,7 +48,13 @@ def add(directory: Path, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> 
         CorruptionError: A block is malformed. No records were added.
         OSError: The split cannot be written.
     """
-    return _writers[directory].add(blocks, is_opaque=is_opaque)
+    split = _writers[directory]
+    return split.add(split.extractor.extract(blocks, is_opaque=is_opaque))
+
+
+def add_terms(directory: Path, terms: bytes) -> int:
+    """Like :func:`add`, for records whose terms a term process has extracted."""
+    return _writers[directory].add(pickle.loads(terms))  # noqa: S301 - from our own process
 
 
 def commit(directory: Path, offsets: range, root: bytes, erasures: str) -> Split:
@@ -69,10 +71,12 @@ def _writing() -> Iterator[None]:
 
 
 class _SplitWriter:
-    def __init__(self, directory: Path, base: Split | None, settings: SearchSettings, limits: IndexLimits) -> None:
+    def __init__(
+        self, directory: Path, base: Split | None, settings: SearchSettings, limits: IndexLimits, *, threads: int
+    ) -> None:
         self._directory = directory
         self._format = format_of(settings, limits)
-        self._factory = DocumentFactory(settings, limits)
+        self.extractor = TermExtractor(settings, limits)
         self._inherited: dict[Path, str] = {}  # the files of the base, with their checksums
         self._arrival_times: list[int] = []
         self._event_times: list[int] = []
@@ -85,7 +89,7 @@ class _SplitWriter:
         with _writing():
             self._index = tantivy.Index(SCHEMA, str(directory))
             self._index.config_reader("manual")
-            self._writer = self._index.writer(HEAP_BYTES, num_threads=1)
+            self._writer = self._index.writer(threads * HEAP_BYTES, num_threads=threads)
 
     def _inherit(self, base: Split) -> None:
         manifest = read_manifest(Path(base.path), self._format)
@@ -103,21 +107,15 @@ class _SplitWriter:
         self._size_bytes = base.size_bytes
         self._zone_data = manifest.zone_data
 
-    def add(self, blocks: Sequence[EncodedBlock], *, is_opaque: bool) -> int:
-        records = []
-        for block in blocks:
-            with parsing_block(block.first_offset):
-                records += block_records(block.decode(), commit_size=block.end)
+    def add(self, blocks: Sequence[BlockTerms]) -> int:
         documents = []
-        for record in records:
-            document, event_ms, size_bytes = self._factory.build(record, is_opaque=is_opaque)
-            documents.append(document)
-            self._arrival_times.append(record.time_ms)
-            self._event_times += [0, MAX_INT64] if event_ms is None else [event_ms]
-            self._size_bytes += size_bytes
-            if "/" in record.headers.get(TIMEZONE_HEADER, ""):
+        for block in blocks:
+            documents += block.documents()
+            self._arrival_times += [min(block.arrival_times), max(block.arrival_times)]
+            self._event_times += block.event_time_bounds()
+            self._size_bytes += block.size_bytes
+            if block.has_named_zone:
                 self._zone_data = ZONE_DATA_VERSION
-            end_step()
         # Submitting the documents together avoids waking tantivy's thread for each one.
         with _writing():
             for document in documents:

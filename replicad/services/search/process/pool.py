@@ -159,7 +159,8 @@ class _Process:
         ours, theirs = socket.socketpair()
         with theirs:
             try:
-                ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BYTES)
+                for end in (ours, theirs):
+                    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BYTES)
                 self._popen = subprocess.Popen(
                     [*python, "-c", _PROGRAM.format(module=CHILD_MODULE), str(theirs.fileno()), *sys.path],
                     stdin=subprocess.PIPE,  # the child is killed when this pipe closes

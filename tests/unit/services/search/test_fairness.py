@@ -24,7 +24,7 @@ from replicad.services.search.queries.request import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
-from tests.support.searching import InlinePool, SearchedLog, examined_offsets
+from tests.support.searching import SearchedLog, examined_offsets
 from tests.support.waiting import PATIENCE_S
 
 BLOCK = [(b'{"a": "word"}', {"host": "h"})] * 64
@@ -152,8 +152,8 @@ async def test_a_field_beyond_the_work_of_one_call_does_not_stay_unknown(log: Se
 
 
 async def test_the_indexer_of_a_busy_node_does_not_rest_for_long_after_costly_work() -> None:
-    thread = pacing.PacedThread(Mock(), Tuning(), InlinePool(), busy_share=lambda: 1e-12)
-    with patch.object(thread, "_is_node_busy", return_value=True), patch.object(pacing, "MAX_REST_S", 0.01):
+    thread = pacing.PacedThread(Mock(), Tuning(), [], busy_share=lambda: 1e-12)
+    with patch.object(thread, "is_node_busy", return_value=True), patch.object(pacing, "MAX_REST_S", 0.01):
         await asyncio.wait_for(thread.run(lambda: sum(range(100_000))), PATIENCE_S)
     await thread.close(lambda: None)
 

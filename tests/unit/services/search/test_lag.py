@@ -13,12 +13,13 @@ import pytest
 from replicad.config.tuning import Tuning
 from replicad.core.health import is_warning
 from replicad.log.erasure import NO_ORDERS
-from replicad.services.search.index.indexer import BUSY_SHARE, HURRIED_SHARE, Indexer
+from replicad.services.search.index.indexer import BUSY_SHARE, Indexer, hurried_share
 from replicad.services.search.index.lag import IndexLag
 from replicad.services.search.index.pacing import PacedThread
 from replicad.services.search.index.splits import IndexLimits
 from tests.support.waiting import eventually_true
 
+HURRIED_SHARE = hurried_share(1)
 MILLION = 1_000_000
 INDEXED_PER_S = 70_000  # with a whole core
 
@@ -105,10 +106,10 @@ def test_indexer_yields_to_posts_and_catch_up_but_not_to_searches(
     runtime.machine.log.stored_size = 0
     thread = PacedThread(runtime, Tuning(), Mock(), lambda: BUSY_SHARE)
     runtime.machine.log.stored_size += 1
-    assert thread._is_node_busy()
+    assert thread.is_node_busy()
     runtime.batches_read += 1
-    assert thread._is_node_busy()
-    assert not thread._is_node_busy()
+    assert thread.is_node_busy()
+    assert not thread.is_node_busy()
 
 
 async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_path: Path) -> None:
@@ -121,7 +122,7 @@ async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_p
     )
     index.unverified = []
     index.gaps = Mock(return_value=[])
-    indexer = Indexer(live, runtime, index, Mock(cpu_s=0), log=Mock())
+    indexer = Indexer(live, runtime, index, lambda: Mock(cpu_s=0), log=Mock())
     running = asyncio.create_task(indexer.run())
 
     await asyncio.to_thread(eventually_true, lambda: indexer.problem() is not None, what="it reports the problem")

@@ -62,7 +62,7 @@ class StartedIndexer:
         self.runtime.machine.log.stored_size = 0
         config = SimpleNamespace(data_dir=log.data_dir, limits=SimpleNamespace(disk_reserve=0, scrub_rate=0))
         live = Mock(config=config, tuning=Tuning(index_idle_s=0))
-        self.indexer = Indexer(live, self.runtime, log.index, InlinePool(), log=self.logger)
+        self.indexer = Indexer(live, self.runtime, log.index, InlinePool, log=self.logger)
 
     def check(self) -> list[str]:
         """Adopt and verify the splits, and return the warnings."""
