@@ -16,9 +16,9 @@ from benchmarks.search.post_latency import THROTTLED_S
 from benchmarks.search.usage import Meter
 from replicad.client import Posted
 
-REQUESTS_PER_S = 40  # as from many log shippers. With a few large requests, the node would not count as busy.
+REQUESTS_PER_S = 70  # as from many log shippers. With a few large requests, the node would not count as busy.
 MAX_LAG = 200_000
-FILL_S = 50.0  # posts are paced so that the lag would reach MAX_LAG in this time if indexing stalled
+FILL_S = 40.0  # posts are paced so that the lag would reach MAX_LAG in this time if indexing stalled
 SUSTAINED_S = 100.0  # long enough for two commits after THROTTLED_S
 
 

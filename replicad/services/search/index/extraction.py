@@ -6,6 +6,7 @@ extracts the terms itself. Corrupt, expired and crashing records are therefore h
 
 from __future__ import annotations
 
+import gc
 import math
 import os
 import pickle
@@ -27,6 +28,7 @@ MEMORY_PER_PROCESS = 400 << 20
 #: Terms wait in the node's memory. A step normally yields 2 MiB of them, but crafted records can yield far more.
 MAX_TERMS_BYTES = 16 << 20
 NICENESS = 5  # posts come first, but other programs on the host must not starve the pool
+_GC_OBJECTS = 20_000  # more than a step allocates, because its objects are freed without a collection
 
 
 def process_count(*, cpus: float, memory_bytes: int) -> int:
@@ -42,13 +44,17 @@ class ExtractedStep(NamedTuple):
 
 def _extract(extractor: TermExtractor, blocks: Sequence[EncodedBlock]) -> ExtractedStep | None:
     """The task of a term process."""
-    _lower_priority()
+    _prepare_process()
     terms = pickle.dumps(extractor.extract(blocks), pickle.HIGHEST_PROTOCOL)
     return ExtractedStep(blocks[-1].end, terms) if len(terms) <= MAX_TERMS_BYTES else None
 
 
 @cache
-def _lower_priority() -> None:
+def _prepare_process() -> None:
+    gc.set_threshold(_GC_OBJECTS)
+    # Freeing a large buffer raises glibc's dynamic mmap threshold (see mallopt(3)). Otherwise, it would return each
+    # step's memory to the kernel and fault it in again.
+    bytes(MAX_TERMS_BYTES)
     with suppress(OSError):  # a sandbox may forbid it
         os.nice(NICENESS)
 
