@@ -49,8 +49,9 @@ RETENTION_TUNING = {
     "retention_overdue_s": 10**9,
 }
 #: Creates several splits per round, and keeps a killed search process from masking the next fault in the verdict.
+SEARCH_TUNING = {"index_split_records": 1024, "search_failed_s": 1.0}
 #: Term processes run even for the smallest batches, so that they are killed too.
-SEARCH_TUNING = {"index_processes": 2, "index_parallel_steps": 0, "index_split_records": 1024, "search_failed_s": 1.0}
+POOL_TUNING = {"index_processes": 2, "index_parallel_steps": 0}
 
 
 class FaultCluster:
@@ -183,7 +184,10 @@ class FaultCluster:
             clock = {"FAKETIME_TIMESTAMP_FILE": str(self._clock(name)), "FAKETIME_CACHE_DURATION": "1"}
             env |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_DONT_FAKE_MONOTONIC": "1", **clock}
             env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # otherwise timed waits return immediately and threads spin
-        set_tuning(node.config_file, SEARCH_TUNING | (RETENTION_TUNING if self.has_retention else {}))
+        tuning = SEARCH_TUNING | (RETENTION_TUNING if self.has_retention else {})
+        if self._code[name] == ROOT:  # the previous release has no pool
+            tuning |= POOL_TUNING
+        set_tuning(node.config_file, tuning)
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 self.network.command(name, *NODE_PROGRAM, "--config", str(node.config_file)),
