@@ -297,12 +297,8 @@ class Erasure(NamedTuple):
     order: Order
 
 
-def erasures_in(append: Append) -> Iterator[Erasure]:
-    """Yield a batch's erasure records. Malformed ones are skipped, because they authorize nothing."""
-    return _erasures_among(append.records, append.ids, append.batch.first_offset)
-
-
 def _erasures_among(records: Records, ids: Sequence[str], first_offset: int) -> Iterator[Erasure]:
+    """Yield the erasure records. Malformed ones are skipped, because they authorize nothing."""
     for index, record_id in enumerate(ids):
         if record_id.startswith(ERASURE_PREFIX):
             with suppress(ValueError):

@@ -1,16 +1,15 @@
-"""Verify batches and copy them into a new store. Used for backups, rebuilds and restores from an archive."""
+"""Verify batches and copy them into a new store. Used for rebuilds and restores from an archive."""
 
 from __future__ import annotations
 
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.chain import BatchChain
-from replicad.log.erasure import ErasureAudit
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
 from replicad.storage.store import Store
 
-#: Bytes of batch data per transaction. Writing this much takes about 20 ms, which may delay the daemon's commits.
+#: Bytes of batch data per transaction. Writing this much takes about 20 ms.
 STEP_BYTES = 4 << 20
 
 
@@ -24,7 +23,6 @@ class LogCopy:
     def __init__(self, store: Store, *, cluster: str, keyring: Keyring) -> None:
         self._store = store
         self._chain = BatchChain(cluster=cluster, keyring=keyring)
-        self.erasure_audit = ErasureAudit()  # of the batches added so far
         self._unwritten: list[Append] = []
         self._unwritten_bytes = 0
 
@@ -42,14 +40,11 @@ class LogCopy:
         """Restart the copy from a log base and its first batch, discarding all records added so far."""
         append = self._chain.start_at(base, first)
         self._forget_unwritten()
-        self.erasure_audit = ErasureAudit()
-        self.erasure_audit.add(append)
         self._store.install(base, append)
 
     def add(self, batch: Batch) -> None:
         """Verify and buffer the next batch, flushing if the buffer is full."""
         append = self._chain.add(batch)
-        self.erasure_audit.add(append)
         self._unwritten.append(append)
         self._unwritten_bytes += len(batch.body)
         if self._unwritten_bytes >= STEP_BYTES:
