@@ -12,7 +12,7 @@ from hashlib import sha256
 from replicad.config.model import Config
 
 EVENT_TIME_GROUP = "search.event_time"
-QUERY_VERSION_GROUP = "query_version"  # a peer that omits it is taken to use other matching rules
+QUERY_VERSION_GROUP = "query_version"
 QUERY_VERSION = 2  # see Explanation.query_version in log.proto
 
 

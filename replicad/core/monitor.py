@@ -152,10 +152,6 @@ class Monitor:
         own = _digest_of(self._settings.digests, group)
         return [name for name, peer in self._peers.items() if _digest_of(peer.digests, group) not in (own, None)]
 
-    def nodes_without(self, group: str) -> list[str]:
-        """Return the peers whose last reported settings lack ``group``, because they run an older release."""
-        return [name for name, peer in self._peers.items() if peer.digests and _digest_of(peer.digests, group) is None]
-
     def is_behind(self, node: str, stored_size: int) -> bool:
         """Return whether this node lags ``node`` by more than ``behind_s``, based on the log sizes in recent pings.
 

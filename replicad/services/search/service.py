@@ -190,8 +190,7 @@ class SearchService(Service):
 
     def _check_same_query_version(self) -> None:
         """Raise Unavailable if the client could combine this response with one that follows other matching rules."""
-        monitor = self._runtime.monitor
-        if others := [*monitor.nodes_without(QUERY_VERSION_GROUP), *monitor.nodes_that_differ(QUERY_VERSION_GROUP)]:
+        if others := self._runtime.monitor.nodes_that_differ(QUERY_VERSION_GROUP):
             raise Unavailable(
                 f"the release on {', '.join(others)} matches fields differently, and this client could mix the"
                 " results; retry once all nodes are upgraded",
