@@ -1,8 +1,8 @@
 """Text and JSON output for commands.
 
-Piped text is designed for grep and cut: one record per line, with tab-separated fields in RECORD_FIELDS order. On a
-terminal, text is colored and aligned instead, and the ID comes last. Records are never wrapped. They are abbreviated
-only on a terminal, and only if the caller supplies a summary.
+Piped text is designed for grep and cut: one record per line, with tab-separated fields. On a terminal, text is colored
+and aligned instead, and the ID comes last. Records are never wrapped. They are abbreviated only on a terminal, and only
+if the caller supplies a summary.
 """
 
 from __future__ import annotations
@@ -30,8 +30,6 @@ from replicad.wire.record_text import record_json
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow and not needed by offline commands
     from replicad.client import Posted, Record
-
-RECORD_FIELDS = ("offset", "time", "state", "id", "author", "headers", "payload")
 
 # Escape sequences for header separators. `printf %b` decodes them.
 COMMA = r"\x2c"
@@ -200,7 +198,7 @@ class Output:
 
 
 def record_text(record: Record) -> str:
-    """Format a record as a tab-separated line of RECORD_FIELDS."""
+    """Format a record as a tab-separated line: offset, time, state, ID, author, headers and payload."""
     return "\t".join(
         (
             str(record.offset),

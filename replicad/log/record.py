@@ -35,12 +35,8 @@ LEAF_HEAD = struct.Struct(">BQQQI32s32sBB")
 LEAF_POSITION = struct.Struct(">BQQQ")
 #: Byte positions of leaf fields, for hot loops that cannot afford :func:`parse_leaf`.
 VERSION_AT = 0
-EPOCH_AT = 1
-OFFSET_AT = 9
-TIME_AT = 17
 TIME_END = LEAF_POSITION.size
 ID_LENGTH_AT = LEAF_HEAD.size - 2
-AUTHOR_LENGTH_AT = LEAF_HEAD.size - 1
 ID_AT = LEAF_HEAD.size
 
 NO_HEADERS = b""

@@ -12,7 +12,7 @@ FILTERS = plugin("filter.journals").FilterModule().filters() | plugin("filter.no
 
 def test_each_host_gets_a_valid_name_of_its_own() -> None:
     hosts = ["web-1", "Web-1", "2001:db8::1", "a/../b", "x" * 99, "x" * 100]
-    names = list(map(FILTERS["journal_name"], hosts))
+    names = list(map(plugin("filter.journals").journal_name, hosts))
     assert (names[0], len(set(names)), all(map(is_name, names))) == ("journal-web-1", len(hosts), True)
 
 
