@@ -1,6 +1,6 @@
 """The event loop for the daemon and benchmarks: uvloop if it is installed, otherwise asyncio's default.
 
-uvloop uses less CPU (docs/understand/adr/0028), but may be missing during a package upgrade.
+uvloop uses less CPU (docs/understand/adr/0028), but only the ``server`` extra installs it.
 """
 
 from __future__ import annotations

@@ -13,6 +13,7 @@ ids         An ordered index of the reserved IDs, which identify internal record
 ids_copy    A duplicate of ``ids``. Readers compare the two to detect modified or missing rows.
 times       The minimum and maximum timestamp in each span of offsets, used to find and count records by time.
 tiles       Merkle tree hashes, 256 per row, so that roots can be computed without reading every record.
+orders      The erasure orders, which retention does not delete. Created when the first one is stored.
 meta        The schema version, cluster name, node name, ID hashing secret and log base (:mod:`replicad.log.base`).
 ==========  ========================================================================================================
 
@@ -32,12 +33,13 @@ Readers use separate connections and see only committed transactions.
 Modules:
 
 - ``database`` manages the file and its connections, ``schema`` defines the tables, and ``wal`` inspects the WAL.
-- ``blocks``, ``batches``, ``state``, ``times`` and ``tree`` each access one table through the caller's connection, and
-  the ``ids`` package implements the ID index. ``rows``, ``insert``, ``derived``, ``scrub`` and ``sweep`` span several
-  tables.
+- ``blocks``, ``batches``, ``state``, ``times``, ``tree`` and ``orders`` each access one table through the caller's
+  connection, and the ``ids`` package implements the ID index. ``rows``, ``insert``, ``derived``, ``steps``, ``scrub``
+  and ``sweep`` span several tables.
 - ``reader`` and ``store`` build on these to implement :mod:`replicad.storage.store`. ``writer`` manages the store's
   write connection.
-- ``inspection``, ``offline``, ``salvage`` and ``signers`` support commands such as verify, restore and rebuild.
+- ``inspection``, ``offline``, ``row_copy``, ``salvage`` and ``signers`` support commands such as verify, backup,
+  restore and rebuild.
 """
 
 from replicad.storage.sqlite.store import SqliteStore

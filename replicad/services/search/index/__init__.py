@@ -1,1 +1,1 @@
-"""Build and track the splits. ``writer`` and ``documents`` run in a child process, and the rest in the node."""
+"""Build and track the splits. ``writer`` and ``documents`` run in child processes, and the rest in the node."""
