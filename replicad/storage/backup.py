@@ -22,7 +22,7 @@ from replicad.errors import CorruptionError, DataDirectoryError, OffsetExpired, 
 from replicad.files import sync_directory
 from replicad.log.base import retention_record_id
 from replicad.log.checkpoint import Checkpoint, is_of_log
-from replicad.log.erasure import Order
+from replicad.log.erasure import Order, Orders
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.order_book import OrderBook
@@ -257,7 +257,9 @@ def _clean_up(draft: Path, snapshot: _Snapshot, *, cluster: str, node: str, prog
             while after is not None:
                 after = store.sweep_ids(after)
         store.store_orders(snapshot.stored_orders)
-        erase_offline(store, snapshot.order_book.trusted, size=store.commit_size(), progress=progress)
+        # An uncommitted order from the file of release 0.6 is left out, because the backup could not justify it.
+        orders = Orders([*snapshot.order_book.erasable, *snapshot.order_book.pending])
+        erase_offline(store, orders, size=store.commit_size(), progress=progress)
         # A node started from this file without `restore` would be missing later records, so it must not vote.
         store.set_stamps(Stamps(rollback=_COPIED_BY_HAND), makes_partial=True)
     sync_closed(database.database_path(draft))
