@@ -209,6 +209,8 @@ def run(
         exit_code = TERMINATED if once else ExitCode.OK
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))
         output = Output(session)
+        if erasures:
+            output.warn("--erasures is deprecated; sign its orders with `replicad-cli erase --orders`, and remove it")
         ArchiveService(
             client,
             target,

@@ -115,7 +115,7 @@ def test_cluster_of_the_previous_release_upgrades_and_recovers_without_its_order
         )
         key = KEY.write(tmp_path / "erasure.key")
         sign = ("erase", f"--orders={file}", f"--signing-key={key}", "--yes")
-        archiver.succeeds("run", "--once", f"--erasures={file}", archive)
+        assert archiver.run("run", "--once", f"--erasures={file}", archive).code == 0
         for node in (third, second):
             old.stop(node.name)
             edit_config(node, erasure_keys=[KEY.public])
