@@ -99,6 +99,7 @@ def _keys(config: Config, signer: Signer, identity: Identity | None) -> Iterator
         yield from ({"former_key": key.public_key, "until": key.until} for key in former_node.keys)
     if config.id_key_fingerprint:
         yield {"id_key": config.id_key_fingerprint}
+    yield from ({"erasure_key": key} for key in config.erasure_keys)
     yield {"signs_with": signer.verifier.line}
     if identity is not None:
         yield {"certificate": parse_certificates(identity.certificate_pem)[0].fingerprint(SHA256()).hex()}

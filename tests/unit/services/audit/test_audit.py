@@ -33,6 +33,7 @@ from replicad.services.audit.events import (
 )
 from replicad.services.audit.queue import FILE_NAME, AuditQueue
 from replicad.services.audit.recorder import AuditRecorder
+from tests.support import erasure
 from tests.support.waiting import eventually
 
 LOG = get_logger("test")
@@ -271,6 +272,11 @@ def test_a_change_of_the_id_key_is_recorded(host: Host) -> None:
     before = host.live.config.id_key_fingerprint
     host.reload(id_key_fingerprint="")
     assert taken(host.queue) == [{"event": "keys", "removed": [{"id_key": before}]}]
+
+
+def test_new_erasure_key_is_recorded(host: Host) -> None:
+    host.reload(erasure_keys=(erasure.KEY.public,))
+    assert taken(host.queue) == [{"event": "keys", "added": [{"erasure_key": erasure.KEY.public}]}]
 
 
 def test_after_a_rollback_the_log_gets_the_tokens_that_the_node_accepts(host: Host) -> None:
