@@ -34,11 +34,14 @@
 
     - name: Check that the target version accepts the configuration
       ansible.builtin.assert:
-        that: replicad_upgrade_before.wanted is not match('0[.]6[.]') or replicad_host.config is not search('(?m)^timestamps:')
+        that: replicad_upgrade_before.wanted is not match('0[.]6[.]') or replicad_new_settings == []
         quiet: true
         fail_msg: >-
-          Nothing was changed: release 0.6 does not start with outside timestamps configured. Unset
-          replicad_timestamp_urls and replicad_timestamp_ca_file, and run replicad.cluster.deploy first
+          Nothing was changed: release 0.6 does not start with {{ replicad_new_settings | join(', ') }} in its
+          configuration. See "Downgrade" in docs/operate/upgrade.md
+      vars:
+        replicad_new_settings: >-
+          {{ replicad_host.config | regex_findall('(?m)^(?:timestamps|erasure_keys)(?=:)|scrub_rate: auto') }}
       when: replicad_downgrade | bool
 
     - name: Determine whether the node must be restarted
