@@ -362,7 +362,7 @@ def unreachable_nodes(site: Site) -> Iterator[str]:
 
 
 def old_releases(site: Site) -> Iterator[str]:
-    """An upgrade cannot skip a release."""
+    """Releases before 0.6 must be upgraded one at a time."""
     for host, survey in site.reached.items():
         is_managed = host in site.members or host in site.group("gateways") or host in site.group("archivers")
         old = {version for version in survey["versions"].values() if not is_supported(version)}
