@@ -14,7 +14,7 @@ REPEATED = "log.syslog.repeated"
 _CLOCK = r"\d\d:\d\d:\d\d(?>[.,]\d{1,9}|)"
 _OFFSET = r"[+-]\d\d(?>:?\d\d|)"
 _ISO_TIME = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?>Z|{_OFFSET}|)"
-_BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?>[ ](?:19|20)\d\d(?=[ \]])|)"
+_BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?>[ ](?:19|20)\d\d(?=[ \]])|[ ]UTC(?=:[ ]%)|)"
 _SPACED_TIME = rf"\d{{4}}-\d\d-\d\d[ ]{_CLOCK}(?>{_OFFSET}|[ ]UTC|)"
 _LEVEL = r"(?i:trace|debug|info|notice|warn|warning|error|fatal|critical)"
 
@@ -35,6 +35,7 @@ _RFC_3164 = re.compile(
     rf"""
     (?: <(?P<priority>\d{{1,3}})> | (?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[ ](?=\d) )?  # journalctl can add the weekday
     (?P<time> {_BSD_TIME} | (?P<iso>{_ISO_TIME}) | {_SPACED_TIME} (?=[ ]\S++[ ][\w/.-]++\[\d++\]:) )
+    (?: (?<=UTC) : )?  # Cisco writes "UTC: %FACILITY-5-NAME:"
     [ ]++ (?!{_LEVEL}[ :])
     (?: (?P<host> [\w.:-]++ ) (?<!:) [ ]++ )?  # absent in messages sent to the local socket
     (?: <? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ] )?  # added by BusyBox and BSD

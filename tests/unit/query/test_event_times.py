@@ -36,6 +36,8 @@ def event_of(payload: object, arrival: str = "2026-12-01", **stated: str) -> Eve
         (T + SSHD, {"year": "last", "timezone": "Mars/Olympus"}),
         ({"time": "Mar  1 00:00:00", "ts": 1741944600}, {"timezone": NEW_YORK}),
         ({"UtcTime": "2025-03-14 09:30:00"}, {"timezone": NEW_YORK}),
+        ("Mar 14 2025 09:30:00 UTC: %ASA-6-302013: Built", {"timezone": NEW_YORK}),
+        ("<189>Mar 14 09:30:00.000 UTC: %SYS-5-CONFIG_I: Configured", {"year": "2025", "timezone": NEW_YORK}),
         (NGINX, {}),
         (NGINX, {"year": "2020", "timezone": NEW_YORK}),
         ({"time": "2025-03-14 10:30:00", "log": T + SSHD}, {}),
