@@ -166,7 +166,7 @@ test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collectio
 	packaging/make-test-images.sh $(RELEASES)
 	$(PY) $(PYTEST) -m packaging tests/packaging --ignore-glob='$(HOST_TESTS)' --ignore=tests/packaging/test_containers.py $(ARGS)
 
-test-molecule: molecule  ## run the Molecule scenarios (select with ARGS="default rotation"); needs root
+test-molecule: molecule  ## run the Molecule scenarios (select with ARGS="default rotation"); needs root and micromamba
 ifneq ($(strip $(ARGS)),default)
 	packaging/make-test-images.sh $(RELEASES)
 endif
