@@ -21,6 +21,7 @@
     - not replicad_host.has_log and replicad_host.unit != 'active'
     - not replicad_preflight.new_log and not ansible_check_mode
     - replicad_seed != 'never'
+    - replicad_restore_log_id is not defined # restore.yml has filled the data directory since it was inspected
 
 - name: Start the node
   ansible.builtin.import_tasks: start.yml
