@@ -95,6 +95,7 @@ replicad_disk_free_percent: 10
 replicad_backup_dir: "{{ inventory_dir }}/backups"
 replicad_backup_space: /var/tmp
 replicad_backup_keep: 0
+replicad_restore_policy: ""
 replicad_restore_unproved: false
 
 # Seeding.

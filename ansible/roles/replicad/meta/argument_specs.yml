@@ -408,6 +408,12 @@ argument_specs:
         description: Number of backups of this cluster to keep in replicad_backup_dir. 0 keeps all.
         type: int
         default: 0
+      replicad_restore_policy:
+        description: >-
+          A policy file on the controller that replicad.cluster.restore verifies the backup against. By default, it uses
+          the policy that replicad.cluster.backup saved, or else the nodes' current keys.
+        type: str
+        default: ""
       replicad_restore_unproved:
         description: >-
           Allow replicad.cluster.restore to restore records that cannot be verified against a checkpoint. The restored

@@ -35,10 +35,10 @@
 
     - name: Copy the checkpoint and policy that were saved for this backup
       ansible.builtin.copy:
-        src: "{{ replicad_restore_kept }}.{{ replicad_kind }}"
+        src: "{{ replicad_restore_evidence[replicad_kind] }}"
         dest: "{{ replicad_restore_temp_dir.path }}/{{ replicad_kind }}"
         mode: "0600"
-      loop: "{{ replicad_restore_evidence }}"
+      loop: "{{ replicad_restore_evidence | list }}"
       loop_control:
         loop_var: replicad_kind
 
@@ -62,8 +62,8 @@
       replicad.cluster.cli:
         arguments: >-
           {{ ['restore', '--yes', '--log-id', replicad_restore_log_id, replicad_directory ~ '/backup']
-             + (['--checkpoint', replicad_directory ~ '/checkpoint', '--policy', replicad_directory ~ '/policy']
-                if replicad_restore_evidence else [])
+             + (['--checkpoint', replicad_directory ~ '/checkpoint'] if 'checkpoint' in replicad_restore_evidence else [])
+             + (['--policy', replicad_directory ~ '/policy'] if 'policy' in replicad_restore_evidence else [])
              + (['--orders', replicad_directory ~ '/erasure.orders'] if replicad_orders_file is exists else [])
              + (['--unproved'] if replicad_restore_unproved | bool else []) }}
         background: true

@@ -148,8 +148,11 @@ replicad_checkpoint_kinds: [checkpoint, policy]
 # Marker file on the host for a restore in progress. It contains the backup's checksum and the new log ID.
 replicad_restore_marker: /etc/replicad/restore.sha256
 replicad_restore_kept: "{{ replicad_checkpoint_dir }}/{{ backup | basename }}"
+# The files that the backup is verified against, by the name of their replicad-cli option.
 replicad_restore_evidence: >-
-  {{ replicad_checkpoint_kinds if (replicad_restore_kept ~ '.checkpoint') is file else [] }}
+  {{ ({'checkpoint': replicad_restore_kept ~ '.checkpoint', 'policy': replicad_restore_kept ~ '.policy'}
+      if (replicad_restore_kept ~ '.checkpoint') is file else {})
+     | combine({'policy': replicad_restore_policy | expanduser | realpath} if replicad_restore_policy else {}) }}
 replicad_restore_checksum: "{{ replicad_restore_file.stat.checksum }}"
 
 # The directory in which the node replicad_seed_sender keeps a temporary copy of its log.
