@@ -16,7 +16,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: backup
-        playbook_killed_at: Create the checkpoint directory on the controller
+        playbook_killed_at: Save the checkpoint and policy separately from the backup
 
     - name: Make the leftovers two days old
       ansible.builtin.shell: find /var/tmp/replicad-backup-* -exec touch --date='2 days ago' {} +
