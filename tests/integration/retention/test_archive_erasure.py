@@ -224,7 +224,9 @@ def test_running_archiver_erases_ahead_of_its_schedule(site: Site) -> None:
     site.program.fails(2, "run", "--erasure-key=nonsense", "archive")
     program = site.program.with_env(REPLICAD_ERASURE_KEYS=f"{OTHER_KEY.public} {KEY.public}")
     with program.started("run", "--erasures=lost", "--every=1h", "archive") as archiver:
-        assert "no such order file" in read_lines(archiver.stderr, 1)[0]
+        deprecation, warning = read_lines(archiver.stderr, 2)
+        assert "--erasures is deprecated" in deprecation
+        assert "no such order file" in warning
         site.erase_on_nodes(secret)
         eventually_true(lambda: site.finished() == 1, what="the archiver has finished")
     site.check_erased(secret)
