@@ -437,6 +437,7 @@ class _ArchiveRound:
 
     def _write(self, stop: int) -> None:
         """Write the next file, ending no later than ``stop``, and append it to the chain."""
+        self._check_later_divergence()
         self._warn_of_late_start()
         stop = min(stop, self._consumer.commit_size)
         offsets = range(self._end, self._inventory.next_file_at(self._end, default=stop))
@@ -470,6 +471,7 @@ class _ArchiveRound:
 
     def _set_aside(self, name: FileName, stored: StoredFile, reason: str) -> None:
         """Move a corrupt file out of the archive, then raise _FileChanged so that TARGET is listed again."""
+        self._check_later_divergence()
         # Another archiver may have repaired the file, or declared a rewrite that our ledger does not contain yet.
         is_ledger_current = self._client.consumer(self._consumer.name).version == self._consumer.version
         if is_ledger_current and find(self._target, name.path) == stored:
@@ -493,6 +495,7 @@ class _ArchiveRound:
                     generations[version] = len(lineage)
         if not generations:
             return
+        self._check_later_divergence()
         version = max(generations, key=generations.__getitem__)
         with self._target.open(name.path, version) as content, self._eraser.erased(content, name) as draft:
             if draft:
@@ -532,10 +535,7 @@ class _ArchiveRound:
             # Within one origin the log is append-only, so either the file is forged or the log was rewritten.
             text = f"{place} diverges from the log at offset {entry.end}: the file is forged or the log was rewritten"
             raise VerificationError("root", f"{text}; find out who wrote the file, then move it out of the archive")
-        # The file predates a restore. The restore may be just a drill, which must not write to the real archive, so an
-        # admin has to confirm by resetting the consumer before the first file is written.
-        has_own_files = self._position.directory in self._target.directories()
-        if entry.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
+        if entry.end >= self._end and not self._is_history_confirmed():
             raise CommandRejected(
                 f"the log was restored or has lost data: starting at offset {entry.end}, its records differ from the "
                 f"archived records in {place}",
@@ -543,6 +543,34 @@ class _ArchiveRound:
                 f"ones alongside them, run `replicad-cli consumers reset {self._consumer.name} --to {entry.end}`",
                 exit_code=ExitCode.CONFIG,
             )
+
+    def _is_history_confirmed(self) -> bool:
+        """Return whether this history may be archived even if it diverges from an archived one.
+
+        A restore may be just a drill, which must not write to the real archive, so an admin has to confirm it by
+        resetting the consumer before the first file is written.
+        """
+        return self._position.origin in self._ledger.reset_in or self._position.directory in self._target.directories()
+
+    def _check_later_divergence(self) -> None:
+        """Before a repair, look ahead for a divergence. Otherwise, the rebuilt file would pass for its confirmation."""
+        offset = max((entry.end for entry in self._ledger.binding), default=0)
+        if offset <= self._end or self._is_history_confirmed():
+            return
+        while offset < self._consumer.commit_size:
+            findings = [
+                self._inventory.examine(name, stored, must_read=False)
+                for name, stored in self._inventory.candidates(offset)
+                if stored.current is not None
+            ]
+            end = max((entry.end for kind, entry, _ in findings if entry and kind is FileState.INTACT), default=0)
+            if end <= offset:
+                diverged = [entry for kind, entry, _ in findings if entry and kind is FileState.DIVERGED]
+                last = max(diverged, key=lambda entry: entry.end, default=None)
+                if last and last.end >= offset:
+                    self._check_divergence(last)
+                return
+            offset = end
 
     def _warn_of_late_start(self) -> None:
         """Warn if the archive may be missing earlier records that retention has already deleted from the log."""

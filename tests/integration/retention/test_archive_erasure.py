@@ -22,7 +22,7 @@ from replicad.archive.verify import VerifyOptions
 from replicad.archive.writing import write_file
 from replicad.client import Client, verify_receipt
 from replicad.dev import DevCluster
-from replicad.errors import TargetError
+from replicad.errors import CommandRejected, TargetError
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.policy import parse_policy
 from tests.support.archives import (
@@ -314,3 +314,27 @@ def test_archive_returns_the_orders_that_a_restore_has_lost(site: Site, tmp_path
     assert "submitted 1 again" in site.program.run("run", "--once", f"--erasure-key={KEY.public}", "archive").err
     wait_finished(site.cluster, 1)
     assert next(iter(site.client.list(secret.offset))).erased
+
+
+@pytest.mark.parametrize("damage", ["missing", "corrupt"])
+def test_unconfirmed_restore_repairs_nothing(site: Site, tmp_path: Path, damage: str) -> None:
+    shared = site.archive_secret()
+    cli = CommandLine.of(site.cluster)
+    cli.succeeds("backup", f"--config={site.cluster.master.config_file}", f"--out={tmp_path}/backup")
+    lost = site.archive_secret()
+    site.cluster.kill()
+    restore_all_nodes(site.cluster, tmp_path / "backup")
+    shared.file.unlink()
+    if damage == "corrupt":
+        shared.file.write_bytes(b"garbage")
+
+    files = set(site.root.glob("**/*.parquet*"))
+    for _ in range(2):
+        with pytest.raises(CommandRejected, match=f"starting at offset {lost.offset},"):
+            site.archive()
+    assert set(site.root.glob("**/*.parquet*")) == files
+
+    site.client.reset_consumer("archive", lost.offset)
+    site.archive()
+    assert shared.salt in unpacked(site.root)
+    assert site.client.consumer("archive").position > lost.offset
