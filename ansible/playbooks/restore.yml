@@ -109,4 +109,4 @@
   ansible.builtin.import_playbook: parts/auditor_step.yml
   vars:
     replicad_auditor_step: >-
-      The auditor hosts will raise an alarm, because the log has a new ID. See "Add an auditor host" in docs/operate/fleet.md
+      The auditor hosts will raise an alarm, because the log has a new ID. See "Update an auditor host" in docs/operate/fleet.md
