@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,7 @@ from replicad.client.types import Filters
 from replicad.config.model import Config
 from replicad.config.principals import TokensFile
 from replicad.config.sections import walk_keys
+from replicad.config.values import Choice
 from replicad.daemon import command as daemon
 from replicad.errors import ExitCode
 from replicad.gateway import command as gateway
@@ -46,6 +48,7 @@ RELEASED = Path(__file__).resolve().parents[1] / "tests/vectors/interfaces.txt"
 OPENAPI = Path(replicad.gateway.__file__).with_name("openapi.yaml")
 _ANNOTATIONS = ("description", "example", "deprecated")
 _COMBINATIONS = ("allOf", "anyOf", "oneOf")
+_PROTOCOLS = ("__enter__", "__aenter__", "__iter__", "__aiter__")
 _CONSTRUCTED_BY_USERS = ("Client", "AsyncClient", "AuditHandler", "NewMessage")
 
 
@@ -61,6 +64,7 @@ def current() -> set[str]:
         *openapi_lines(yaml.safe_load(OPENAPI.read_text())),
         *command_lines(cli, daemon.command, gateway.command, archive.program),
         *(f"cli exit code {code.value}: {code.name}" for code in ExitCode),
+        *_environment_lines(),
         *_config_lines(),
         *(f"python **filters: accepts {name}" for name in Filters.__annotations__),
         *(line for name, value in public_names().items() for line in python_lines(name, value)),
@@ -119,6 +123,7 @@ def _field_type(message: DescriptorProto, field: FieldDescriptorProto) -> str:
 
 def openapi_lines(document: Json) -> Lines:
     """Describe an OpenAPI 3.0 document."""
+    yield f"http servers: {[server['url'] for server in document.get('servers', [])]}"
     for path, path_item in document["paths"].items():
         for method, operation in path_item.items():
             yield from _operation_lines(document, f"http {method.upper()} {path}", operation)
@@ -201,7 +206,7 @@ def command_lines(*programs: click.Command) -> Lines:
             yield f"{name}: {_requires(parameter.opts[0] for parameter in parameters if parameter.required)}"
             arguments = [parameter for parameter in parameters if isinstance(parameter, click.Argument)]
             for position, argument in enumerate(arguments, 1):
-                yield f"{name}: argument {position} is {argument.name}"
+                yield f"{name}: argument {position} is {argument.name}, nargs={argument.nargs}"
             for option in parameters:
                 if isinstance(option, click.Option) and not option.hidden:
                     yield from _option_lines(name, option)
@@ -216,6 +221,16 @@ def _option_lines(command: str, option: click.Option) -> Lines:
             yield from (f"{command} {spelling} {value}" for value in values)
         if option.multiple:
             yield f"{command} {spelling}: can be repeated"
+    if isinstance(option.default, str) and option.default:
+        yield f"{command} {option.opts[-1]}: defaults to {option.default}"
+
+
+def _environment_lines() -> Lines:
+    """Find the environment variables in the source code, because they have no common declaration."""
+    names = {*reference.CONFIG_ENVIRONMENT}
+    for file in Path(replicad.__file__).parent.rglob("*.py"):
+        names.update(re.findall(r'"(REPLICAD_[A-Z_]+|FERNET_KEY)"', file.read_text(encoding="utf-8")))
+    return (f"cli environment {name}" for name in names)
 
 
 def _config_lines() -> Lines:
@@ -223,6 +238,8 @@ def _config_lines() -> Lines:
         required: dict[str, list[str]] = {}  # by section
         for path, key in walk_keys(model):
             yield f"config {file} {reference.key_name(path)}"
+            if isinstance(key.kind, Choice):
+                yield from (f"config {file} {reference.key_name(path)}: can be {word}" for word in key.kind.words)
             section = required.setdefault(reference.key_name(path[:-1]), [])
             if key.required:
                 section.append(str(path[-1]))
@@ -233,6 +250,8 @@ def _config_lines() -> Lines:
 def python_lines(name: str, value: object) -> Lines:
     """Describe a public name, including its parameters or, for a class, its public members and base exceptions."""
     yield f"python {name}"
+    if isinstance(value, str | int):  # a constant, such as an error's name or gRPC status
+        yield f"python {name} = {json.dumps(value)}"
     if inspect.isroutine(value) or name.rpartition(".")[2] in _CONSTRUCTED_BY_USERS:
         yield from _signature_lines(name, value)
     if not inspect.isclass(value):
@@ -244,7 +263,7 @@ def python_lines(name: str, value: object) -> Lines:
     own_classes = [base for base in value.__mro__ if base.__module__.startswith("replicad.")]
     members = {member for base in own_classes for member in (*vars(base), *inspect.get_annotations(base))}
     for member in members:
-        if not member.startswith("_"):
+        if member in _PROTOCOLS or not member.startswith("_"):
             yield from python_lines(f"{name}.{member}", getattr(value, member, None))
 
 
@@ -256,12 +275,16 @@ def _signature_lines(name: str, function: Any) -> Lines:
         if parameter.kind is parameter.VAR_KEYWORD:
             yield f"python {name}(): accepts **{parameter.name}"
             continue
-        yield f"python {name}(): accepts {parameter.name}"
+        if parameter.kind is not parameter.POSITIONAL_ONLY:
+            # Numbers are left out, because the defaults of limits and timeouts may change.
+            default = f"={json.dumps(parameter.default)}" if isinstance(parameter.default, str | bool) else ""
+            yield f"python {name}(): accepts {parameter.name}{default}"
         if parameter.kind is not parameter.KEYWORD_ONLY:
             yield f"python {name}(): argument {position} is {parameter.name}"
         if parameter.default is parameter.empty:
             required.append(parameter.name)
-    yield f"python {name}(): {_requires(required)}"
+    is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+    yield f"python {name}(): {'async, ' if is_async else ''}{_requires(required)}"
 
 
 if __name__ == "__main__":

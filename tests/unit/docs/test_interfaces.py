@@ -47,6 +47,7 @@ def test_newest_release_has_been_recorded() -> None:
     ("old", "new", "is_compatible"),
     [
         ("/v1/records", "/v1/events", False),
+        ("paths:", "servers: [{url: /api}]\npaths:", False),
         ("scheme: bearer", "scheme: basic", False),
         ("name: limit", "name: size", False),
         ("name: limit", "required: true, name: limit", False),
