@@ -190,7 +190,7 @@ def command(
         output.note(
             f"skipped {count_text(len(skipped), 'erasure order')} that no key in erasure_keys has signed for cluster "
             f"{config.cluster}, so the content may have returned; correct erasure_keys, start the nodes and run "
-            "`replicad-cli erase --orders FILE`"
+            "`replicad-cli erase --orders FILE`, adding `--signing-key KEY --sign-new` for orders from release 0.6"
         )
     lines = [text, proof_text(report)]
     if book.pending:

@@ -68,11 +68,12 @@ class Release:
 
     def restore(self, *arguments: str) -> int:
         """Replace every node's log with a backup, and return its size."""
+        results = []
         for node in self.cluster.nodes:
             shutil.rmtree(node.data_dir)
             options = (f"--config={node.config_file}", "--log-id=5f3a9c0e71d2b846", "--all-signatures", "--yes")
-            [restored] = succeeds(self.cli, "restore", *arguments, *options)
-        return int(restored["size"])
+            results += succeeds(self.cli, "restore", *arguments, *options)
+        return int(results[0]["size"])
 
     def assert_serves_its_records(self, *, before: int) -> None:
         listed = succeeds(self.cli, "list", "--include-system", "--level=linearizable", f"--before={before}")
@@ -180,6 +181,17 @@ def test_unsigned_orders_can_be_signed(release: Release) -> None:
         shutil.rmtree(release.cluster.node("node-3").data_dir)
         release.cluster.start("node-3")
         wait_finished(release.cluster, 1)
+
+
+@only_06
+def test_unsigned_orders_can_be_applied_to_an_older_backup(release: Release) -> None:
+    key = KEY.write(release.directory / "erasure.key")
+    reconfigure(release.cluster, erasure_keys=[KEY.public], erasures_file=None)
+    size = release.restore("early.backup", "--policy=early.policy")
+    with release.running():
+        succeeds(release.cli, "erase", "--orders=erasure.orders", f"--signing-key={key}", "--sign-new", "--yes")
+        wait_finished(release.cluster, 1)
+        release.assert_serves_its_records(before=size)
 
 
 @only_06
