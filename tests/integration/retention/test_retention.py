@@ -373,10 +373,13 @@ def test_brief_error_of_all_clocks_deletes_nothing_even_after_restart(tmp_path: 
 def test_file_size_is_stable_for_a_week(tmp_path: Path, ids: str) -> None:
     with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
         nodes, sizes, pages = clocks.cluster.nodes, [0, 0], []
-        for _ in range(14):
+        for _ in range(16):
             new = [NewMessage(os.urandom(200), str(uuid.uuid4()) if ids == "random" else None) for _ in range(5000)]
             all_posted(client.post_many(new, write_concern="all"))
-            sizes.append(clocks.advance(0.51))
+            # Nothing expires during the first step, so all nodes mark the same size. Their marks can differ in the
+            # second, which appends a retention record, and a node with a smaller mark would delete one round later.
+            sizes.append(clocks.advance(0.05))
+            clocks.advance(0.4)
             clocks.wait_for_start_offset(begin := sizes[-3])
             swept = f"below offset {begin} is free" if begin else ""
             for node in nodes:
