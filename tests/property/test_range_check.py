@@ -278,6 +278,7 @@ def test_anchors_find_what_the_full_check_finds(tmp_path: Path, seed: int) -> No
         full = outcome(file, all_signatures=True)
         rejected[kind] += full != valid
         assert full != valid or kind not in OF_RECORDS, (number, kind)
+        undetected = replace(valid, batches=valid.batches - 1) if kind == "merge_batches" else valid
         for sampled in (outcome(file), outcome(file, in_parts=True)):
-            assert sampled == full or (sampled == valid and kind in Mutations.OF_HEADS_ONLY), (number, kind)
+            assert sampled == full or (sampled == undetected and kind in Mutations.OF_HEADS_ONLY), (number, kind)
     assert rejected.total() > MUTATIONS_PER_SEED * 0.7
