@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pkgutil
 import subprocess
 import sys
 
@@ -31,6 +32,13 @@ def test_invariants_hold_across_lifecycles() -> None:
 def test_the_rules_hold_in_many_lives(first: int) -> None:
     output = lives(f"--seed={first}", "--seeds=20")
     assert output.endswith("20 seeds passed\n"), output
+
+
+def test_planted_bugs_patch_existing_names() -> None:
+    """Catch a rename in CI, which skips the slow tests below."""
+    for bug in BUGS.values():
+        for target in bug.patches:
+            assert pkgutil.resolve_name(f"replicad.{target}") is not None
 
 
 @pytest.mark.slow

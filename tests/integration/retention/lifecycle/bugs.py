@@ -100,7 +100,7 @@ BUGS = {
         f"post post {_ERASED}",
         {"services.search.service.SearchService.has_deleted": lambda *_: True},
     ),
-    "restore_keeps_content": Bug("G", "restore_from_backup", {"storage.restore._erase": _nothing}),
+    "restore_keeps_content": Bug("G", "restore_from_backup", {"storage.restore._apply_orders": _nothing}),
     "status_ignores_archive": Bug(
         "G", "post archive erase finish_erasures", {"admin.status.retention.archive_erasure_pending": _nothing}
     ),
