@@ -21,7 +21,6 @@ import grpc
 import grpc.aio
 
 from replicad.address import is_local
-from replicad.client import grpc_poller
 from replicad.client.os_fork import never_free
 from replicad.client.tls import ClientTls
 from replicad.errors import (
@@ -122,7 +121,6 @@ class Connection:
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
-        grpc_poller.hide_needless_errors()
         tls = self._tls
         dial = Dial(
             self.address,

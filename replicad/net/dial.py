@@ -27,6 +27,7 @@ import grpc
 from grpc import aio
 
 from replicad.address import canonical_host, join_address, split_address
+from replicad.net import grpc_poller
 from replicad.net.tls_errors import explain
 from replicad.wire import rpcs
 
@@ -109,6 +110,7 @@ class Dial:
 
     async def connect(self) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError with the reason."""
+        grpc_poller.hide_needless_errors()
         try:
             targets = await resolve(self._address)
             self.obstacle = f"{self._address}: no response to the connection attempt"
