@@ -310,8 +310,8 @@ class RepairableStore(Store, Protocol):
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
         """Check the batches starting at offset ``tree.size``.
 
-        Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Raises
-        IdIndexCorruptionError if an ID index bucket must be repaired first.
+        Stops at offset ``until``, after ``max_bytes`` bytes or RANGE_RECORDS records, or at the first corrupt batch.
+        Raises IdIndexCorruptionError if an ID index bucket must be repaired first.
         """
 
     def duplicate_ids(self) -> Iterator[DuplicateStep]:

@@ -470,8 +470,12 @@ def test_the_tree_at_any_batch_is_restored_from_tiles(data_dir: Path) -> None:
             roots[log.tree.size] = log.tree.root()
         assert {size: store.tree_at(size).root() for size in roots} == roots
         for size in roots:  # and it can be grown
-            look = store.scrub_step(store.tree_at(size), until=log.tree.size, max_bytes=EVERYTHING)
-            assert (look.fault, look.tree.root()) == (None, log.tree.root())
+            tree = store.tree_at(size)
+            while tree.size < log.tree.size:
+                step = store.scrub_step(tree, until=log.tree.size, max_bytes=EVERYTHING)
+                assert step.fault is None
+                tree = step.tree
+            assert tree.root() == log.tree.root()
 
 
 def test_the_tree_after_a_missing_batch_is_restored_from_tiles(data_dir: Path) -> None:
