@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tomllib
-from importlib.metadata import packages_distributions
+from importlib.metadata import distribution, packages_distributions
 
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
@@ -24,5 +24,9 @@ def test_node_accepts_exactly_the_grpcio_versions_of_the_server_extra() -> None:
 
 def test_every_library_of_the_server_extra_is_checked() -> None:
     distributions = packages_distributions()
-    checked = {canonicalize_name(name) for module in EXTRAS["server"] for name in distributions[module]}
+    checked: set[str] = set()
+    for module in EXTRAS["server"]:
+        # The bundled runtime omits RECORD files, so a library without top_level.txt can be found only by name.
+        names = distributions.get(module) or [distribution(module).name]
+        checked.update(map(canonicalize_name, names))
     assert checked == {canonicalize_name(requirement.name) for requirement in SERVER} - {"grpcio", "uvloop"}
