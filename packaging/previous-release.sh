@@ -5,8 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Release 0.6.0. Change this when you start a new release.
-commit=6678db67320badd1423ebd9ddc3061ebae76b7d5
+# Release 0.7.0. Change this when you start a new release.
+commit=fb4c61a0b2e633db3c6920ef74a4d052dcb69fff
 
 has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
 
