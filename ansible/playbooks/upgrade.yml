@@ -32,27 +32,9 @@
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
 
-    - name: Check that the target version accepts the configuration
-      ansible.builtin.assert:
-        that: replicad_upgrade_before.wanted is not match('0[.]6[.]') or replicad_new_settings == []
-        quiet: true
-        fail_msg: >-
-          Nothing was changed: release 0.6 does not start with {{ replicad_new_settings | join(', ') }} in its
-          configuration. See "Downgrade" in docs/operate/upgrade.md
-      vars:
-        replicad_new_settings: >-
-          {{ replicad_host.config | regex_findall('(?m)^(?:timestamps|erasure_keys)(?=:)|scrub_rate: auto') }}
-      when: replicad_downgrade | bool
-
     - name: Determine whether the node must be restarted
       ansible.builtin.set_fact:
         replicad_restart_needed: "{{ not replicad_upgrade_before.up_to_date }}"
-
-    - name: Check the erasure orders of release 0.6
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: old_orders_check
-      when: replicad_has_order_files or replicad_old_orders != ''
 
     - name: Check that the cluster keeps a majority during restarts
       ansible.builtin.import_role:
@@ -114,17 +96,3 @@
       ansible.builtin.debug:
         msg: "{{ replicad_status.nodes | items2dict('node', 'version') }}"
       run_once: true
-
-- name: Sign the erasure orders of release 0.6
-  hosts: "{{ ['replicad', 'replicad_archivers'] | select('in', groups) }}"
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
-    - name: Sign and submit the orders, then remove the old files
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: old_orders
-      when:
-        - not ansible_check_mode and replicad_has_order_files
-        - ansible_play_hosts[0] in groups['replicad'] # the status and the submission need a node

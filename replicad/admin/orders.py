@@ -76,10 +76,7 @@ def check_trusted(nodes: Survey, orders: Sequence[Order]) -> None:
         if not untrusted:
             continue
         key_ids = " or ".join(signature.partition(":")[0] for signature in untrusted[0].signatures)
-        if status.version.startswith("0.6."):
-            text = f"{status.node} runs release {status.version}, which does not support signed orders"
-            remedy = "upgrade all nodes and archivers first"
-        elif not status.erasure_keys:
+        if not status.erasure_keys:
             text = f"erasure is not enabled on {status.node}"
             remedy = "add the public key to erasure_keys on every node, and reload the nodes"
         elif not key_ids:

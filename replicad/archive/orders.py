@@ -16,7 +16,7 @@ from replicad.client import Client
 from replicad.client.orders import NodeOrders, fetch_orders, submit_to
 from replicad.client.sync import run_with_nodes
 from replicad.errors import BadRequest, UnreadableFileError
-from replicad.log.erasure import MAX_ORDER_BYTES, NO_CHAIN, Order, OrderChain, decode_order
+from replicad.log.erasure import MAX_ORDER_BYTES, NO_CHAIN, Order, decode_order
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.security.order_files import SUFFIX
 from replicad.text.human import count_text
@@ -87,12 +87,9 @@ class OrderFeed:
         Raises ServiceError, PeerError or TargetError.
         """
         status = self._client.status()
-        if status.version.startswith("0.6."):  # it cannot send its orders, but the legacy file has them
-            self._of_node = NodeOrders("", [], OrderChain(status.erasures, status.erasures_digest))
-        else:
-            known = self._of_node
-            fetched = run_with_nodes(self._client, lambda nodes: fetch_orders(nodes, known_digest=known.digest))
-            self._of_node = fetched._replace(orders=known.orders) if fetched.digest == known.digest else fetched
+        known = self._of_node
+        fetched = run_with_nodes(self._client, lambda nodes: fetch_orders(nodes, known_digest=known.digest))
+        self._of_node = fetched._replace(orders=known.orders) if fetched.digest == known.digest else fetched
         state = (status.log_id, status.erasure_keys, self._of_node.digest, self._of_node.logged)
         if state != self._state:
             orders = [*self._of_node.orders, *stored_orders(self._target, status.cluster, self._warn)]

@@ -229,19 +229,10 @@ def check_explained(match: pb.Filter, response: Response) -> None:
 
     A node that runs an older release may ignore part of the filter and return the wrong records.
     """
-    if not response.explanation.query_version:  # every supported release sets it
+    if response.explanation.query_version < 2:  # before release 0.7
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
-
-
-def check_supported(response: Response, feature: str) -> None:
-    """Raise Unavailable if the response comes from release 0.6, which ignores the request fields of this feature."""
-    if response.explanation.query_version < 2:
-        raise Unavailable(
-            f"{feature} requires release 0.7, but the node or its master runs an older one; upgrade the nodes",
-            variant=ErrorVariant.OLD_RELEASE,
-        )
 
 
 def old_release_error() -> Unavailable:
@@ -250,7 +241,7 @@ def old_release_error() -> Unavailable:
     The error is retryable, because another node may already have been upgraded.
     """
     return Unavailable(
-        "the node or its master runs a release older than 0.6, which matches queries differently; upgrade the nodes",
+        "the node or its master runs a release older than 0.7, which matches queries differently; upgrade the nodes",
         variant=ErrorVariant.OLD_RELEASE,
     )
 

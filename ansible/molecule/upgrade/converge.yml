@@ -10,31 +10,28 @@
         playbook_collections: "{{ lab_previous }}/.config"
         playbook_arguments: ["--extra-vars={{ {'replicad_deb_dir': lab_project ~ '/build/deb-previous'} | to_json }}"]
 
-    - name: Post a card number and write an erasure order for it
+    - name: Copy the erasure key to the host, which has the CLI of the previous release
+      ansible.builtin.copy:
+        src: "{{ replicad_fleet_dir }}/erasure.key"
+        dest: /root/signing.key
+        mode: "0600"
+
+    - name: Post a card number and erase it
       replicad.cluster.cli:
         arguments: "{{ item }}"
         addresses: "{{ load_addresses }}"
         token: "{{ lab_token }}"
       loop:
         - [post, --write-concern, all, --timeout, 60s, card 4111000011110000]
-        - [erase, "4111000011110000", --reason, !unsafe "case {{ 17 }}", --file, /root/erasures.jsonl, --yes]
+        - [erase, "4111000011110000", --reason, !unsafe "case {{ 17 }}", --signing-key=/root/signing.key, --file=/root/erasure.orders, --yes]
 
     - name: Put the order into the fleet directory
       ansible.builtin.fetch:
-        src: /root/erasures.jsonl
+        src: /root/erasure.orders
         dest: "{{ replicad_fleet_dir }}/"
         flat: true
 
-    - name: Check that the upgrade stops while the order is not committed
-      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      vars:
-        playbook: upgrade
-        playbook_fails: true
-        expected_texts: [log-1 has finished 0 of 1 orders]
-
-    - name: Carry out the order
-      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      vars:
-        playbook: erase
-        playbook_collections: "{{ lab_previous }}/.config"
-        playbook_arguments: ["--extra-vars={{ {'replicad_deb_dir': lab_project ~ '/build/deb-previous'} | to_json }}"]
+    - name: Remove the key from the host
+      ansible.builtin.file:
+        path: /root/signing.key
+        state: absent

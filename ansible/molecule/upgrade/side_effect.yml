@@ -192,7 +192,6 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: upgrade
-        expected_texts: [are not signed yet, "Set replicad_erasure: true"]
 
     - name: Check that every host has the new release
       ansible.builtin.include_tasks: tasks/versions.yml
@@ -212,21 +211,6 @@
         systemctl is-active replicad-archive-verify.timer
         sha256sum --check /root/before
         systemctl start replicad-archive-verify
-      changed_when: false
-
-- name: Sign the erasure order of the previous release
-  hosts: all
-  gather_facts: false
-  any_errors_fatal: true
-  tasks:
-    - name: Upgrade with erasure enabled
-      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      vars:
-        playbook: upgrade
-        playbook_arguments: [--extra-vars=replicad_erasure=true]
-
-    - name: Check that the old files and settings are gone
-      ansible.builtin.shell: test -z "$(find /etc/replicad* -name erasures.jsonl)" && ! grep -rF erasures.jsonl /etc/replicad*
       changed_when: false
 
 - name: Update to a new package revision

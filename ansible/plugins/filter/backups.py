@@ -7,7 +7,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..module_utils.data_dir import log_id_of
-from ..module_utils.host import version_numbers
 from ..module_utils.shapes import Peer, StatusRow
 
 #: The extra tasks take about as long as catching up on and indexing this many records.
@@ -42,7 +41,6 @@ def seed_source(peers: list[Peer], rows: list[StatusRow], mode: str, unreachable
         if row["reachable"]
         and row["in_sync"]
         and "damaged" not in row["problems"]
-        and version_numbers(row["version"]) >= [0, 7]
         and row["size"] - row["begin"] >= min_records
     }
     hosts = [peer["host"] for peer in peers if peer["name"] in suitable and peer["host"] not in unreachable]

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from ..module_utils.host import OLDEST_RELEASE, RUNTIME, is_supported
+from ..module_utils.host import PREVIOUS_RELEASE, RUNTIME, is_supported
 from ..module_utils.shapes import Json, Survey
 from .checks import listed
 
@@ -132,7 +132,7 @@ def _is_truncated(path: Path) -> bool:
 def _reject_old_release(version: str, source: str) -> None:
     if not is_supported(version):
         raise ValueError(
-            f"{source} selects replicad {version}, but this collection installs only {OLDEST_RELEASE} or later"
+            f"{source} selects replicad {version}, but this collection installs only {PREVIOUS_RELEASE} or later"
         )
 
 

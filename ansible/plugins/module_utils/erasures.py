@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from hashlib import sha256
 
 OLD_FILE = "erasures.jsonl"
 OLD_NODE_FILE = f"/etc/replicad/{OLD_FILE}"
@@ -16,16 +15,3 @@ def erasure_keys_in(text: str) -> list[str]:
     without_comments = re.sub(r"(?m)(^|\s)#.*", "", text)
     setting = re.search(r"(?m)^(erasure_keys:|REPLICAD_ERASURE_KEYS=).*(\n([ -].*)?)*", without_comments)
     return [key[0] for key in PUBLIC_KEY.finditer(setting[0])] if setting else []
-
-
-def order_lines(text: str) -> list[str]:
-    """Return the lines of an order file."""
-    return list(filter(None, map(str.strip, text.splitlines())))
-
-
-def order_digests(text: str) -> list[str]:
-    """Return the digest of each prefix of these orders as in replicad/log/erasure.py, starting with "" for none."""
-    digests = [""]
-    for line in order_lines(text):
-        digests.append(sha256((digests[-1] + line).encode()).hexdigest())
-    return digests

@@ -20,7 +20,8 @@ RUNTIME = "replicad-runtime"
 PACKAGES = (RUNTIME, "replicad", "replicad-cli", "replicad-gateway", "replicad-archive")
 BUNDLED_PYTHON = "/usr/lib/replicad/bin/python3"
 USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"}  # RFC 5280, section 4.2.1.12
-OLDEST_RELEASE = "0.6"  # the oldest release that this one can upgrade from and interoperate with
+OLDEST_RELEASE = "0.6"  # the oldest release that can be upgraded with all nodes stopped
+PREVIOUS_RELEASE = "0.7"  # the oldest release that can run alongside this one
 RUNNING = ("active", "reloading")
 _PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
 
@@ -108,9 +109,9 @@ def version_numbers(version: str) -> list[int]:
     return [int(number) for number in re.findall("[0-9]+", version)]
 
 
-def is_supported(version: str) -> bool:
-    """Return whether a package version is OLDEST_RELEASE or later."""
-    return version_numbers(version) >= version_numbers(OLDEST_RELEASE)
+def is_supported(version: str, *, since: str = PREVIOUS_RELEASE) -> bool:
+    """Return whether a package version belongs to the release ``since`` or a later one."""
+    return version_numbers(version) >= version_numbers(since)
 
 
 def run_module(options: Json, work: Callable[..., Mapping[str, object]], *, needs_cryptography: bool = False) -> None:

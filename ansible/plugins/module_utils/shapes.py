@@ -46,8 +46,6 @@ class StatusRow(TypedDict, total=False):
     can_remove: bool
     successor: str
     certificate_expires_ms: int
-    erasures: int
-    erasures_finished: int
     timestamp_ms: int
     timestamp_error: str
     progress: list[Progress]
@@ -86,7 +84,7 @@ class Survey(TypedDict, total=False):
     ca: str
     gateway_id_key: str
     archiver_erasure_keys: list[str]
-    order_files: dict[str, str]
+    order_files: dict[str, bool]
     unit: str
     has_unit: bool
     status_text: str

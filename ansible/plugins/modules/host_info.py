@@ -8,7 +8,7 @@ import shutil
 
 from ..module_utils import credentials
 from ..module_utils.data_dir import data_dir_of, log_id_of
-from ..module_utils.erasures import OLD_ARCHIVER_FILE, OLD_NODE_FILE, erasure_keys_in, order_digests
+from ..module_utils.erasures import OLD_ARCHIVER_FILE, OLD_NODE_FILE, erasure_keys_in
 from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.paths import data_dir_problem, directory_problem
@@ -41,7 +41,7 @@ config: {description: The contents of the node's configuration file; empty if it
 ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
 gateway_id_key: {description: The fingerprint of the gateway's ID key; empty if there is no key., type: str}
 archiver_erasure_keys: {description: The erasure keys that the archiver trusts., type: list}
-order_files: {description: "The digest of each erasure order file from release 0.6, by path.", type: dict}
+order_files: {description: "Whether each erasure order file from release 0.6 contains orders, by path.", type: dict}
 unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
@@ -79,7 +79,7 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "ca": host.text(CA),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
         "archiver_erasure_keys": erasure_keys_in(host.text(ARCHIVER_SETTINGS)),
-        "order_files": {name: order_digests(host.text(name))[-1] for name in order_files},
+        "order_files": {name: bool(host.text(name).strip()) for name in order_files},
         "unit": unit["ActiveState"],
         "has_unit": unit["LoadState"] == "loaded",
         "status_text": unit["StatusText"],

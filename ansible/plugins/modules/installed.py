@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import OLDEST_RELEASE, RUNNING, RUNTIME, Host, ModuleError, is_supported, run_module
+from ..module_utils.host import PREVIOUS_RELEASE, RUNNING, RUNTIME, Host, ModuleError, is_supported, run_module
 from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
@@ -11,7 +11,7 @@ module: installed
 short_description: Check whether a host needs to be upgraded or restarted
 description:
   - Detects an interrupted installation, a pending restart or a stopped node. This module is read-only.
-  - Fails if replicad is not installed, if the target version is older, or if either version is unsupported.
+  - Fails if replicad is not installed, or if the target version is older or unsupported.
 options:
   packages: {description: "The packages, which must have the same version.", type: list, elements: str, required: true}
   wanted: {description: The target version. Defaults to the newest version in apt., type: str, default: ""}
@@ -50,9 +50,8 @@ def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) 
                 f"This host has replicad {version}, and {wanted} is older. An older version may be unable to read the"
                 " data. If CHANGELOG.md says that it can, add -e replicad_downgrade=true"
             )
-    for version in filter(None, (*versions, wanted)):
-        if not is_supported(version):
-            raise ModuleError(f"replicad {version} is not supported. Use the {OLDEST_RELEASE} collection for it")
+    if wanted and not is_supported(wanted):
+        raise ModuleError(f"replicad {wanted} is not supported. Provide the packages of {PREVIOUS_RELEASE} or later")
     configured = [name for name, (status, _) in found.items() if status == "installed"]
     complete = len(versions) == 1 and len(configured) == len(packages) and not host.is_dpkg_interrupted
     unit = host.unit()

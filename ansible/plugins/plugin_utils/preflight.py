@@ -62,7 +62,10 @@ POLICIES = {
     "restore": Policy(
         (*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver"), writes_config=True
     ),
-    "upgrade": Policy(_ROLLING, enables_erasure=True),
+    "upgrade": Policy(
+        (*(rule for rule in _ROLLING if rule is not rules.old_releases), rules.skipped_release),
+        warns=(rules.unsigned_orders,),
+    ),
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes), writes_config=True),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
@@ -119,8 +122,6 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     )
     if not problems and rules.stale_tokens in policy.rejects:
         problems = list(rules.missing_tokens(site, generated))
-    if not problems and policy.writes_config:
-        problems = list(rules.unsupported_timestamps(site))
     if problems:
         raise ValueError("\n".join(problems))
     warnings = _apply(site, policy.warns)

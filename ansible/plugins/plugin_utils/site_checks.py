@@ -10,7 +10,8 @@ from ..filter.checks import listed
 from ..filter.nodes import parse_config
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
-from ..module_utils.host import OLDEST_RELEASE, is_supported, version_numbers
+from ..module_utils.erasures import OLD_FILE
+from ..module_utils.host import OLDEST_RELEASE, PREVIOUS_RELEASE, is_supported, version_numbers
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
 from . import erasure_key, fleet
@@ -195,10 +196,15 @@ def changed_erasure_keys(site: Site) -> Iterator[str]:
 
 def unsigned_orders(site: Site) -> Iterator[str]:
     """New nodes and archivers do not get the order file of release 0.6, and cannot verify its orders."""
-    if hosts := [host for host, survey in site.configured.items() if any(survey["order_files"].values())]:
+    places = [host for host, survey in site.configured.items() if any(survey["order_files"].values())]
+    file = site.directory / OLD_FILE
+    if file.exists() and file.stat().st_size:
+        places.append("the controller")
+    if places:
         yield (
-            f"The erasure orders from release 0.6 on {listed(hosts)} are not signed yet, so a new node or archiver"
-            " cannot copy the log. Run replicad.cluster.upgrade to sign them"
+            f"{OLD_FILE} on {listed(places)} contains erasure orders from release 0.6. Until they are signed, a new"
+            " node or archiver cannot copy the log, and a restore does not apply them. Sign them and then delete the"
+            ' files, as described under "Upgrade from 0.6" in docs/operate/erasure.md'
         )
 
 
@@ -361,25 +367,41 @@ def unreachable_nodes(site: Site) -> Iterator[str]:
             yield f"Cannot inspect {host}: {reason}\nTo continue without this host, add --limit 'all:!{host}'"
 
 
-def old_releases(site: Site) -> Iterator[str]:
-    """Releases before 0.6 must be upgraded one at a time."""
+def _older_than(site: Site, release: str) -> dict[str, str]:
+    """Return the versions before ``release`` that are installed on each node, gateway and archiver."""
+    versions = {}
     for host, survey in site.reached.items():
         is_managed = host in site.members or host in site.group("gateways") or host in site.group("archivers")
-        old = {version for version in survey["versions"].values() if not is_supported(version)}
+        old = {version for version in survey["versions"].values() if not is_supported(version, since=release)}
         if survey["has_pip_archiver"]:  # its units in /etc would silently override the packaged ones
             old.add("0.5")
         if is_managed and old:
-            yield f"{host} runs replicad {listed(old)}. Upgrade to {OLDEST_RELEASE} first, using its collection"
+            versions[host] = listed(old)
+    return versions
 
 
-def unsupported_timestamps(site: Site) -> Iterator[str]:
-    """Release 0.6 rejects a configuration with the timestamps section."""
-    versions = {host: survey["versions"].get("replicad") for host, survey in site.members.items()}
-    old = [host for host, version in versions.items() if version and version_numbers(version) < [0, 7]]
-    if old and site.settings.timestamp_urls:
+def old_releases(site: Site) -> Iterator[str]:
+    """The collection manages only its own release and the previous one."""
+    for host, version in _older_than(site, PREVIOUS_RELEASE).items():
+        yield f"{host} runs replicad {version}. Upgrade it first; see docs/operate/upgrade.md"
+
+
+def skipped_release(site: Site) -> Iterator[str]:
+    """An upgrade can skip a release only if the nodes are stopped, except for those that it has already upgraded."""
+    if too_old := _older_than(site, OLDEST_RELEASE):
+        for host, version in too_old.items():
+            yield f"{host} runs replicad {version}. Upgrade to {OLDEST_RELEASE} first, using its collection"
+        return
+    running = [
+        host
+        for host, survey in site.members.items()
+        if survey["unit"] not in ("inactive", "failed")
+        and version_numbers(survey["versions"].get("replicad", ""))[:2] <= version_numbers(PREVIOUS_RELEASE)
+    ]
+    if running and (old := _older_than(site, PREVIOUS_RELEASE)):
         yield (
-            f"Outside timestamps require replicad 0.7, which is not installed on {listed(old)}. Run"
-            " replicad.cluster.upgrade first, or unset replicad_timestamp_urls and replicad_timestamp_ca_file"
+            f"A rolling upgrade requires replicad {PREVIOUS_RELEASE} on {listed(old)}. Upgrade to it first, using its"
+            f' collection, or stop {listed(running)}; see "Upgrade with all nodes stopped" in docs/operate/upgrade.md'
         )
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import cast
 
 from replicad.client.cursor import Range
-from replicad.client.hints import check_supported, explanation_of
+from replicad.client.hints import explanation_of
 from replicad.client.read.cursors import Search
 from replicad.client.types import Record
 from replicad.errors import BadRequest, OffsetExpired, PeerError
@@ -76,11 +76,6 @@ class Timeline(Search):
         self._is_last_pass = False
         self._start_pass()
         return True
-
-    def _parse(self, data: bytes) -> Page:
-        page = super()._parse(data)
-        check_supported(page, "event order")
-        return page
 
     def _advance(self, data: bytes) -> list[list[Record]]:
         if self._unfetched:

@@ -8,10 +8,9 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import sqlite3
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -29,7 +28,7 @@ from tests.support.nodes import check_logs, events, verify_node
 from tests.support.ports import free_ports
 from tests.support.stored_blocks import stored_bytes
 from tests.support.tuned_node import NODE_PROGRAM
-from tests.support.waiting import PATIENCE_S
+from tests.support.waiting import PATIENCE_S, eventually_true
 
 RELEASES = sorted(file.parent.name.removeprefix("release-") for file in VECTORS.glob("release-*/cluster.tar.gz"))
 every_release = pytest.mark.parametrize("release", RELEASES, indirect=True)
@@ -173,10 +172,13 @@ def test_period_verifies(release: Release) -> None:
 @only_06
 def test_unsigned_orders_can_be_signed(release: Release) -> None:
     key = KEY.write(release.directory / "erasure.key")
-    reconfigure(release.cluster, erasure_keys=[KEY.public], erasures_file=None)
+    reconfigure(release.cluster, erasure_keys=[KEY.public])
     with release.running():
+        eventually_true(lambda: "erasure_untrusted" in release.cli.run("status", "--output=json").out, what="a warning")
         results = succeeds(release.cli, "erase", "--orders=erasure.orders", f"--signing-key={key}", "--yes")
         assert results[-1]["orders"] == [1]
+        reconfigure(release.cluster, erasures_file=None)
+        assert "erasure_untrusted" not in release.cli.run("status", "--output=json").out
         release.cluster.kill("node-3")
         shutil.rmtree(release.cluster.node("node-3").data_dir)
         release.cluster.start("node-3")
@@ -192,13 +194,6 @@ def test_unsigned_orders_can_be_applied_to_an_older_backup(release: Release) -> 
         succeeds(release.cli, "erase", "--orders=erasure.orders", f"--signing-key={key}", "--sign-new", "--yes")
         wait_finished(release.cluster, 1)
         release.assert_serves_its_records(before=size)
-
-
-@only_06
-def test_restore_without_signed_orders_permits_a_downgrade(release: Release) -> None:
-    release.restore("final.backup")
-    with closing(sqlite3.connect(release.cluster.master.data_dir / "log.db")) as database:
-        assert database.execute("SELECT value FROM meta WHERE key = 'schema_version'").fetchall() == [("6",)]
 
 
 @only_06

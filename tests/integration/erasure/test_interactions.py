@@ -1,4 +1,4 @@
-"""Test erasure in combination with large batches, crashes, a compromised master, retention and the previous release."""
+"""Test erasure in combination with large batches, crashes, a compromised master and retention."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ from replicad.dev.status import status_of
 from replicad.log.erasure import Orders
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire import rpcs
-from tests.faults.release import on_previous_release, previous_release
-from tests.support.archives import restore_all_nodes, unpacked
+from tests.support.archives import restore_all_nodes
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine, read_lines
 from tests.support.erasure import KEY, OTHER_KEY, erase_records, order_for, reconfigure, submit, wait_finished
-from tests.support.nodes import PATIENT, TOKEN, edit_config, running_cluster, verify_node
+from tests.support.nodes import PATIENT, TOKEN, running_cluster, verify_node
 from tests.support.stored_blocks import stored_bytes
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -78,88 +77,6 @@ def test_large_erasure_survives_master_crash_backup_rebuild_and_catch_up(tmp_pat
         assert verify_node(cluster, node).erased_records == 25_000
 
 
-@pytest.mark.slow
-def test_cluster_of_the_previous_release_upgrades_and_recovers_without_its_order_file(tmp_path: Path) -> None:  # noqa: PLR0915
-    previous = tmp_path / "previous"
-    if why := previous_release(previous):
-        pytest.skip(why)
-    pytest.importorskip("pyarrow", reason="requires the `archive` extra")
-    file = tmp_path / "erasures.jsonl"
-    file.touch(0o600)
-    archive = str(tmp_path / "archive")
-    settings = PATIENT | {"erasures_file": str(file)}
-    with (
-        running_cluster(tmp_path / "cluster", settings=settings, start=[], rolled_back=["node-3"]) as cluster,
-        client_of(cluster) as client,
-    ):
-        first, second, third = cluster.nodes
-        old = on_previous_release(cluster, previous)
-        old.start(timeout_s=PATIENCE_S)
-        old_env = cluster.client_env() | {"PYTHONPATH": str(previous)}
-        old_cli = CommandLine(old_env, cwd=previous)
-        old_archiver = CommandLine(old_env, cwd=previous, module="replicad.archive")
-        client.add_consumer("archive", "start")
-        client.post("canary")
-        later = client.get(client.post("later").id)
-        old_archiver.succeeds("run", "--once", archive)
-        assert old_cli.run("erase", "canary", "--reason=case 17", f"--file={file}", "--yes").code == 0
-        reconfigure(old)
-        wait_finished(old, 1)
-        assert old_archiver.run("run", "--once", f"--erasures={file}", archive).code == 0
-        old_cli.succeeds("backup", f"--config={first.config_file}", f"--out={tmp_path}/old.backup")
-        shutil.copytree(archive, tmp_path / "old-archive")
-
-        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
-        archiver = CommandLine(
-            cluster.client_env() | {"REPLICAD_ERASURE_KEYS": KEY.public}, cwd=tmp_path, module="replicad.archive"
-        )
-        key = KEY.write(tmp_path / "erasure.key")
-        sign = ("erase", f"--orders={file}", f"--signing-key={key}", "--yes")
-        assert archiver.run("run", "--once", f"--erasures={file}", archive).code == 0
-        for node in (third, second):
-            old.stop(node.name)
-            edit_config(node, erasure_keys=[KEY.public])
-            cluster.start(node.name)
-        assert "runs release 0.6" in cli.fails(3, *sign)["message"]
-
-        # Until an order is signed, the previous release can still use the log.
-        cluster.stop(second.name)
-        edit_config(second, erasure_keys=None)
-        old_cli.succeeds("verify", f"--config={second.config_file}")
-        old.stop(first.name)
-        for node in (first, second):
-            edit_config(node, erasure_keys=[KEY.public])
-            cluster.start(node.name)
-        wait_finished(cluster, 1)
-        assert "a new node cannot catch up" in cli.run("status").out
-
-        assert cli.objects(*sign)[-1]["orders"] == [1]
-        file.unlink()
-        reconfigure(cluster, erasures_file=None)
-        assert "erasure_untrusted" not in cli.run("status", "--output=json").out
-        cluster.kill(third.name)
-        shutil.rmtree(third.data_dir)
-        cluster.start(third.name)
-        wait_finished(cluster, 1)
-        erase_records(cluster, [later])
-        assert archiver.run("run", "--once", archive).code == 0
-        assert client.consumer("archive").erasures_finished == 2
-        assert b"later" not in unpacked(Path(archive))
-
-        # A client that does not know about erasure would overlook or undo it.
-        with grpc.insecure_channel(first.address) as channel:
-            status: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
-            with pytest.raises(grpc.RpcError, match="upgrade the client"):
-                status(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
-
-        assert archiver.run("restore", "old-archive", f"--config={first.config_file}", "--out=archive.backup").code == 0
-        for backup in ("old.backup", "archive.backup"):
-            cluster.kill()
-            restore_all_nodes(cluster, tmp_path / backup)
-            assert [record.payload for record in client.list(level="linearizable")] == [b"", b"later"]
-            wait_finished(cluster, 1)
-
-
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
 def test_orders_outlive_their_erasure_records(tmp_path: Path) -> None:
     settings = ENABLED | {"failover": "manual", "retention": {"keep": "1d"}}
@@ -169,6 +86,13 @@ def test_orders_outlive_their_erasure_records(tmp_path: Path) -> None:
         canary = client.get(client.post("canary", write_concern="all").id)
         cluster.kill(third.name)
         expired = erase_records(cluster, [canary])
+
+        # A client that does not know about erasure would overlook or undo it.
+        with grpc.insecure_channel(first.address) as channel:
+            status: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
+            with pytest.raises(grpc.RpcError, match="upgrade the client"):
+                status(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
+
         begin = clocks.advance(0.5)
         clocks.advance(1.1)
         clocks.wait_for_start_offset(begin)

@@ -69,9 +69,6 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
 
         new_cli.succeeds("post", "-w", "all", "user=Anna")
         check_mixed_queries(cluster, new_cli, old_cli)
-        for command in (["list", "--order=event"], ["count", "--sum=a"], ["count", "--distinct=a"]):
-            error = new_cli.fails(7, *command, f"--address={cluster.node('node-1').address}", "--timeout=3s")
-            assert "requires release 0.7" in error["message"]
 
         for member in cluster.nodes:
             edit_config(member, limits={"payload": "2MiB"})

@@ -37,7 +37,6 @@ def rows(**sizes: int | None) -> list[dict[str, Any]]:
         ("auto", {}, ["h2"], "log-1"),
         ("auto", {"in_sync": False}, [], "log-1"),
         ("auto", {"problems": ["damaged"]}, [], "log-1"),
-        ("auto", {"version": "0.6.0"}, [], "log-1"),
         ("auto", {"begin": 999_000}, ["h1"], None),
         ("always", {"begin": 999_000}, ["h1"], "log-2"),
     ],
@@ -45,7 +44,7 @@ def rows(**sizes: int | None) -> list[dict[str, Any]]:
 def test_only_a_healthy_node_with_a_large_log_seeds_another(
     mode: str, worker: dict[str, Any], unreachable: list[str], chosen: str | None
 ) -> None:
-    healthy = {"in_sync": True, "problems": [], "version": "0.7.0", "begin": 0}
+    healthy = {"in_sync": True, "problems": [], "begin": 0}
     first, second, stopped = rows(log_1=10**6, log_2=10**6, log_3=None)
     status = [first | healthy, second | healthy | worker, stopped]
     assert FILTERS["seed_source"](PEERS, status, mode, unreachable).get("name") == chosen

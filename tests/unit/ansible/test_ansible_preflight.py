@@ -391,7 +391,21 @@ def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
     cluster.rejects("deploy", "The cluster has the nodes n1, n2, but the inventory has n1")
 
 
-def test_upgrade_cannot_skip_a_release(cluster: Cluster) -> None:
+def test_only_stopped_nodes_can_skip_a_release(cluster: Cluster) -> None:
+    site = cluster.site(limit=["n1"])
+    site.reached["n1"].update(versions={"replicad": "0.7.0-1"}, unit="active")
+    site.reached["n2"].update(versions={"replicad": "0.6.0-1"}, unit="active")
+    with pytest.raises(ValueError, match=r"requires replicad 0\.7 on n2.* stop n1, n2"):
+        preflight.preflight(site, "upgrade")
+
+    site.reached["n1"]["versions"] = {"replicad": "0.8.0-1"}  # from an interrupted run
+    site.reached["n2"]["unit"] = "inactive"
+    preflight.preflight(site, "upgrade")
+    with pytest.raises(ValueError, match=r"^n2 runs replicad 0\.6"):
+        preflight.preflight(site, "deploy")
+
+
+def test_upgrade_cannot_skip_release_0_6(cluster: Cluster) -> None:
     site = cluster.site(limit=["n1"])
     site.reached["n1"]["versions"] = {"replicad": "0.6.0-1", "replicad-cli": "0.10.0"}
     site.reached["n2"]["versions"] = {"replicad": "0.5.9"}
@@ -404,7 +418,7 @@ def test_archiver_of_release_0_5_is_not_overlooked(cluster: Cluster) -> None:
     marker.parent.mkdir(parents=True)
     marker.touch()
     for playbook in ("deploy", "upgrade", "decommission"):
-        cluster.rejects(playbook, r"^n1 runs replicad 0\.5\. Upgrade to 0\.6 first")
+        cluster.rejects(playbook, r"^n1 runs replicad 0\.5\. Upgrade")
 
 
 @pytest.mark.parametrize(
@@ -526,12 +540,14 @@ def test_invalid_erasure_key_is_not_quoted_and_does_not_delay_a_revocation(clust
         assert not cluster.check("tokens", erasure_keys=[invalid]).erasure_keys
 
 
-def test_deploy_warns_about_unsigned_orders(cluster: Cluster) -> None:
-    file = cluster.hosts["n2"].path("/etc/replicad/erasures.jsonl")
-    file.touch()
-    assert cluster.check("deploy").warnings == []
-    file.write_text("{}\n")
-    assert "on n2 are not signed yet" in cluster.check("deploy").warnings[0]
+@pytest.mark.parametrize("playbook", ["deploy", "upgrade"])
+def test_unsigned_orders_cause_a_warning(cluster: Cluster, playbook: str) -> None:
+    directories = {"n2": cluster.hosts["n2"].path("/etc/replicad"), "the controller": cluster.fleet}
+    for place, directory in directories.items():
+        (directory / "erasures.jsonl").write_text("{}\n")
+        assert f"on {place} contains erasure orders" in cluster.check(playbook).warnings[0]
+        (directory / "erasures.jsonl").write_text("")
+        assert cluster.check(playbook).warnings == []
 
 
 def test_auditor_must_not_be_a_node(cluster: Cluster) -> None:
@@ -549,13 +565,6 @@ def test_only_the_auditors_playbook_replaces_their_token(cluster: Cluster) -> No
     (cluster.fleet / "auditor.token").unlink()
     cluster.rejects("deploy", "run replicad.cluster.auditors")
     assert cluster.install_tokens("auditors").revoked
-
-
-def test_timestamps_require_the_upgrade_first(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster.hosts["n2"], "packages", lambda: {"replicad": ("installed", "0.6.0-1")})
-    for playbook in ("deploy", "add_worker", "rotate_keys"):
-        cluster.rejects(playbook, "not installed on n2", timestamp_urls=["http://tsa"])
-    cluster.check("upgrade", timestamp_urls=["http://tsa"])
 
 
 def test_turning_off_timestamps_is_reported(cluster: Cluster) -> None:

@@ -20,7 +20,7 @@ from replicad.wire.filters import Filter
 from replicad.wire.v1 import log_pb2
 from tests.support.scripted_server import ScriptedServer, soon
 
-EXPLAINED = pb.Explanation(query_version=1, query="a query that makes even an empty response large" * 9)
+EXPLAINED = pb.Explanation(query_version=2, query="a query that makes even an empty response large" * 9)
 UNFILTERED = [pb.Record(offset=0), pb.Record(offset=1)]
 MATCHES = UNFILTERED[1:]
 Servers = tuple[ScriptedServer, ScriptedServer, AsyncClient]
@@ -105,7 +105,7 @@ async def test_after_a_failover_the_next_node_counts_the_rest_of_the_same_log(tw
         grpc.StatusCode.UNAVAILABLE,
     ]
     one.unary = lambda _: answers.pop(0)
-    undated = pb.Explanation(query_version=1, has_undated=True)
+    undated = pb.Explanation(query_version=2, has_undated=True)
     other.unary = lambda _: pb.CountResponse(total=2, size=20, next_offset=9, explanation=undated)
     counts = await client.count()
     assert (counts.total, counts.explanation.has_undated) == (5, True)
@@ -116,7 +116,7 @@ async def test_after_a_failover_the_next_node_counts_the_rest_of_the_same_log(tw
 async def test_later_page_can_add_a_hint(two: Servers) -> None:
     one, _, client = two
     first = page(records=UNFILTERED[:1], next_offset=1, has_more=True, explanation=EXPLAINED)
-    one.scripts = [[first], [page(next_offset=2, explanation=pb.Explanation(query_version=1, has_undated=True))]]
+    one.scripts = [[first], [page(next_offset=2, explanation=pb.Explanation(query_version=2, has_undated=True))]]
     reported: list[Explanation] = []
     assert [len(reported) async for _ in client.list(query="*", explained=reported.append)] == [1]
     assert [len(explanation.notes) for explanation in reported] == [0, 1]
@@ -124,7 +124,7 @@ async def test_later_page_can_add_a_hint(two: Servers) -> None:
 
 def test_a_similar_name_cannot_control_a_terminal() -> None:
     unknown = pb.UnknownField(name="usr", similar=["us\x1b[2J\n\u202er"])
-    [note] = explanation_of(pb.Explanation(query_version=1, unknown_fields=[unknown])).notes
+    [note] = explanation_of(pb.Explanation(query_version=2, unknown_fields=[unknown])).notes
     assert note.isprintable()
 
 
@@ -155,8 +155,8 @@ async def test_an_empty_list_says_if_all_nodes_are_stale(two: Servers) -> None:
 
 async def test_event_time_results_fail_if_event_time_settings_change(two: Servers) -> None:
     one, _, client = two
-    before = pb.Explanation(query_version=1, uses_event_time=True, event_time_fields=["created"])
-    after = pb.Explanation(query_version=1, uses_event_time=True)
+    before = pb.Explanation(query_version=2, uses_event_time=True, event_time_fields=["created"])
+    after = pb.Explanation(query_version=2, uses_event_time=True)
     one.scripts = [[page(next_offset=1, has_more=True, explanation=before)], [page(next_offset=2, explanation=after)]]
     with pytest.raises(Unavailable, match="started with"):
         await soon(anext(client.list(clock="event")))
@@ -176,8 +176,8 @@ async def test_event_time_results_fail_if_event_time_settings_change(two: Server
 
 
 def test_other_results_continue_if_event_time_settings_change() -> None:
-    earlier = Explanation("a:b", "arrival", query_version=1)
-    assert explanation_of(pb.Explanation(query_version=1, event_time_fields=["created"]), earlier) == earlier
+    earlier = Explanation("a:b", "arrival", query_version=2)
+    assert explanation_of(pb.Explanation(query_version=2, event_time_fields=["created"]), earlier) == earlier
 
 
 async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,7 +190,7 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
     explainer = reading.Explainer(read_page, cursor, reported.append)
     for seconds, offset in (0, 1), (9, 2), (10, 3), (609, 4), (610, 5), (9999, 5):
         clock.return_value = seconds
-        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(query_version=1, fields=["a"])))
+        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(query_version=2, fields=["a"])))
         await explainer.after_response([])
     ranges = [[note.partition(": the range contains")[0] for note in explanation.notes] for explanation in reported]
     assert ranges == [[], ["offsets 1 to 2"], ["offsets 3 to 4"]]
@@ -201,11 +201,11 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
 @pytest.mark.parametrize(
     ("match", "message", "codes"),
     [
-        (Filter(query="a:>1"), pb.Explanation(query_version=1, fields=["a"]), []),
-        (Filter(query="a:1"), pb.Explanation(query_version=1, has_exact_values=True), ["exact_values"]),
+        (Filter(query="a:>1"), pb.Explanation(query_version=2, fields=["a"]), []),
+        (Filter(query="a:1"), pb.Explanation(query_version=2, has_exact_values=True), ["exact_values"]),
         (
             Filter(query="a:1", since_ms=5, until_ms=5),
-            pb.Explanation(query_version=1, has_exact_values=True),
+            pb.Explanation(query_version=2, has_exact_values=True),
             ["empty_time_range"],
         ),
     ],
@@ -216,7 +216,7 @@ async def test_empty_result_gets_only_relevant_hints(match: Filter, message: pb.
     assert [hint.code for hint in hints] == codes
 
 
-@pytest.mark.parametrize(("first", "later", "variant"), [(1, 2, "QUERY_VERSION_DIFFERS"), (2, 1, "OLD_RELEASE")])
+@pytest.mark.parametrize(("first", "later", "variant"), [(2, 3, "QUERY_VERSION_DIFFERS"), (3, 2, "OLD_RELEASE")])
 def test_search_never_combines_releases(first: int, later: int, variant: str) -> None:
     cursor = Search(Range(0, filter=Filter(query="a:b")))
     cursor.take(page(next_offset=1, has_more=True, explanation=pb.Explanation(fields=["a"], query_version=first)))

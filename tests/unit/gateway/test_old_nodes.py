@@ -1,4 +1,4 @@
-"""Test that the gateway rejects results from nodes before 0.6, which ignore filters or match them differently."""
+"""Test that the gateway rejects results from nodes before 0.7, which ignore filters or match them differently."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def old(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Setup]:
         await cluster._verified.close()
 
 
-@pytest.mark.parametrize("explanation", [None, pb.Explanation(query="a:b")], ids=["0.4", "0.5"])
+@pytest.mark.parametrize("explanation", [None, pb.Explanation(query="a:b", query_version=1)], ids=["0.4", "0.6"])
 @pytest.mark.parametrize("options", ["q=a:b", "clock=event&since=1h", "stream=billing"])
 async def test_list_stream_and_count_fail_on_old_nodes(
     old: Setup, options: str, explanation: pb.Explanation | None
@@ -46,14 +46,14 @@ async def test_list_stream_and_count_fail_on_old_nodes(
     node.scripts = [
         [pb.ListResponse(records=UNFILTERED, explanation=explanation, next_offset=1, size=1).SerializeToString()]
     ]
-    with pytest.raises(Unavailable, match=r"older than 0\.6"):
+    with pytest.raises(Unavailable, match=r"older than 0\.7"):
         await cluster.list_records("token", requests.list_options(request).request)
 
     node.scripts = [[pb.TailResponse(records=UNFILTERED, explanation=explanation, next_offset=1).SerializeToString()]]
     async with aclosing(cluster.tail("token", Search(requests.tail_range(request)))) as stream:
-        with pytest.raises(Unavailable, match=r"older than 0\.6"):
+        with pytest.raises(Unavailable, match=r"older than 0\.7"):
             await anext(stream)
 
     node.unary = lambda _: grpc.StatusCode.UNIMPLEMENTED
-    with pytest.raises(Unavailable, match=r"older than 0\.6"):
+    with pytest.raises(Unavailable, match=r"older than 0\.7"):
         await count_parts(cluster, "token", requests.count_options(request), AsyncMock())

@@ -1,4 +1,4 @@
-"""Test that every Debian package rejects upgrades from releases before 0.6."""
+"""Test that every Debian package rejects upgrades from releases before 0.6, and of a running 0.6 node."""
 
 import os
 import re
@@ -37,3 +37,21 @@ def test_preinst(tmp_path: Path, arguments: str, other_package: str, is_rejected
         result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
         assert result.returncode == int(is_rejected), package
         assert ("start every node with 0.6" in result.stderr) == is_rejected
+
+
+@pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
+@pytest.mark.parametrize(
+    ("version", "running_unit", "is_rejected"),
+    [("0.6.0-1", "replicad.service", True), ("0.6.0-1", "", False), ("0.7.0-1", "replicad.service", False)],
+)
+def test_only_a_stopped_node_can_skip_a_release(
+    tmp_path: Path, version: str, running_unit: str, is_rejected: bool
+) -> None:
+    (tmp_path / "status").write_text(STATUS.format("replicad", "installed", version))
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\necho {running_unit}\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    env = {"DPKG_ADMINDIR": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    command = ["sh", str(DEBIAN / "replicad-runtime.preinst"), "upgrade", version]
+    result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+    assert result.returncode == int(is_rejected)
+    assert ("stop all nodes" in result.stderr) == is_rejected

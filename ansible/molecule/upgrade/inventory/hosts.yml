@@ -4,6 +4,7 @@ all:
     lab_number: 40
     replicad_tokens: [{name: anna, roles: [reader], certificate: anna, streams: [billing]}]
     replicad_audit_events: [reads]
+    replicad_erasure: true
     replicad_archive_every: 5s
     versions:
       old: "{{ (lookup('fileglob', lab_project ~ '/build/deb-previous/replicad_*.deb') | basename).split('_')[1] }}"

@@ -85,18 +85,8 @@ replicad_id_key: "{{ lookup('ansible.builtin.file', replicad_id_key_file) | trim
 # The copies that `replicad-cli erase` saves.
 replicad_orders_file: "{{ replicad_fleet_dir }}/erasure.orders"
 
-# Used by upgrade.yml: the unsigned orders of release 0.6, and the hosts' copies.
+# The unsigned orders of release 0.6.
 replicad_old_orders_file: "{{ replicad_fleet_dir }}/erasures.jsonl"
-replicad_old_orders: "{{ lookup('ansible.builtin.file', replicad_old_orders_file) if replicad_old_orders_file is exists else '' }}"
-replicad_order_hosts: "{{ groups['replicad'] | union(groups['replicad_archivers'] | default([])) }}"
-replicad_order_files: >-
-  {{ dict(replicad_order_hosts | zip(
-       replicad_order_hosts | map('extract', hostvars) | map(attribute='replicad_host.order_files', default={}))) }}
-replicad_has_order_files: "{{ replicad_order_files.values() | select | list != [] }}"
-replicad_is_upgraded: >-
-  {{ replicad_order_hosts | difference(ansible_play_hosts) == [] and replicad_status.nodes != []
-     and replicad_status.nodes | rejectattr('reachable') == []
-     and replicad_status.nodes | selectattr('version', 'version', '0.7', '<') == [] }}
 
 replicad_config:
   cluster: "{{ replicad_cluster }}"
