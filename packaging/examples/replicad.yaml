@@ -96,6 +96,10 @@ failover: automatic
 # Create it with: replicad-cli tokens create NAME --role ROLE --file FILE
 #tokens_file: /etc/replicad/tokens.yaml
 
+# The TLS keys that this node rejects, such as those of replaced hosts; see docs/operate/tls.md. Must be the same on all
+# nodes. Default: [].
+#revoked_tls_keys: []
+
 # The public keys that may sign erasure orders, as printed by `replicad-cli keys generate-erasure`. Must be the same on
 # all nodes. Keep retired keys in the list. If it is empty, no record can be erased. Default: [].
 #erasure_keys: []

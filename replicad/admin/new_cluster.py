@@ -10,7 +10,7 @@ import shlex
 import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 
 import yaml
@@ -20,12 +20,13 @@ from replicad.config.role import Role
 from replicad.files import exists, replace_atomically
 from replicad.log.order_book import KEY_NAME
 from replicad.security import pki, signing_key, tokens_file
+from replicad.security.certificates import not_after_s
 from replicad.security.id_key import generate_id_key, load_id_key
 from replicad.security.roles import hash_of, new_token
+from replicad.text.units import DAY_S
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 ERASURE_KEY = "erasure.key"
-RENEW_BEFORE = timedelta(days=60)
 OPERATOR = Principal("operator", frozenset({Role.READER, Role.WRITER, Role.ADMIN}))
 
 
@@ -92,16 +93,21 @@ def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, k
     """Create a CA in ``directory`` and issue a certificate for each entry in ``hosts``.
 
     ``hosts`` maps certificate names to host names. Certificates are of type ``kind``, except that an entry with no host
-    names produces a client certificate. Existing certificates are renewed if they expire soon. Raises OperatorError.
+    names produces a client certificate. New certificates last as long as the CA. Existing ones are renewed in the
+    second half of their life, or if they have the default lifetime of release 0.7. Raises OperatorError.
     """
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(directory, name="replicad CA", days=pki.CA_DAYS, now=now)
     for name, its_hosts in hosts.items():
         if (existing := authority.find(name)) is None:
             its_kind = kind if its_hosts else pki.CLIENT
-            authority.issue(name, kind=its_kind, hosts=its_hosts, days=pki.LEAF_DAYS, now=now, force=False)
-        elif existing.expires_s < (now + RENEW_BEFORE).timestamp():
-            authority.renew(existing, days=pki.LEAF_DAYS, now=now)
+            authority.issue(name, kind=its_kind, hosts=its_hosts, days=pki.MAX_DAYS, now=now, force=False)
+        elif existing.expires_s >= not_after_s(authority.bundle[0]):
+            continue  # a renewal would not last longer
+        elif existing.lifetime_days == pki.OLD_DEFAULT_DAYS:
+            authority.renew(existing, days=pki.MAX_DAYS, now=now, keep_key=True)  # leaves no key to revoke
+        elif existing.expires_s - now.timestamp() < existing.lifetime_days * DAY_S / 2:
+            authority.renew(existing, now=now, keep_key=True)
 
 
 def create_operator_token(path: Path) -> str:

@@ -11,7 +11,13 @@ from replicad.text.units import DAY_S
 
 
 def renew_certificates(
-    authority: Authority, names: Sequence[str], *, within_days: int | None, days: int, keep_key: bool, now: datetime
+    authority: Authority,
+    names: Sequence[str],
+    *,
+    within_days: int | None,
+    days: int | None,
+    keep_key: bool,
+    now: datetime,
 ) -> list[StoredCertificate]:
     """Renew certificates and return the new ones.
 
@@ -19,7 +25,7 @@ def renew_certificates(
         authority: The CA, opened for writing.
         names: The certificates to renew. If empty, all except the CA's own are renewed.
         within_days: If set, renew only certificates that expire within this many days.
-        days: The lifetime of the new certificates.
+        days: The lifetime of the new certificates, or None for the default.
         keep_key: Whether to reuse the existing private keys.
         now: The current time.
 

@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from typing import BinaryIO
@@ -23,8 +24,7 @@ from replicad.address import HostPort, split_address
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode
 from replicad.net.listening import listening_socket
-from replicad.security.certificates import names_in
-from replicad.security.ssl_context import client_context, server_context
+from replicad.security.ssl_context import client_context, peer_certificate, server_context
 from replicad.transport import tls
 from replicad.transport.addresses import node_named
 
@@ -100,6 +100,9 @@ class SeedLink:
             raise self.failure(str(exc)) from exc
 
 
+_Authenticator = Callable[[ssl.SSLSocket], SeedLink]
+
+
 def open_link(config: Config, peer: str, *, listen: bool, timeout_s: float) -> SeedLink:
     """Wait for ``peer`` to connect, or connect to it. Raises CommandRejected, ConfigError or BusyError."""
     entry = node_named(config, peer)
@@ -113,12 +116,12 @@ def open_link(config: Config, peer: str, *, listen: bool, timeout_s: float) -> S
         raise CommandRejected("seeding over the network requires TLS", remedy=remedy, exit_code=ExitCode.CONFIG)
     context = server_context(identity) if listen else client_context(identity)
     context.verify_mode = ssl.CERT_REQUIRED
-    context.check_hostname = False  # _authenticate applies the same rule in both directions
     context.set_alpn_protocols([PROTOCOL])
 
+    authenticate = partial(_authenticate, peer=peer, config=config)
     deadline = time.monotonic() + timeout_s
     try:
-        return (_accept if listen else _connect)(address, context, peer, deadline)
+        return (_accept if listen else _connect)(address, context, authenticate, deadline)
     except OSError as exc:
         text = f"{peer} did not connect" if listen else f"cannot connect to {peer} at {entry.mutual_address}"
         option = "--to" if listen else "--from"
@@ -126,18 +129,18 @@ def open_link(config: Config, peer: str, *, listen: bool, timeout_s: float) -> S
         raise CommandRejected(f"{text}: {exc}", remedy=remedy) from exc
 
 
-def _connect(address: HostPort, context: ssl.SSLContext, peer: str, deadline: float) -> SeedLink:
+def _connect(address: HostPort, context: ssl.SSLContext, authenticate: _Authenticator, deadline: float) -> SeedLink:
     while True:
         try:
             with socket.create_connection(address, _HANDSHAKE_S) as connection:
-                return _authenticate(context.wrap_socket(connection), peer)
+                return authenticate(context.wrap_socket(connection))
         except OSError:
             if time.monotonic() >= deadline:
                 raise
             time.sleep(_RETRY_S)
 
 
-def _accept(address: HostPort, context: ssl.SSLContext, peer: str, deadline: float) -> SeedLink:
+def _accept(address: HostPort, context: ssl.SSLContext, authenticate: _Authenticator, deadline: float) -> SeedLink:
     """Run the handshakes concurrently, so that idle connections do not keep the peer out."""
     links: SimpleQueue[SeedLink] = SimpleQueue()
     slots = threading.Semaphore(_MAX_HANDSHAKES)
@@ -145,7 +148,7 @@ def _accept(address: HostPort, context: ssl.SSLContext, peer: str, deadline: flo
     def handshake(connection: socket.socket) -> None:
         with suppress(OSError), connection:
             connection.settimeout(_HANDSHAKE_S)
-            links.put(_authenticate(context.wrap_socket(connection, server_side=True), peer))
+            links.put(authenticate(context.wrap_socket(connection, server_side=True)))
         slots.release()
 
     with listening_socket(*address, key="tls.mutual_listen") as listener:
@@ -160,12 +163,13 @@ def _accept(address: HostPort, context: ssl.SSLContext, peer: str, deadline: flo
     return links.get()
 
 
-def _authenticate(connection: ssl.SSLSocket, peer: str) -> SeedLink:
+def _authenticate(connection: ssl.SSLSocket, *, peer: str, config: Config) -> SeedLink:
     """Raise ConnectionError unless the other side is the ``seed`` command of that node."""
-    certificate = ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"")
-    if peer not in names_in(certificate.encode(), of_server=True):
+    try:
+        tls.check_peer(peer_certificate(connection), peer, config.revoked_tls_keys)
+    except ConnectionError:
         connection.close()
-        raise ConnectionError(f"its certificate is not for node {peer}")
+        raise
     if connection.selected_alpn_protocol() != PROTOCOL:
         connection.close()
         raise ConnectionError("its daemon is running")

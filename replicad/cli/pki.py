@@ -40,7 +40,7 @@ def _days_option(default: int) -> Callable[[_Function], _Function]:
         "--days",
         type=_DAYS,
         default=default,
-        show_default=True,
+        show_default="as long as the CA" if default == pki.MAX_DAYS else True,
         metavar="N",
         help="Lifetime in days, limited by the CA's own expiry.",
     )
@@ -116,7 +116,7 @@ Examples:
 )
 @click.argument("name")
 @_hosts_option
-@_days_option(pki.LEAF_DAYS)
+@_days_option(pki.MAX_DAYS)
 @_force_option
 @_dir_option
 @click.pass_obj
@@ -142,7 +142,7 @@ Examples:
 )
 @click.argument("name")
 @_hosts_option
-@_days_option(pki.LEAF_DAYS)
+@_days_option(pki.MAX_DAYS)
 @_force_option
 @_dir_option
 @click.pass_obj
@@ -171,7 +171,7 @@ Examples:
     ),
 )
 @click.argument("name")
-@_days_option(pki.LEAF_DAYS)
+@_days_option(pki.CLIENT_DAYS)
 @_force_option
 @_dir_option
 @click.pass_obj
@@ -189,8 +189,19 @@ def _issue(
 ) -> None:
     """Issue a certificate of the given kind and print its details."""
     with Authority.changing(directory) as authority:
+        old = authority.find(name)
         entry, is_new = authority.issue(name, kind=kind, hosts=hosts, days=days, now=_now(), force=force)
-    _show(Output(session), [entry], is_new=is_new)
+    output = Output(session)
+    _show(output, [entry], is_new=is_new)
+    if force and old is not None and old.kind == pki.NODE:
+        _suggest_revocation(output, directory)
+
+
+def _suggest_revocation(output: Output, directory: Path) -> None:
+    output.hint(
+        "old node keys stay valid until you revoke them: install the new files, then copy the list in "
+        f"{directory / pki.RETIRED_KEYS} into every node's config and reload"
+    )
 
 
 @command.command(
@@ -232,7 +243,9 @@ Replace the CA without downtime:
     "--days",
     type=_DAYS,
     metavar="N",
-    help=f"Lifetime in days.  [default: {pki.LEAF_DAYS}; for a CA: {pki.CA_DAYS}]",
+    help="Lifetime in days. By default, a node or server certificate lasts as long as the CA, or keeps a custom "
+    f"lifetime other than {pki.OLD_DEFAULT_DAYS} days. A client certificate lasts {pki.CLIENT_DAYS} days, and a CA "
+    f"{pki.CA_DAYS}.",
 )
 @click.option("--force", is_flag=True, help="With `renew ca`, proceed even if the previous step is incomplete.")
 @_dir_option
@@ -270,11 +283,11 @@ def renew(
     if drop_old:
         raise click.UsageError("--drop-old is valid only with `renew ca`")
     with Authority.changing(directory) as authority:
-        renewed = renew_certificates(
-            authority, names, within_days=within, days=days or pki.LEAF_DAYS, keep_key=keep_key, now=_now()
-        )
+        renewed = renew_certificates(authority, names, within_days=within, days=days, keep_key=keep_key, now=_now())
     output = Output(session)
     _show(output, renewed)
+    if not keep_key and any(entry.kind == pki.NODE for entry in renewed):
+        _suggest_revocation(output, directory)
     if not renewed:
         reason = "there are no certificates" if within is None else f"none expires within {within} days"
         output.hint(f"no certificate was renewed: {reason}")
@@ -286,7 +299,7 @@ def renew(
         """\
 JSON fields, one object per certificate: name, kind (ca, node, server or
   client), subject, names (SAN), usages, expires_ms, issuer, file, current
-  (true for the active CA and the certificates that it issued).""",
+  (true for the active CA and the certificates that it issued), key_fingerprint.""",
         """\
 Examples:
   # List all certificates with their expiry dates
@@ -324,6 +337,7 @@ def _fields(entry: StoredCertificate) -> dict[str, object]:
         "expires_ms": int(entry.expires_s * 1000),
         "issuer": entry.certificate.issuer.rfc4514_string(),
         "current": entry.current,
+        "key_fingerprint": certificates.key_fingerprint(entry.certificate),
         "file": str(entry.file),
     }
 

@@ -52,6 +52,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "failover": config.failover,
         "timeouts": [timeouts.heartbeat_s, timeouts.failover_s],
         "limits.payload": config.limits.payload_bytes,
+        "revoked_tls_keys": config.revoked_tls_keys,
         "erasure_keys": config.erasure_keys,
         "timestamps": config.timestamps is not None,  # a failover must not end them; the authorities may differ
         "id_key_fingerprint": config.id_key_fingerprint,

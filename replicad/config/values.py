@@ -179,6 +179,22 @@ class Fingerprint(Text):
         return "sha256: followed by 16 hex digits"
 
 
+class TlsKeyFingerprints(Names):
+    """A list of TLS key fingerprints, sorted and deduplicated when read."""
+
+    def read(self, value: object) -> tuple[str, ...]:
+        if not isinstance(value, list | tuple):
+            raise BadValue("must be a list", "put the fingerprints in brackets: [sha256:...]")
+        for number, item in enumerate(value, start=1):
+            if not isinstance(item, str) or not re.fullmatch("sha256:[0-9a-f]{64}", item):
+                remedy = "copy key_fingerprint from `replicad-cli pki show --output json`"
+                raise BadValue(f"entry {number} must be sha256: followed by 64 lowercase hex digits", remedy)
+        return tuple(sorted(set(value)))
+
+    def form(self) -> str:
+        return "a list of fingerprints: sha256: followed by 64 hex digits"
+
+
 class PathText(Text):
     """A file or directory path. Relative paths are resolved against the config file's directory."""
 

@@ -115,7 +115,7 @@ class Node:
 
         self._tls = tls.NodeTls(self._live, setup.identity, log=_log) if setup.identity else None
         if self._tls is not None:
-            self._tls.on_ca_removed = self._on_ca_removed
+            self._tls.on_trust_withdrawn = self._on_trust_withdrawn
         self._gate = Gate(self._live, self._runtime.cpu_scheduler, tls=self._tls, logger=_log)
         self._forwarder = Forwarder(self._runtime, self._live, self._tls)
         self._peers = Peers(self._live, self._runtime, tls=self._tls, logger=_log)
@@ -220,7 +220,9 @@ class Node:
     # --- running ------------------------------------------------------------------------------------------------------
 
     async def _apply_config(self, config: Config, signer: signing_key.Signer) -> None:
-        """Apply a reloaded config and signing key."""
+        """Apply a reloaded config and signing key. Raises ConfigError, in which case nothing has changed."""
+        if self._tls is not None:
+            await asyncio.to_thread(self._tls.check_revocations, config)
         had_tokens = not self._gate.access.principals.is_open
         set_up_logging(config.log.level, config.log.format, burst=self._live.tuning.log_burst)
         self._services.keys.use(signer)
@@ -233,14 +235,14 @@ class Node:
         if self._tls is not None:
             await self._tls.reload()  # last, because it waits for the disk
 
-    def _on_ca_removed(self) -> None:
-        """Close the connections whose certificates are no longer trusted after a CA is removed.
+    def _on_trust_withdrawn(self, reason: str) -> None:
+        """Close the connections whose certificates are no longer trusted after a CA is removed or a key revoked.
 
         Peer connections are reestablished one at a time so that posts are not interrupted.
         """
         if self._tls is not None:
             self._gate.open_streams.end_untrusted(self._tls.trusts)
-        self._peers.redial("a CA was removed; reconnecting to verify the certificate")
+        self._peers.redial(f"{reason}; reconnecting to verify the certificate")
 
     def _next_machine(self, effect: RoleChange, state: StoreState) -> Machine:
         """Create the state machine for the role that ``effect`` requests."""

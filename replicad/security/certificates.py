@@ -19,17 +19,18 @@ import math
 import os
 import warnings
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
+from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InternalError, InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID, PublicKeyAlgorithmOID
 
@@ -103,13 +104,16 @@ class _KeyPair(NamedTuple):
     chain: tuple[x509.Certificate, ...]
 
 
-def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.environ) -> Identity:
+def load(
+    files: Files, *, name: str, now_s: float, revoked: Container[str] = (), env: Mapping[str, str] = os.environ
+) -> Identity:
     """Load a node's TLS files and check that they are consistent.
 
     Args:
         files: The file paths.
         name: The node name, which the certificate must include.
         now_s: The Unix time at which the certificates must be valid.
+        revoked: The fingerprints of the keys that the node must not use, because its peers would reject them.
         env: The environment, used to detect whether the key is a systemd credential.
 
     Raises:
@@ -130,6 +134,8 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
     if chain and name not in dns_names(chain[0]):
         its_names = ", ".join(sorted(dns_names(chain[0]))) or "none"
         faults.append(f"{place}: certificate is not valid for {name} (DNS names: {its_names}); {remedy}")
+    if key_fingerprint_in(certificate_pem) in revoked:
+        faults.append(f"{place}: its key is listed in revoked_tls_keys; install a new key and certificate first")
     if chain and cas:
         path = path_of(chain, cas, now_s=now_s)
         if not path:
@@ -234,9 +240,30 @@ def names_in(pem: bytes, *, of_server: bool = False) -> frozenset[str]:
     return dns_names(chain[0])
 
 
+def key_fingerprint(certificate: x509.Certificate) -> str:
+    """Return the SHA-256 hash of the certificate's SubjectPublicKeyInfo (RFC 7469, section 2.4) as sha256:HEX."""
+    der = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return f"sha256:{sha256(der).hexdigest()}"
+
+
+@lru_cache(maxsize=256)  # as for names_in
+def key_fingerprint_in(pem: bytes) -> str:
+    """Return the key fingerprint of the first certificate in ``pem``, or "" if there is none or it is corrupt."""
+    try:
+        chain = parse_certificates(pem)
+        return key_fingerprint(chain[0]) if chain else ""
+    except (ValueError, UnsupportedAlgorithm):
+        return ""
+
+
 def may_serve(certificate: x509.Certificate) -> bool:
     """Return whether the certificate is valid for TLS server authentication."""
     return allows(certificate, ExtendedKeyUsageOID.SERVER_AUTH)
+
+
+def may_connect(certificate: x509.Certificate) -> bool:
+    """Return whether the certificate is valid for TLS client authentication."""
+    return allows(certificate, ExtendedKeyUsageOID.CLIENT_AUTH)
 
 
 def allows(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:

@@ -6,6 +6,8 @@ DIR/NAME.crt    a node, server or client certificate
 DIR/NAME.key    its private key, mode 0600
 DIR/.lock       an empty lock file, held during changes
 
+DIR/retired-keys.yaml lists the replaced keys of nodes, for the operator to copy into the nodes' configuration.
+
 Rotating the CA without downtime takes three steps (docs/understand/adr/0018): :meth:`Authority.add_ca` adds a new CA
 alongside the old one, :meth:`Authority.renew` reissues each certificate, and :meth:`Authority.drop_old_cas` removes the
 old CA from the bundle. After each step, the operator copies the files to the hosts.
@@ -39,8 +41,10 @@ from replicad.files import exists, replace_atomically, take_lock, unwritable
 from replicad.security import certificates
 
 CA_DAYS = 3650  # long-lived, because rotating the CA affects every node
-LEAF_DAYS = 365  # for nodes, servers and clients; long enough to make manual renewal practical
-MAX_DAYS = 36_500
+CLIENT_DAYS = 365  # an expired client certificate stops only that client
+OLD_DEFAULT_DAYS = 365  # for nodes and servers, until release 0.7
+MAX_DAYS = 36_500  # no certificate outlives its CA, so this means "as long as the CA"
+RETIRED_KEYS = "retired-keys.yaml"
 BACKDATED = timedelta(hours=1)  # allows for clock skew between hosts
 CA_NAME_CHARS = 48  # leaves room for a space and 8 hex digits in a 64-character common name (RFC 5280, appendix A)
 
@@ -76,6 +80,10 @@ class StoredCertificate:
     @property
     def expires_s(self) -> float:
         return certificates.not_after_s(self.certificate)
+
+    @property
+    def lifetime_days(self) -> int:
+        return (self.certificate.not_valid_after_utc - self.certificate.not_valid_before_utc).days
 
 
 class BadName(OperatorError):
@@ -239,7 +247,9 @@ class Authority:
         # A key without a certificate was left by an interrupted run, so reuse it instead of overwriting it.
         return self._write_certificate(name, kind, names, days=days, now=now, keep_key=old is None), True
 
-    def renew(self, entry: StoredCertificate, *, days: int, now: datetime, keep_key: bool = False) -> StoredCertificate:
+    def renew(
+        self, entry: StoredCertificate, *, days: int | None = None, now: datetime, keep_key: bool = False
+    ) -> StoredCertificate:
         """Reissue a certificate using the newest CA, keeping its names and type (node, server or client).
 
         A new private key is generated unless ``keep_key`` is set. Raises OperatorError if the certificate has no
@@ -250,8 +260,29 @@ class Authority:
                 f"cannot renew {entry.file}: the certificate has no subject alternative names; issue a new "
                 "certificate with --force"
             )
+        days = days or self._renewal_days(entry)
         san = entry.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return self._write_certificate(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
+
+    def _renewal_days(self, entry: StoredCertificate) -> int:
+        """Return the default lifetime of a renewal. A node or server keeps a lifetime that the operator chose."""
+        if entry.kind == CLIENT:
+            return CLIENT_DAYS
+        path = certificates.path_of([entry.certificate], self.bundle)
+        ends_before_ca = bool(path) and entry.expires_s < certificates.not_after_s(path[-1])
+        if ends_before_ca and entry.lifetime_days != OLD_DEFAULT_DAYS:
+            return entry.lifetime_days
+        return MAX_DAYS
+
+    def _record_retired_key(self, entry: StoredCertificate, now: datetime) -> None:
+        """Save the fingerprint of a key that is about to be overwritten, which is needed to revoke it."""
+        file = self.directory / RETIRED_KEYS
+        try:
+            text = file.read_text(encoding="utf-8") if exists(file) else "revoked_tls_keys:"
+        except OSError as exc:
+            raise _write_error(file, exc) from exc
+        line = f"  - {certificates.key_fingerprint(entry.certificate)}  # {entry.name}, until {now:%Y-%m-%d}"
+        _replace(file, f"{text.rstrip()}\n{line}\n".encode(), 0o644)
 
     def find(self, name: str) -> StoredCertificate | None:
         """Return the certificate for ``name``, or None if absent. Raises OperatorError if the file is invalid."""
@@ -282,6 +313,9 @@ class Authority:
         file = self.directory / f"{name}.crt"
         key = _existing_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(name, kind, names, key, days=days, now=now)
+        old = self.find(name)
+        if old is not None and old.kind == NODE and not certificates.same_key(old.certificate, key.public_key()):
+            self._record_retired_key(old, now)
         key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(key_file, key_pem, 0o600)
         _replace(file, _pem(certificate), 0o644)
@@ -368,7 +402,7 @@ def _kind(certificate: x509.Certificate) -> str:
     """Classify a certificate as NODE, SERVER or CLIENT according to its extended key usage."""
     if not certificates.may_serve(certificate):
         return CLIENT
-    return NODE if certificates.allows(certificate, ExtendedKeyUsageOID.CLIENT_AUTH) else SERVER
+    return NODE if certificates.may_connect(certificate) else SERVER
 
 
 def usages(certificate: x509.Certificate) -> list[str]:

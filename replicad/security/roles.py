@@ -46,14 +46,14 @@ NO_CREDENTIAL = "missing token: set AUTH_TOKEN, or send `authorization: Bearer T
 #: Returned over TLS to every caller that is not a node. Peers match on this text, so it must not change.
 NODE_CERTIFICATE_REQUIRED = "this call requires the certificate of a node; use tls.mutual_listen"
 #: Reasons for rejecting a login. A revoked token counts as "wrong" because the node no longer recognizes it.
-REASONS = ("missing", "wrong", "unknown", "expired")
+REASONS = ("missing", "wrong", "unknown", "expired", "revoked")
 
 
 class LoginRejected(Unauthorized):
     """The caller's token or certificate was rejected (401). Only ``text`` is sent to the caller.
 
     Attributes:
-        reason: One of REASONS, or "revoked" if access was revoked during a streaming RPC. Used in logs and metrics.
+        reason: One of REASONS. Used in logs and metrics.
         principal: The caller's name if known, or the names in an unrecognized certificate. Used in logs.
     """
 

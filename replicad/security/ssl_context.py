@@ -24,10 +24,20 @@ def server_context(identity: Identity) -> ssl.SSLContext:
 
 
 def client_context(identity: Identity) -> ssl.SSLContext:
-    """Return a client TLS context that presents the certificate. Raises OSError."""
+    """Return a client TLS context that presents the certificate. Raises OSError.
+
+    It verifies the server's chain, but the caller must check the name.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20:@SECLEVEL=1")  # accept the same key sizes as gRPC
     _load(context, identity)
     return context
+
+
+def peer_certificate(connection: ssl.SSLSocket | ssl.SSLObject) -> bytes:
+    """Return the other side's certificate in PEM format."""
+    return ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"").encode()
 
 
 def _load(context: ssl.SSLContext, identity: Identity) -> None:

@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal
 from replicad.config.role import Role
-from replicad.security.certificates import names_in
+from replicad.errors import Unavailable
+from replicad.security.certificates import key_fingerprint_in, names_in
 from replicad.security.roles import (
     ANONYMOUS,
     NO_CREDENTIAL,
@@ -27,6 +28,8 @@ from replicad.security.roles import (
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
 NAMES_CHARS = 256  # length limit for an unknown certificate's names in log messages
+
+KEY_REVOKED = "the caller's TLS key is listed in revoked_tls_keys; if its host is still in use, issue it a new key"
 
 _BEARER = "Bearer "
 
@@ -45,6 +48,7 @@ class Access:
     1. A token takes precedence over a certificate, so an invalid token is rejected even with a valid certificate.
     2. Over TLS, nodes are identified only by their certificates, and anonymous access is not allowed.
     3. Roles belong to a token or certificate, not to a principal name, because several credentials can share a name.
+    4. A caller that presents a revoked TLS key is rejected, even with a valid token.
     """
 
     def __init__(self, live: LiveConfig) -> None:
@@ -71,6 +75,8 @@ class Access:
         auth = context.auth_context()
         secure = is_secure(auth)
         certificate = peer_pem(auth)
+        if self._is_revoked(certificate):
+            raise LoginRejected("revoked", _names_text(names_in(certificate)), text=KEY_REVOKED)
         principal: Principal | None
         if secure and roles == NODES:
             principal = self._node_by_certificate(certificate)
@@ -81,6 +87,9 @@ class Access:
                 raise LoginRejected("missing", text=NO_CREDENTIAL)
             principal = ANONYMOUS
         return Caller(principal, secure, certificate)
+
+    def _is_revoked(self, certificate: bytes) -> bool:
+        return bool(certificate) and key_fingerprint_in(certificate) in self._live.config.revoked_tls_keys
 
     def _by_token(self, context: Context) -> Principal | None:
         """Return the principal that the bearer token identifies. Raises LoginRejected if the token is invalid.
@@ -121,10 +130,13 @@ class Access:
         return principal
 
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:
-        """Check that the caller would still be accepted. Raises Unauthorized or Forbidden.
+        """Check that the caller would still be accepted. Raises Unauthorized, Forbidden or Unavailable.
 
         A token can expire, or be revoked by a reload, while an RPC is in progress.
         """
+        if self._is_revoked(caller.certificate):
+            # After a rotation, the caller has a new key, and only this connection still uses the old one.
+            raise Unavailable("this connection's TLS key was revoked; reconnect")
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
     def can_read(self, name: str) -> bool:

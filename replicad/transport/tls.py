@@ -1,7 +1,7 @@
 """Manage the node's TLS credentials for incoming and outgoing connections, reloading them when the files change.
 
 This module also closes connections that the current CA bundle no longer trusts and warns before the certificate expires
-(docs/understand/adr/0017, 0018).
+(docs/understand/adr/0017, 0018, 0070).
 
 An ``Identity`` holds the contents of three files: the certificate, the private key and the CA bundle.
 :mod:`replicad.security.certificates` checks that they are consistent. A node listens on two ports: the mutual TLS port
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, cast
@@ -49,8 +49,19 @@ class ExpiryNotice(NamedTuple):
 
 def load(config: Config, *, now_s: float) -> Identity | None:
     """Load and validate the TLS files, or return None if TLS is disabled. Raises ConfigError listing all errors."""
-    tls = config.tls
-    return certificates.load(_files(tls), name=config.node, now_s=now_s) if tls else None
+    if config.tls is None:
+        return None
+    return certificates.load(_files(config.tls), name=config.node, now_s=now_s, revoked=config.revoked_tls_keys)
+
+
+def check_peer(pem: bytes, name: str, revoked: Container[str]) -> None:
+    """Raise ConnectionError unless a certificate that TLS has verified is node ``name``'s, and is not revoked."""
+    if certificates.key_fingerprint_in(pem) in revoked:
+        raise ConnectionError("its TLS key is listed in revoked_tls_keys; shut that host down, or issue it a new key")
+    # A gateway's certificate is valid only for servers, but may contain the name of the node on the same host.
+    has_name = name in certificates.names_in(pem, of_server=True)
+    if not has_name or not certificates.may_connect(certificates.parse_certificates(pem)[0]):
+        raise ConnectionError(f"its certificate is not for node {name}")
 
 
 class NodeTls:
@@ -73,7 +84,11 @@ class NodeTls:
         self._warned_s = float("-inf")  # when the expiry was last logged
         self._reconfigured = asyncio.Event()
         self._check_lock = asyncio.Lock()  # keeps an older check from overwriting a newer result
-        self.on_ca_removed: Callable[[], object] = lambda: None
+        #: Increases when the credentials or the revoked keys change. Older connections must not be reused.
+        self.generation = 0
+        self.revoked_keys = frozenset(live.config.revoked_tls_keys)
+        self.on_trust_withdrawn: Callable[[str], object] = lambda _reason: None
+        live.on_replaced(self._read_revoked_keys)
 
     @property
     def _config(self) -> TlsConfig:
@@ -96,10 +111,13 @@ class NodeTls:
             _server_configuration(used), fetch, require_client_authentication=mutual
         )
 
-    def channel_credentials(self) -> grpc.ChannelCredentials:
-        """Return the credentials for a new connection to another node's mutual TLS port."""
+    def channel_credentials(self, *, pinned: bytes = b"") -> grpc.ChannelCredentials:
+        """Return the credentials for a new connection to another node's mutual TLS port.
+
+        If ``pinned`` is a PEM certificate, the other node must present exactly that certificate.
+        """
         identity = self.identity
-        return grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
+        return grpc.ssl_channel_credentials(pinned or identity.ca_pem, identity.key_pem, identity.certificate_pem)
 
     # --- callers ----------------------------------------------------------------------------------------------------
 
@@ -185,7 +203,22 @@ class NodeTls:
             yield certificate_expiry(f"certificate {self._expiry_text()}", expires_ms=self.identity.expires_ms)
 
     def _read(self) -> Identity:
-        return certificates.load(_files(self._config), name=self._live.config.node, now_s=self._clock())
+        return cast(Identity, load(self._live.config, now_s=self._clock()))
+
+    def check_revocations(self, config: Config) -> None:
+        """Raise ConfigError if reloading ``config`` would leave this node with a revoked key.
+
+        The same mistake on every node would otherwise stop the cluster.
+        """
+        if certificates.key_fingerprint_in(self.identity.certificate_pem) in config.revoked_tls_keys:
+            load(config, now_s=self._clock())  # succeeds only if a new key is ready for use
+
+    def _read_revoked_keys(self) -> None:
+        former = self.revoked_keys
+        self.revoked_keys = frozenset(self._live.config.revoked_tls_keys)
+        if self.revoked_keys - former:
+            self.generation += 1
+            self.on_trust_withdrawn("a TLS key was revoked")
 
     def _is_unchanged(self) -> bool:
         """Return whether the files on disk match the credentials in use."""
@@ -198,10 +231,11 @@ class NodeTls:
     def _use(self, identity: Identity) -> None:
         """Switch to new credentials and force client certificates to be reverified against the new CAs.
 
-        If a CA was removed, ``on_ca_removed`` notifies daemon/node.py, which closes the connections that relied on it.
+        If a CA was removed, ``on_trust_withdrawn`` lets daemon/node.py close the connections that relied on it.
         """
         former = self.identity
         self.identity = identity
+        self.generation += 1
         self._warned_s = float("-inf")
         self._trusted_until_s.clear()
         cas = "1 CA" if len(identity.cas) == 1 else f"{len(identity.cas)} CAs"
@@ -209,7 +243,7 @@ class NodeTls:
             "certificate_reloaded", f"valid until {certificates.day(identity.expires_s)}, {cas} in the bundle"
         )
         if set(former.cas) - set(identity.cas):
-            self.on_ca_removed()
+            self.on_trust_withdrawn("a CA was removed")
 
     # --- expiry -----------------------------------------------------------------------------------------------------
 

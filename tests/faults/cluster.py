@@ -111,7 +111,7 @@ class FaultCluster:
         authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)
         for name in self.names:
             hosts = [self.network.ip[name], self.network.ip[SPARE], "localhost"]
-            authority.issue(name, kind=pki.NODE, hosts=hosts, days=pki.LEAF_DAYS, now=now, force=True)
+            authority.issue(name, kind=pki.NODE, hosts=hosts, days=pki.MAX_DAYS, now=now, force=True)
             file = self.directory / name / "replicad.yaml"
             text = file.read_text()
             for other, port, mutual_port in zip(self.names, ports, mutual_ports, strict=True):

@@ -211,7 +211,7 @@ def test_down_and_up_keep_the_log_and_the_keys(cluster: Cluster) -> None:
     cluster.sh(SEND_EVENT)
     before = cluster.payloads(), cluster.sh(config)
     old_certificate = cluster.sh(certificate)
-    cluster.sh("docker compose run --rm setup replicad-cli pki renew --days 29 master")  # as if a year had passed
+    cluster.sh("docker compose run --rm setup replicad-cli pki renew --days 365 master")  # the default of release 0.7
     cluster.sh("docker compose stop")
     codes = [cluster.inspect(node, ".State.ExitCode") for node in (*NODES, "gateway")]
     assert set(codes) == {"0"}  # 137 after the end of the grace period

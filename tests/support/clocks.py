@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -19,8 +19,8 @@ DAY_S = 86_400
 QUICK = {"retention_check_s": 0.1, "retention_propose_s": 0.3}
 
 
-def with_clock(file: Path) -> list[str]:
-    """Return the command for a node that reads its clock offset from ``file``, relative to the node's directory."""
+def with_clock(file: Path, program: Sequence[str] = NODE_PROGRAM) -> list[str]:
+    """Return a command that reads its clock offset from ``file``, relative to its working directory."""
     return [
         "env",
         f"LD_PRELOAD={LIBRARY}",
@@ -29,7 +29,7 @@ def with_clock(file: Path) -> list[str]:
         "FAKETIME_DONT_FAKE_MONOTONIC=1",
         "FAKETIME_FORCE_MONOTONIC_FIX=0",
         "NO_FAKE_STAT=1",
-        *NODE_PROGRAM,
+        *program,
     ]
 
 

@@ -33,7 +33,6 @@ from replicad.errors import (
 from replicad.log.checkpoint import Checkpoint, Signature, cosigner_key, parse_signature
 from replicad.log.parsing import parse_peer
 from replicad.net.dial import plain
-from replicad.security.certificates import Identity
 from replicad.security.keyring import current_keys
 from replicad.services.context import NodeContext, master_changed
 from replicad.services.proofs.cosigner import Cosigner
@@ -230,11 +229,11 @@ def _shortfall_text(rounds: list[_Round], cosigners: int) -> str:
 
 class _Connection(NamedTuple):
     channel: aio.Channel
-    identity: Identity | None  # the certificate that this node presented
+    tls_generation: int
 
 
 class _Channels:
-    """Caches one connection per peer. A connection is discarded if it fails or this node's certificate changes."""
+    """Caches one connection per peer. A connection is discarded if it fails or the TLS settings change."""
 
     def __init__(self, tls: NodeTls | None) -> None:
         self._tls = tls
@@ -243,13 +242,17 @@ class _Channels:
 
     async def to(self, node: NodeEntry) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError."""
-        identity = self._tls.identity if self._tls else None
+        generation = self._tls.generation if self._tls else 0
         async with self._dialing[node.name]:
             former = self._connections.get(node.name)
-            if former and former.identity is identity and former.channel.get_state() is grpc.ChannelConnectivity.READY:
+            if (
+                former
+                and former.tls_generation == generation
+                and former.channel.get_state() is grpc.ChannelConnectivity.READY
+            ):
                 return former.channel
             channel = await connect(node, self._tls, timeout_s=ROUND_S)  # the old channel closes after its last RPC
-            self._connections[node.name] = _Connection(channel, identity)
+            self._connections[node.name] = _Connection(channel, generation)
             return channel
 
     def forget(self, node: NodeEntry) -> None:

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Any
+from contextlib import asynccontextmanager, closing
+from functools import lru_cache, partial
+from typing import Any, cast
 
 from grpc import aio
 
+from replicad.address import HostPort, split_address
 from replicad.config.model import Config, NodeEntry
 from replicad.errors import Unavailable
-from replicad.net.dial import Dial
+from replicad.net.dial import Dial, first_success, resolve, unresolved
+from replicad.security.certificates import Identity
+from replicad.security.ssl_context import client_context, peer_certificate
 from replicad.transport.addresses import node_named
-from replicad.transport.tls import NodeTls
+from replicad.transport.tls import NodeTls, check_peer
 from replicad.wire.errors import error_of_call
 from replicad.wire.rpcs import Rpc
 
@@ -21,22 +27,62 @@ PEER_TIMEOUT_S = 10.0  # timeout for connecting to another node and for each res
 
 
 async def connect(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> aio.Channel:
-    """Connect to another node. With TLS, its certificate must be valid for its node name.
+    """Connect to another node. With TLS, its certificate must be valid for its node name and not be revoked.
 
     Raises ConnectionError with the reason if no connection is established within ``timeout_s``.
     """
+    deadline = asyncio.get_running_loop().time() + timeout_s
+    pinned = b""
+    if tls and tls.revoked_keys:
+        # gRPC does not show a client the server's certificate. We therefore check it on a separate connection, and make
+        # gRPC trust only that certificate, so that a revoked host at the node's address never receives the log.
+        pinned = await _checked_certificate(node, tls, timeout_s=timeout_s)
     dial = Dial(
         node.mutual_address if tls else node.address,
         name=node.name if tls else "",
-        credentials=tls.channel_credentials() if tls else None,
+        credentials=tls.channel_credentials(pinned=pinned) if tls else None,
         shows_certificate=True,
         options=[("grpc.http2.max_pings_without_data", 0)],  # allow unlimited pings on an idle connection
     )
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout_at(deadline):
             return await dial.connect()
     except TimeoutError:
         raise ConnectionError(dial.obstacle) from None
+
+
+async def _checked_certificate(node: NodeEntry, tls: NodeTls, *, timeout_s: float) -> bytes:
+    """Return the node's PEM certificate. Raises ConnectionError if it is unavailable, untrusted or revoked."""
+    address = node.mutual_address
+
+    async def fetch(target: str) -> bytes:
+        host, port = cast(HostPort, split_address(target))
+        _, writer = await asyncio.open_connection(host, port, ssl=_context(tls.identity), server_hostname="")
+        with closing(writer):
+            pem = peer_certificate(writer.get_extra_info("ssl_object"))
+        check_peer(pem, node.name, tls.revoked_keys)
+        return pem
+
+    obstacle = unresolved(address, "no response")
+    try:
+        async with asyncio.timeout(timeout_s):
+            targets = await resolve(address)
+            obstacle = f"{address}: no response to the connection attempt"
+            return await first_success([partial(fetch, target) for target in targets])
+    except TimeoutError:
+        raise ConnectionError(obstacle) from None
+    except ssl.SSLError as exc:
+        raise ConnectionError(f"{address}: the TLS handshake failed ({exc}); run `replicad-cli doctor`") from exc
+    except OSError as exc:
+        reason = f"cannot be reached: {os.strerror(exc.errno)}" if exc.errno else str(exc)
+        raise ConnectionError(f"{address}: {reason or 'the connection was closed'}") from exc
+
+
+@lru_cache(maxsize=1)
+def _context(identity: Identity) -> ssl.SSLContext:
+    context = client_context(identity)
+    context.set_alpn_protocols(["h2"])
+    return context
 
 
 @asynccontextmanager

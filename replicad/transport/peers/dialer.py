@@ -94,7 +94,7 @@ class Dialer:
     def redial(self, reason: str) -> None:
         """Close the current stream, even if it is still being opened, and reconnect.
 
-        This is required after a CA is removed, because TLS verifies certificates only during the handshake.
+        This is required after a CA is removed or a key is revoked, because only a handshake verifies the peer.
         """
         self._must_redial = True
         if self._outbox is not None:

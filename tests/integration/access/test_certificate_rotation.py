@@ -15,7 +15,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ReplicadError
-from replicad.security.pki import CA_DAYS, LEAF_DAYS, Authority, StoredCertificate
+from replicad.security.pki import CA_DAYS, MAX_DAYS, Authority, StoredCertificate
 from tests.support.certificates import TlsIdentity, certificate_at, identity_of, issue_client, new_ca, now, rpc_status
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, log_lines, running_cluster
@@ -108,7 +108,7 @@ def last_status(daemon: Daemon) -> str:
 
 
 def renew_all(ca: Authority) -> list[StoredCertificate]:
-    return [ca.renew(entry, days=LEAF_DAYS, now=now()) for entry in ca.entries() if entry.kind != "ca"]
+    return [ca.renew(entry, days=MAX_DAYS, now=now()) for entry in ca.entries() if entry.kind != "ca"]
 
 
 @pytest.mark.slow
@@ -209,7 +209,7 @@ async def test_reload_reads_the_files_immediately_and_accepts_new_paths(tmp_path
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         with Daemon(node.config_file, env={"AUTH_TOKEN": TOKEN}) as daemon:
             await asyncio.to_thread(daemon.wait_ready)
-            renewed = ca.renew(ca.entries()[1], days=LEAF_DAYS, now=now())
+            renewed = ca.renew(ca.entries()[1], days=MAX_DAYS, now=now())
             await asyncio.to_thread(daemon.reload)
             assert await certificate_at(node.address) == renewed.certificate
 

@@ -42,7 +42,7 @@ from replicad.errors import ExitCode, Unavailable, WriteConcernTimeout
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records
 from replicad.log.tree import EMPTY_ROOT
-from replicad.security.pki import LEAF_DAYS, Authority
+from replicad.security.pki import MAX_DAYS, Authority
 from replicad.security.signing_key import Signer, generate
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.sqlite.batches import batches_from
@@ -417,7 +417,7 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
 
 
 async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -> None:
-    """There are no revocation lists: only a new CA revokes a stolen certificate, so it must end its streams."""
+    """A new CA revokes all stolen certificates, so it must end their streams."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         issue_client(ca, "thief")
@@ -436,10 +436,10 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
             calls = (idle, stream.call)
             ends = [asyncio.create_task(end_of(call)) for call in calls]
 
-            ca.add_ca(days=LEAF_DAYS, now=now(), force=False)
+            ca.add_ca(days=MAX_DAYS, now=now(), force=False)
             for entry in ca.entries():
                 if entry.kind != "ca":
-                    ca.renew(entry, days=LEAF_DAYS, now=now())
+                    ca.renew(entry, days=MAX_DAYS, now=now())
             await bundle_taken(node, "2 CAs in the bundle")
             assert (
                 await rpc_status(node.mutual_address, TlsIdentity(bundle, stolen.certificate, stolen.key), token=TOKEN)
@@ -475,10 +475,10 @@ async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_rem
             await idle.read()
             end = asyncio.create_task(end_of(idle))
 
-            ca.add_ca(days=LEAF_DAYS, now=now(), force=False)
+            ca.add_ca(days=MAX_DAYS, now=now(), force=False)
             for entry in ca.entries():
                 if entry.kind != "ca":
-                    ca.renew(entry, days=LEAF_DAYS, now=now())
+                    ca.renew(entry, days=MAX_DAYS, now=now())
             await bundle_taken(node, "2 CAs in the bundle")
             ca.drop_old_cas(force=False)
             async with asyncio.timeout(PATIENCE_S):

@@ -218,7 +218,7 @@ async def _calls_to_the_master_that_fail(audited: Audited) -> None:
     set_tuning(node.config_file, TUNING | {"audit_call_s": 0.0})
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(cluster.layout.pki, name="unused", days=pki.CA_DAYS, now=now)
-    authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.LEAF_DAYS, now=now, force=True)
+    authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.MAX_DAYS, now=now, force=True)
     await reload(cluster, node.name)
     eventually_true(lambda: "audit events are waiting for" in node.log_file.read_text(), what="node-3 logs the delay")
     set_tuning(node.config_file, TUNING)

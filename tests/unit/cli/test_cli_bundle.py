@@ -71,6 +71,11 @@ def is_marked(root: Path, node: str) -> bool:
     return not mark_new_cluster(root / bundle.DATA, cluster="example", node=node)[1]
 
 
+def test_all_certificates_last_as_long_as_the_ca(made: Path) -> None:
+    ca, *issued = Authority.open(made / "pki").entries()
+    assert {(entry.kind, entry.expires_s) for entry in issued} == {("node", ca.expires_s), ("server", ca.expires_s)}
+
+
 @pytest.mark.parametrize(("node", "address"), [("node-1", "127.0.0.1:50052"), ("node-3", "[2001:db8::3]:50052")])
 def test_an_installed_node_has_files_that_fit(made: Path, root: Path, run: Run, node: str, address: str) -> None:
     said = run("install", made / f"{node}.bundle", "--root", root, "--no-host-check")

@@ -7,7 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
+from replicad.admin.new_cluster import issue_certificates
 from replicad.cli.main import main
 
 
@@ -37,7 +39,7 @@ def test_the_commands_go_from_init_to_a_renewed_ca(capsys: pytest.CaptureFixture
     (client,) = objects(capsys, "issue", "client", "billing", "--days", "90")
     assert (client["names"], client["usages"], client["issuer"]) == (["billing"], ["client"], ca["subject"])
     objects(capsys, "issue", "server", "web", "--host", "log.example.org")
-    assert client["expires_ms"] < node["expires_ms"] < ca["expires_ms"]
+    assert client["expires_ms"] < node["expires_ms"] == ca["expires_ms"]
 
     objects(capsys, "renew", "ca")
     assert (
@@ -104,3 +106,34 @@ def test_invalid_requests_are_reported_with_a_remedy(
     if arguments[0] in ("renew", "issue"):
         run(capsys, "init")
     assert complaint in run(capsys, *arguments, code=code)[1]
+
+
+def test_renewal_keeps_a_custom_lifetime_and_lists_retired_node_keys(capsys: pytest.CaptureFixture[str]) -> None:
+    objects(capsys, "init", "--days", "1000")
+    (default,) = objects(capsys, "issue", "node", "default", "--host", "a")
+    (old,) = objects(capsys, "issue", "node", "old", "--host", "a", "--days", "365")
+    (web,) = objects(capsys, "issue", "server", "web", "--host", "a", "--days", "825")
+    new_ca, _ = objects(capsys, "renew", "ca")
+    objects(capsys, "renew", "--keep-key")
+    assert not Path("pki/retired-keys.yaml").exists()
+
+    expiries = {entry["name"]: entry["expires_ms"] for entry in objects(capsys, "renew")}
+
+    assert expiries["default"] == expiries["old"] == new_ca["expires_ms"]
+    assert expiries["web"] == pytest.approx(web["expires_ms"], abs=60_000)
+    retired = yaml.safe_load(Path("pki/retired-keys.yaml").read_text())
+    assert retired == {"revoked_tls_keys": [default["key_fingerprint"], old["key_fingerprint"]]}
+    assert "retired-keys.yaml" in run(capsys, "issue", "node", "old", "--host", "a", "--force")[1]
+
+
+def test_container_setup_extends_only_the_former_default_lifetime(capsys: pytest.CaptureFixture[str]) -> None:
+    (ca,) = objects(capsys, "init")
+    (custom,) = objects(capsys, "issue", "node", "custom", "--host", "a", "--days", "30")
+    objects(capsys, "issue", "node", "old", "--host", "a", "--days", "365")
+    objects(capsys, "issue", "client", "operator")
+
+    issue_certificates(Path("pki"), {"custom": ["a"], "new": ["a"], "old": ["a"], "operator": []})
+
+    expiries = {entry["name"]: entry["expires_ms"] for entry in objects(capsys, "show")}
+    assert expiries.pop("custom") == custom["expires_ms"]
+    assert set(expiries.values()) == {ca["expires_ms"]}

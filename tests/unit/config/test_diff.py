@@ -35,6 +35,7 @@ OTHER_VALUES: dict[str, Any] = {
     "search.words": False,
     "search.fields": False,
     "search.event_time": ["created_at"],
+    "revoked_tls_keys": ["sha256:" + "a" * 64],
     "erasure_keys": [KEY.public],
     "erasures_file": "/srv/erasures.jsonl",
     "tokens_file": "/srv/tokens.yaml",

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sysconfig
 import time
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from replicad.files import has_dev_cluster
 from replicad.security.id_key import load_id_key
 from replicad.security.pki import Authority
 from replicad.transport.tls import load as load_identity
-from tests.support.certificates import issue_node
+from tests.support.certificates import issue_node, now
 
 
 def test_a_new_cluster_has_a_valid_config_for_each_node_and_the_first_is_master(tmp_path: Path) -> None:
@@ -151,7 +152,7 @@ def test_cluster_certificates_are_renewed_long_before_they_expire(tmp_path: Path
     before = file.read_bytes()
     layout.renew_certificates(tmp_path, ["node-1"])
     assert file.read_bytes() == before
-    soon = issue_node(Authority.open(tmp_path / "pki"), "node-1", days=59)
+    soon = issue_node(Authority.open(tmp_path / "pki"), "node-1", days=59, at=now() - timedelta(days=30))
     assert soon.certificate == file
     before = file.read_bytes()
     layout.renew_certificates(tmp_path, ["node-1"])

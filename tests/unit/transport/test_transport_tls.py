@@ -67,7 +67,7 @@ class Stage:
         self.removed = 0
         self.live = LiveConfig(self.config())
         self.tls = NodeTls(self.live, self._load(), log=self.log, clock=lambda: self.now_s)  # type: ignore[arg-type]
-        self.tls.on_ca_removed = self._ca_removed
+        self.tls.on_trust_withdrawn = self._ca_removed
 
     def config(self, **changes: object) -> Config:
         files = {"certificate": str(self.shown.certificate), "key": str(self.shown.key), "ca": str(self.shown.ca)}
@@ -80,7 +80,7 @@ class Stage:
     def _load(self) -> Any:
         return load(self.config(), now_s=self.now_s)
 
-    def _ca_removed(self) -> None:
+    def _ca_removed(self, _reason: str) -> None:
         self.removed += 1
 
     @contextmanager
