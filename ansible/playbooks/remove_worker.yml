@@ -73,8 +73,8 @@
     - name: Show the remaining steps
       ansible.builtin.debug:
         msg: >-
-          {{ worker }} has been removed from the cluster. Its log and keys are still on its host. Take it out of the
-          inventory now. To remove its packages, first run replicad.cluster.decommission --limit {{ worker }}. To add it
+          {{ worker }} has been removed from the cluster. Its log, keys and any tokens are still on its host. Take it out
+          of the inventory now. To remove its packages, first run replicad.cluster.decommission --limit {{ worker }}. To add it
           again, run replicad.cluster.add_worker. Keep {{ replicad_fleet_dir | default(inventory_dir ~ '/fleet') }}/nodes:
           its public keys are needed to verify the log.
       run_once: true

@@ -59,6 +59,12 @@
             name: replicad.cluster.replicad
             tasks_from: drain
 
+        - name: Remove the setting that release 0.7 rejects
+          ansible.builtin.replace:
+            path: "{{ replicad_config_file }}"
+            regexp: ^revoked_tls_keys:.*\n([ -].*\n)*
+          when: replicad_upgrade_before.wanted is match('0[.]7[.]')
+
         - name: Install the packages
           ansible.builtin.import_role:
             name: replicad.cluster.replicad
@@ -68,6 +74,13 @@
           ansible.builtin.include_role:
             name: replicad.cluster.replicad
             tasks_from: fail
+
+    - name: Renew the certificate if it is due
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: tls
+      vars:
+        _replicad_tls_only_renews: true
 
     - name: Start the node, or restart it if it still runs the old version
       ansible.builtin.import_role:
@@ -81,12 +94,17 @@
   vars:
     replicad_package_state: latest
 
-- name: Show the running versions
+- name: Finish the upgrade
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
   become: true
   tasks:
+    - name: Revoke the TLS keys that are no longer in use
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: tls_revoke
+
     - name: Read the cluster status
       ansible.builtin.import_role:
         name: replicad.cluster.replicad

@@ -85,6 +85,7 @@ def redeploy_with_monitoring_and_proxy(site: Deployment, authority_url: str) -> 
         "replicad_timestamp_urls": ["http://tsa.invalid"],
         "replicad_timestamp_proxy": authority_url,
     }
+    del inventory["replicad_archivers"]  # the tutorial uses the auditor host for both
     scraper = {
         "ansible_connection": "local",
         "replicad_prometheus_dir": str(site.clone.parent / "scraper"),

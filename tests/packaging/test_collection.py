@@ -109,6 +109,8 @@ def test_tutorial_from_bare_hosts_to_detected_rewrite(lab: Lab, authority: Autho
     with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(url, timeout=60) as page:
         assert b"Sign in" in page.read()
     check_that_all_hosts_store_a_post(lab, clone)
+    assert "A copy outside the nodes" not in said
+    assert ".parquet" in lab.hosts["audit-1"].output("find /var/lib/replicad-archive")
     assert run("git -C clone status --porcelain", tmp_path) == ""
 
     exports = with_addresses(lab, readme_block("export ", page=TUTORIAL)).removesuffix("replicad-cli status\n")

@@ -50,7 +50,8 @@
       ansible.builtin.assert:
         that:
           - deployed.stdout | regex_findall('changed=([0-9]+) ') == ['0', '0', '0']
-          - deployed.stdout is search('NOT PROTECTED')
+          - deployed.stdout is search('(?s)MISSING.*_archivers.*_timestamp_urls.*_retention.*_heartbeat_url')
+          - deployed.stdout is search('The first certificate expires on [-0-9]+ .the CA')
           - deployed.stderr == ''
           - deployed.stdout is not search('warning', ignorecase=true)
         fail_msg: "{{ deployed.stdout ~ deployed.stderr }}"

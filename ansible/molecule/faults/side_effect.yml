@@ -19,19 +19,19 @@
   hosts: log-2
   gather_facts: false
   tasks:
-    - name: Deploy with certificates that every run would renew, and with a host without a role
+    - name: Deploy with an invalid certificate lifetime, and with a host without a role
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy
         playbook_arguments:
-          - --extra-vars=replicad_tls_days=20
+          - --extra-vars=replicad_tls_days=-1
           - "--inventory={{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/fleets/ungrouped.yml"
         playbook_fails: true
 
     - name: Check that both are reported
       ansible.builtin.assert:
         that:
-          - "'replicad_tls_renew_days (30) must be less than replicad_tls_days (20)' in played.words"
+          - "'replicad_tls_days (-1) is invalid' in played.words"
           - "'log-9 is in the replicad group but not in replicad_master' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true

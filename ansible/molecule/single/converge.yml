@@ -18,6 +18,6 @@
 
     - name: Check that there was no warning
       ansible.builtin.assert:
-        that: (ran.stdout ~ ran.stderr) is not search('WARNING|NOT PROTECTED')
+        that: (ran.stdout ~ ran.stderr) is not search('WARNING|A copy outside|Set replicad_timestamp_urls')
         fail_msg: "{{ ran.stdout ~ ran.stderr }}"
         quiet: true

@@ -1,11 +1,16 @@
 ---
-# Post a message with w=all and read it back from every node. Imported by other playbooks.
+# Revoke unused TLS keys, then post a message with w=all and read it back from every node. Imported by other playbooks.
 - name: Check replication
   hosts: "{{ replicad_node_pattern | default('replicad') }}"
   any_errors_fatal: true
   gather_facts: false
   become: true
   tasks:
+    - name: Revoke the TLS keys that are no longer in use
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: tls_revoke
+
     - name: Post a message and read it back
       ansible.builtin.import_role:
         name: replicad.cluster.replicad

@@ -19,6 +19,12 @@
       loop: "{{ {'replicad_gateways': [inventory_hostname]} | replicad.cluster.gateways(hostvars) | replicad.cluster.unreachable }}"
       when: not ansible_check_mode
 
+    - name: Read the gateway's certificate
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: inspect
+      become: true
+
 - name: Show the client connection settings
   hosts: replicad
   gather_facts: false
@@ -28,7 +34,7 @@
         name: replicad.cluster.replicad
         tasks_from: connect
 
-    - name: Show how the log is protected against rewrites
+    - name: Show how the log is protected, and what is missing
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: protection

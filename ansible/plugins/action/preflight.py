@@ -48,6 +48,8 @@ class ActionModule(ActionBase):
             "new_log": outcome.new_log,
             "revoked": outcome.revoked,
             "erasure_keys": list(outcome.erasure_keys),
+            "revoked_tls_keys": list(outcome.revoked_tls_keys),
+            "unused_tls_keys": list(outcome.unused_tls_keys),
             "unlisted_nodes": site.unlisted_nodes,
         }
 

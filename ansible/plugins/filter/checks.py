@@ -70,11 +70,8 @@ def _variable_problems(variables: Variables) -> Iterator[str]:
         )
     if bool(variables["tls_certificate"]) != bool(variables["tls_key"]):
         yield "Set both replicad_tls_certificate and replicad_tls_key, or neither"
-    if int(variables["tls_renew_days"]) >= int(variables["tls_days"]):
-        yield (
-            f"replicad_tls_renew_days ({variables['tls_renew_days']}) must be less than replicad_tls_days"
-            f" ({variables['tls_days']}). Otherwise every run renews all certificates"
-        )
+    if not str(variables["tls_days"]).isdigit():
+        yield f"replicad_tls_days ({variables['tls_days']}) is invalid. Use a number, or 0 for as long as the CA"
     if int(variables["port"]) == int(variables["mutual_port"]):
         yield f"replicad_port and replicad_mutual_port are both {variables['port']}. Set two different ports"
     if variables["firewall_has_metrics"] and not variables["metrics_networks"]:

@@ -82,6 +82,8 @@ class Survey(TypedDict, total=False):
     has_pip_archiver: bool
     config: str
     ca: str
+    certificates: dict[str, str]
+    network_mounts: list[str]
     gateway_id_key: str
     archiver_erasure_keys: list[str]
     order_files: dict[str, bool]

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from ..module_utils.host import USAGES, Host, run_module
 from ..module_utils.shapes import Json
+from ..module_utils.tls import key_fingerprint
 
 DOCUMENTATION = r"""
 module: certificate_info
@@ -22,7 +23,8 @@ options:
   ca: {description: The PEM CA bundle. Its first certificate must be the issuer., type: str, required: true}
   names: {description: "The alternative names, as DNS:NAME or IP:ADDRESS.", type: list, elements: str, required: true}
   usages: {description: The extended key usages., type: list, elements: str, required: true}
-  renew_days: {description: The minimum remaining validity in days., type: int, required: true}
+  days: {description: "The lifetime, or 0 for as long as the CA.", type: int, required: true}
+  revoked: {description: The fingerprints of the revoked TLS keys., type: list, elements: str, default: []}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -34,17 +36,21 @@ EXAMPLES = r"""
     ca: "{{ lookup('ansible.builtin.file', 'fleet/ca.crt') }}"
     names: ["DNS:node-1"]
     usages: [serverAuth, clientAuth]
-    renew_days: 30
+    days: 0
 """
 RETURN = r"""
 problem: {description: Why the host needs a new key and certificate; empty if it does not., type: str}
+is_due: {description: Whether the only problem is the lifetime; not always returned., type: bool}
 """
 T = TypeVar("T")
 OPTIONS = {
     **{name: {"type": "str", "required": True, "no_log": False} for name in ("key", "certificate", "owner", "ca")},
     **{name: {"type": "list", "elements": "str", "required": True} for name in ("names", "usages")},
-    "renew_days": {"type": "int", "required": True},
+    "days": {"type": "int", "required": True},
+    "revoked": {"type": "list", "elements": "str", "default": []},
 }
+OLD_DEFAULT_DAYS = 365  # until release 0.7
+DUE = "the certificate is due for renewal"
 
 
 def certificate_info(host: Host, *, key: str, certificate: str, owner: str, **wanted: Any) -> Json:
@@ -54,9 +60,10 @@ def certificate_info(host: Host, *, key: str, certificate: str, owner: str, **wa
     if stat.S_IMODE(found.st_mode) != 0o600 or found.st_uid not in _uids(owner):
         return {"problem": f"the key is not private to {owner}"}
     try:
-        return {"problem": _problem(host.text(key), host.text(certificate), **wanted)}
-    except (ImportError, TypeError, ValueError) as error:
+        problem = _problem(host.text(key), host.text(certificate), **wanted)
+    except (AttributeError, ImportError, TypeError, ValueError) as error:
         return {"problem": f"cannot parse the key or certificate: {error}"}
+    return {"problem": problem, "is_due": problem == DUE}
 
 
 def _uids(name: str) -> list[int]:
@@ -67,7 +74,7 @@ def _uids(name: str) -> list[int]:
 
 
 def _problem(
-    key_text: str, certificate_text: str, *, ca: str, names: list[str], usages: list[str], renew_days: int
+    key_text: str, certificate_text: str, *, ca: str, names: list[str], usages: list[str], days: int, revoked: list[str]
 ) -> str:
     from cryptography import x509  # noqa: PLC0415 - may not be installed in check mode
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415
@@ -88,9 +95,25 @@ def _problem(
         return "the subject alternative names do not match"
     if {each.dotted_string for each in extension(own, x509.ExtendedKeyUsage) or ()} != set(map(USAGES.get, usages)):
         return "the extended key usages do not match"
-    expires = getattr(own, "not_valid_after_utc", None) or own.not_valid_after.replace(tzinfo=datetime.UTC)
-    is_expiring = expires < datetime.datetime.now(datetime.UTC) + datetime.timedelta(renew_days)
-    return "the certificate expires soon" if is_expiring else ""
+    if key_fingerprint(certificate_text) in revoked:
+        return "the key has been revoked"
+    is_due = _is_due(
+        days, start=own.not_valid_before_utc, end=own.not_valid_after_utc, ca_end=issuer.not_valid_after_utc
+    )
+    return DUE if is_due else ""
+
+
+def _is_due(days: int, *, start: datetime.datetime, end: datetime.datetime, ca_end: datetime.datetime) -> bool:
+    """Return whether to renew a certificate, given the configured lifetime."""
+    now = datetime.datetime.now(datetime.UTC)
+    lifetime = end - start
+    if 0 < days < lifetime.days:  # the setting was lowered
+        return True
+    if now < ca_end <= end:  # a renewal would not last longer
+        return False
+    if lifetime.days == OLD_DEFAULT_DAYS and days != OLD_DEFAULT_DAYS:
+        return True
+    return now >= start + lifetime / 2
 
 
 if __name__ == "__main__":

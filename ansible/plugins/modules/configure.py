@@ -11,9 +11,10 @@ import stat
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from ..module_utils import tls
 from ..module_utils.credentials import HISTORY, installed_credentials
 from ..module_utils.data_dir import data_dir_of
-from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, run_module
+from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, is_supported, run_module
 from ..module_utils.paths import data_dir_problem
 from ..module_utils.reload import reload as reload_node
 from ..module_utils.shapes import Json
@@ -31,6 +32,11 @@ options:
   tokens: {description: "The contents of /etc/replicad/tokens.yaml, which stores only hashes.", type: str}
   revoked:
     description: Fingerprints of credentials that other nodes have revoked, for this node's history.
+    type: list
+    elements: str
+    default: []
+  revoked_tls_keys:
+    description: Fingerprints to add to that setting. Its existing entries are always kept.
     type: list
     elements: str
     default: []
@@ -52,6 +58,7 @@ OPTIONS = {
     "timestamp_ca": {"type": "str"},
     "tokens": {"type": "str", "no_log": True},  # Ansible writes the other options to the host's journal
     "revoked": {"type": "list", "elements": "str", "default": []},
+    "revoked_tls_keys": {"type": "list", "elements": "str", "default": [], "no_log": False},
     "config": {"type": "str"},
     "reload": {"type": "bool", "default": False},
 }
@@ -75,6 +82,7 @@ def configure(
     config: str | None,
     reload: bool,
     revoked: Iterable[str] = (),
+    revoked_tls_keys: Sequence[str] = (),
     timestamp_ca: str | None = None,
 ) -> Json:
     if not (host.has_node or host.check_mode):
@@ -94,7 +102,8 @@ def configure(
     if tokens is not None:
         files.write(TOKENS, tokens, group="replicad", mode=0o640, check=("replicad-cli", "tokens", "list", "--file"))
     _extend_history(host)
-    if config is not None:  # last, because the check reads the other files
+    if config is not None or revoked_tls_keys:  # last, because the check reads the other files
+        config = _with_revocations(host, config or host.text(CONFIG), revoked_tls_keys)
         files.write(CONFIG, config, check=("replicad", "--check-config", "--config"))
     applied = False
     if reload and not host.check_mode:
@@ -107,6 +116,15 @@ def configure(
                 raise ModuleError(f"the node rejected the reload: {'; '.join(errors)}; run replicad.cluster.deploy")
     changed = [each["after_header"] for each in files.diff]
     return {"changed": applied or bool(changed), "files": changed, "diff": files.diff}
+
+
+def _with_revocations(host: Host, config: str, keys: Sequence[str]) -> str:
+    """Add these TLS keys, and those that the node already rejects, to a configuration."""
+    revoked = tls.revoked_keys_in(host.text(CONFIG)).union(keys)
+    if not revoked:
+        return config
+    _, version = host.packages(["replicad"]).get("replicad", ("", tls.REVOCATION_RELEASE))
+    return tls.with_revoked_keys(config, revoked) if is_supported(version, since=tls.REVOCATION_RELEASE) else config
 
 
 def _extend_history(host: Host, revoked: Iterable[str] = ()) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 import shutil
 
-from ..module_utils import credentials
+from ..module_utils import credentials, tls
 from ..module_utils.data_dir import data_dir_of, log_id_of
 from ..module_utils.erasures import OLD_ARCHIVER_FILE, OLD_NODE_FILE, erasure_keys_in
 from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
@@ -39,6 +39,8 @@ system_problem: {description: Why the operating system is not supported; empty i
 has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
 config: {description: The contents of the node's configuration file; empty if it is missing., type: str}
 ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
+certificates: {description: "The C(node) and C(gateway) certificates on disk, and the one C(served).", type: dict}
+network_mounts: {description: The mount points of network file systems., type: list}
 gateway_id_key: {description: The fingerprint of the gateway's ID key; empty if there is no key., type: str}
 archiver_erasure_keys: {description: The erasure keys that the archiver trusts., type: list}
 order_files: {description: "Whether each erasure order file from release 0.6 contains orders, by path.", type: dict}
@@ -58,6 +60,7 @@ free: {description: The percentage of free space on the data disk; returned only
 """
 OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
 ARCHIVER_SETTINGS = "/etc/replicad-archive/environment"
+NETWORK_FILE_SYSTEMS = "nfs4?|cifs|smb3|ceph|fuse.glusterfs|fuse.sshfs"
 NO_UNIT = {"ActiveState": "inactive", "LoadState": "not-found", "StatusText": ""}
 
 
@@ -77,6 +80,12 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "has_pip_archiver": host.path("/opt/replicad-archive/pyvenv.cfg").exists(),
         "config": host.text(CONFIG),
         "ca": host.text(CA),
+        "certificates": {
+            "node": "\n".join(tls.certificates_in(host.text("/etc/replicad/tls.crt"))),
+            "gateway": "\n".join(tls.certificates_in(host.text("/etc/replicad-gateway/tls.crt"))),
+            "served": tls.served_certificate(host.text(CONFIG)),
+        },
+        "network_mounts": re.findall(rf"(?m)^\S+ (\S+) (?:{NETWORK_FILE_SYSTEMS}) ", host.text("/proc/mounts")),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
         "archiver_erasure_keys": erasure_keys_in(host.text(ARCHIVER_SETTINGS)),
         "order_files": {name: bool(host.text(name).strip()) for name in order_files},

@@ -21,6 +21,8 @@ EXAMPLES = r"""
 RETURN = r"""
 new_log: {description: Whether this run may start a new log., type: bool}
 erasure_keys: {description: The public erasure keys for the nodes and archivers., type: list}
+revoked_tls_keys: {description: The fingerprints of all revoked TLS keys., type: list}
+unused_tls_keys: {description: The revoked TLS keys that no node still uses., type: list}
 unlisted_nodes: {description: The cluster's nodes that are missing from the inventory., type: list}
 revoked: {description: Fingerprints of the credentials that the cluster no longer uses after this run., type: list}
 """

@@ -26,6 +26,7 @@ from ..module_utils.data_dir import UNKNOWN_LOG
 from . import erasure_key, fleet
 from . import site_checks as rules
 from .site import AUDITOR, Site, is_generated
+from .tls_keys import keys_in_use
 
 Rule = Callable[[Site], Iterable[str]]
 
@@ -34,7 +35,7 @@ _FLEET = (rules.stale_ca, rules.stale_signing_keys)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _VARIABLES = (rules.renamed_nodes, rules.unusable_directories)
 _KEYS = (rules.changed_id_key, rules.changed_erasure_keys)
-_NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.old_releases)
+_NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.revoked_hosts, rules.old_releases)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 
 
@@ -70,7 +71,7 @@ POLICIES = {
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
     "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,), writes_config=True),
-    "remove_worker": Policy((*_NODES, rules.wrong_log), writes_config=True),
+    "remove_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.irrevocable_key,), writes_config=True),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "auditors": Policy(
@@ -101,6 +102,8 @@ class Outcome:
     changed: bool = False
     new_log: bool = False
     erasure_keys: Sequence[str] = ()
+    revoked_tls_keys: Sequence[str] = ()
+    unused_tls_keys: Sequence[str] = ()
 
 
 def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome:
@@ -146,13 +149,27 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     log_id = _log_id(site, may_change=site.settings.new_log and rules.wrong_log in policy.rejects)
     if site.members:
         changed |= _record(site, policy, log_id, inherited, erasure_keys, check_mode=check_mode)
+    revoked_tls_keys: set[str] = set()
+    if rules.revoked_hosts in policy.rejects:
+        changed |= site.tls_keys.save(check_mode=check_mode)
+        revoked_tls_keys = site.tls_keys.revoked
+    # Spreading the revocation of a key before its node has a new one could cost the cluster its majority.
+    unused_tls_keys = revoked_tls_keys.difference(*map(keys_in_use, site.configured.values()))
 
     wanted = site.wanted_principals()
     removed = {name for key, name in site.installed_principals.items() if key not in wanted}
     if removed and policy.generates:
         warnings.append(f"Tokens revoked by this run: {listed(removed)}")
     warnings += rules.unencrypted_secrets(site)
-    return Outcome(warnings, _revoked(site, policy), changed, new_log=not log_id, erasure_keys=tuple(erasure_keys))
+    return Outcome(
+        warnings,
+        _revoked(site, policy),
+        changed,
+        new_log=not log_id,
+        erasure_keys=tuple(erasure_keys),
+        revoked_tls_keys=tuple(sorted(revoked_tls_keys)),
+        unused_tls_keys=tuple(sorted(unused_tls_keys)),
+    )
 
 
 def _revoked(site: Site, policy: Policy) -> list[str]:

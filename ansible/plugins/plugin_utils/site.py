@@ -13,7 +13,9 @@ from ..filter.nodes import inventory_nodes, parse_config
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, principal_fingerprint
 from ..module_utils.erasures import erasure_keys_in
 from ..module_utils.shapes import Groups, HostVars, Json, Survey
+from ..module_utils.tls import revoked_keys_in
 from . import fleet
+from .tls_keys import TlsKeys, keys_in_use
 
 AUDITOR = "auditor-host"  # the principal of the auditor hosts; "auditor" is likely to be taken by a person
 
@@ -133,6 +135,17 @@ class Site:
         """The fingerprints of revoked credentials. The fleet directory's list survives the loss of all nodes."""
         revoked = set(self.record.get("revoked", [])) - set(self.installed_principals)
         return revoked.union(*(survey["revoked"] for survey in self.configured.values()))
+
+    @cached_property
+    def tls_keys(self) -> TlsKeys:
+        """The TLS keys that the fleet directory or any node knows of. Raises ValueError."""
+        keys = TlsKeys(self.directory)
+        for survey in self.configured.values():
+            keys.revoked |= revoked_keys_in(survey["config"])
+        for host, survey in self.members.items():
+            keys.add(self.nodes[host]["name"], keys_in_use(survey))
+        keys.revoke_removed_nodes()
+        return keys
 
     @property
     def unlisted_nodes(self) -> list[str]:

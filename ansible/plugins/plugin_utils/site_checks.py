@@ -16,6 +16,7 @@ from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
 from . import erasure_key, fleet
 from .site import AUDITOR, Site, is_generated
+from .tls_keys import keys_in_use
 
 GUIDE = "docs/operate/fleet.md"
 SEPARATE = (
@@ -142,6 +143,33 @@ def stale_ca(site: Site) -> Iterator[str]:
         has_common_ca = site.installed_cas() & set(ca_fingerprints(site.fleet_ca + site.wanted_ca))
         if bundles - site.known_secrets() or not has_common_ca:
             yield _stale(site, "the nodes' current CA bundle")
+
+
+def revoked_hosts(site: Site) -> Iterator[str]:
+    """An outdated inventory must not give a replaced host a new certificate."""
+    revoked = site.tls_keys.revoked
+    hosts = [host for host, survey in site.configured.items() if host in site.in_run and keys_in_use(survey) & revoked]
+    if set(hosts) - set(site.settings.reinstate):
+        yield (
+            f"The TLS key on {listed(hosts)} has been revoked. If the host was replaced, shut it down and correct its"
+            " address in the inventory. If it is the right host, for example restored from a snapshot, issue a new key"
+            f" by running deploy or restore with -e replicad_reinstate={','.join(hosts)}"
+        )
+
+
+def irrevocable_key(site: Site) -> Iterator[str]:
+    """A removed host's key can be revoked only if it is known, and no other node needs it."""
+    node = site.nodes.get(site.worker)
+    if node is None or node["stage"] == "left":
+        return
+    keys = site.tls_keys.of(node["name"])
+    if not keys:
+        yield (
+            f"The TLS key of {site.worker} is not recorded in {site.directory}, so it cannot be revoked. If the old"
+            " host could come back, replace the CA with replicad.cluster.rotate_certs before you reuse its name"
+        )
+    elif keys & site.tls_keys.of_others(node["name"]):
+        yield f"The TLS key of {site.worker} stays valid until you give new keys to the other nodes that use it"
 
 
 def newer_node_records(site: Site) -> dict[str, Json]:

@@ -27,7 +27,7 @@ STREAM = "replicad_journal_stream"
 VARIABLES = {
     "seed": "auto",
     **{"node": "n1", "failover": "automatic", "fleet_dir": "/srv/fleet", "port": 50052, "mutual_port": 50152},
-    **{"tls_certificate": "", "tls_key": "", "tls_days": 365, "tls_renew_days": 30, "tokens": []},
+    **{"tls_certificate": "", "tls_key": "", "tls_days": 0, "tokens": []},
     "tokens_by_host": [[], [], []],
     **{"firewall_has_metrics": False, "metrics_networks": [], "sources": ["/srv/hosts.yml"], "ignored": []},
 }
@@ -69,7 +69,7 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({}, {"sources": ["/srv"], "ignored": ["^fleet$"]}, ""),
         ({}, {"node": "Node 1"}, "Use 1 to 64 characters"),
         ({}, {"tls_key": "a.key"}, "Set both"),
-        ({}, {"tls_days": "20"}, "(30) must be less than replicad_tls_days (20)"),
+        ({}, {"tls_days": "1y"}, "replicad_tls_days (1y) is invalid"),
         ({}, {"port": "50152"}, "are both 50152"),
         ({}, {"firewall_has_metrics": True}, "Set replicad_metrics_networks"),
         ({}, {"tokens": [SHOP | {"token": 32 * "a"}, SHOP | {"hash": f"sha256:{64 * '0'}"}]}, ""),

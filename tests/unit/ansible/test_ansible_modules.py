@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from replicad.security.certificates import key_fingerprint_in
 from tests.unit.ansible.collection import plugin
 
 hosts = plugin("module_utils.host")
@@ -201,7 +202,7 @@ def test_a_certificate_stays_only_while_it_fits(tmp_path: Path) -> None:
         (tmp_path / name).write_bytes(each.private_bytes(*pem))
     own, foreign = certificate(ca, ca), certificate(other, other)
     wanted = {"key": "key", "certificate": "crt", "owner": pwd.getpwuid(os.getuid()).pw_name, "ca": own + foreign}
-    wanted |= {"names": ["DNS:n1"], "usages": ["serverAuth"], "renew_days": 30}  # type: ignore[dict-item]
+    wanted |= {"names": ["DNS:n1"], "usages": ["serverAuth"], "days": 0, "revoked": []}  # type: ignore[dict-item]
     cases: list[tuple[dict[str, Any], str]] = [
         ({}, ""),
         ({"key": "missing"}, "the key or certificate is missing"),
@@ -211,7 +212,7 @@ def test_a_certificate_stays_only_while_it_fits(tmp_path: Path) -> None:
         ({"ca": foreign + own}, "the certificate was issued by a different CA"),
         ({"names": ["DNS:n1", "IP:192.0.2.1"]}, "the subject alternative names do not match"),
         ({"usages": ["serverAuth", "clientAuth"]}, "the extended key usages do not match"),
-        ({"renew_days": 41}, "the certificate expires soon"),
+        ({"revoked": [key_fingerprint_in((tmp_path / "crt").read_bytes())]}, "the key has been revoked"),
     ]
     for changes, expected in cases:
         found = plugin("modules.certificate_info").certificate_info(Played(tmp_path), **wanted | changes)

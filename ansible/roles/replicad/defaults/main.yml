@@ -34,8 +34,7 @@ replicad_package_state: present
 replicad_tls_certificate: ""
 replicad_tls_key: ""
 replicad_tls_names: []
-replicad_tls_days: 365
-replicad_tls_renew_days: 30
+replicad_tls_days: 0
 
 # Clients.
 replicad_tokens: []

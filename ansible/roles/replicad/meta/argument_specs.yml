@@ -152,15 +152,11 @@ argument_specs:
         elements: str
         default: []
       replicad_tls_days:
-        description: Validity period, in days, of certificates issued by the cluster CA.
-        type: int
-        default: 365
-      replicad_tls_renew_days:
         description: >-
-          Certificates issued by the cluster CA are renewed if they expire within this many days. Must be less than
-          replicad_tls_days.
+          Lifetime, in days, of the certificates that the cluster CA issues, or 0 for as long as the CA. Only a run of
+          deploy or upgrade in the second half of a certificate's life renews it.
         type: int
-        default: 30
+        default: 0
       replicad_tokens:
         description: >-
           Clients and their roles, in addition to the built-in operator principal. Nodes receive only token hashes.
@@ -372,7 +368,7 @@ argument_specs:
       replicad_reinstate:
         description: >-
           Principals whose revoked tokens may become valid again. Use the name ca.crt for a removed CA, and the public
-          key for an erasure key.
+          key for an erasure key. Naming a host whose TLS key was revoked allows it to get a new key.
         type: list
         elements: str
         default: []

@@ -17,6 +17,7 @@
       {{ lookup('ansible.builtin.file', replicad_timestamp_ca_file | expanduser | realpath, rstrip=false)
          if replicad_timestamp_urls else omit }}
     revoked: "{{ replicad_preflight.revoked }}"
+    revoked_tls_keys: "{{ replicad_preflight.unused_tls_keys }}"
     config: >-
       {{ lookup('ansible.builtin.template', 'replicad.yaml.j2')
          | replicad.cluster.with_erasure_settings(replicad_preflight.erasure_keys, replicad_host.order_files) }}

@@ -4,19 +4,27 @@
   become: true
   when: replicad_timestamp_urls != [] and not ansible_check_mode
 
-- name: Show how the log is protected against rewrites
+- name: Show how the log is protected, and what is missing
   ansible.builtin.debug:
     msg: |-
+      {{ groups | replicad.cluster.expiry_note(hostvars, replicad_ca) }}
       {% if replicad_timestamp_urls %}
       {{ replicad_status.master | default({}) | replicad.cluster.timestamp_note }}
-      {% elif not replicad_has_auditor_token %}
-      NOT PROTECTED - anyone with root on the nodes can rewrite the log undetected, because this inventory has set up
-      neither outside timestamps nor an auditor host. Set replicad_timestamp_urls (docs/operate/timestamps.md), or add
-      a host to replicad_auditors (docs/operate/fleet.md).
       {% endif %}
       {% if replicad_has_auditor_token %}
       To update or test the auditor hosts, run replicad.cluster.auditors.
       {% elif replicad_auditor_hosts %}
       The auditor hosts are not set up yet. Run replicad.cluster.auditors.
       {% endif %}
+      {% if _replicad_missing %}
+      MISSING from this inventory (see docs/tutorial.md):
+      {% endif %}
+      {% for line in _replicad_missing %}
+      - {{ line }}
+      {% endfor %}
   run_once: true
+  vars:
+    _replicad_missing: >-
+      {{ groups | replicad.cluster.missing_safeguards(
+           hostvars, timestamps=replicad_timestamp_urls, retention=replicad_retention,
+           heartbeat=replicad_heartbeat_url | default(''), auditor=replicad_has_auditor_token) }}

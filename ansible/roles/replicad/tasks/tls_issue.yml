@@ -21,13 +21,21 @@
         # The lookup decrypts Ansible Vault files.
         ownca_privatekey_content: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/ca.key') }}"
         ownca_not_before: -1h # allow for clock skew
-        ownca_not_after: "+{{ replicad_tls_days }}d"
+        ownca_not_after: "{{ replicad_ca | replicad.cluster.certificate_end(_replicad_tls_days) }}"
       register: replicad_tls_signed
       delegate_to: localhost
       become: false
       vars:
         ansible_python_interpreter: "{{ ansible_playbook_python }}"
         ansible_become: false # an inventory variable would override the keyword
+
+    - name: Record the node's key, so that it can be revoked
+      replicad.cluster.tls_keys:
+        directory: "{{ replicad_fleet_dir }}"
+        node: "{{ replicad_node }}"
+        certificate: "{{ replicad_tls_signed.certificate }}"
+      throttle: 1 # all hosts write the same file
+      when: "'clientAuth' in replicad_tls_usages"
 
     - name: Replace the key and the certificate together
       ansible.builtin.command:

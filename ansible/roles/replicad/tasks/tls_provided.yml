@@ -29,6 +29,13 @@
       replicad_tls_key, not be expired (it expires {{ replicad_tls_provided.not_after }}), and have the node's name among
       its DNS names ({{ replicad_tls_provided.subject_alt_name | default([], true) | join(', ') }})
 
+- name: Record the node's key, so that it can be revoked
+  replicad.cluster.tls_keys:
+    directory: "{{ replicad_fleet_dir }}"
+    node: "{{ replicad_node }}"
+    certificate: "{{ lookup('ansible.builtin.file', replicad_tls_certificate) }}"
+  throttle: 1 # all hosts write the same file
+
 - name: Install the key
   ansible.builtin.copy:
     content: "{{ lookup('ansible.builtin.file', replicad_tls_key) ~ '\n' }}"

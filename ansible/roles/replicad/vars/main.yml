@@ -39,7 +39,6 @@ replicad_checked:
   tls_certificate: "{{ replicad_tls_certificate }}"
   tls_key: "{{ replicad_tls_key }}"
   tls_days: "{{ replicad_tls_days }}"
-  tls_renew_days: "{{ replicad_tls_renew_days }}"
   firewall_has_metrics: "{{ replicad_firewall | bool and replicad_metrics_on_network }}"
   metrics_networks: "{{ replicad_metrics_networks }}"
   sources: "{{ ansible_inventory_sources }}"
@@ -158,3 +157,4 @@ replicad_tls_hosts: "{{ ([replicad_node, replicad_address, 'localhost'] + replic
 replicad_tls_common_name: "{{ replicad_node }}"
 replicad_tls_usages: [serverAuth, clientAuth]
 replicad_tls_owner: replicad
+_replicad_tls_days: "{{ replicad_tls_days }}"

@@ -5,6 +5,7 @@ replicad_gateway_port: 8443
 replicad_gateway_tls_certificate: ""
 replicad_gateway_tls_key: ""
 replicad_gateway_tls_names: []
+replicad_gateway_tls_days: "{{ replicad_tls_days | default(0) }}"
 replicad_gateway_plain_http: false
 replicad_gateway_trusted_proxies: []
 

@@ -29,6 +29,11 @@ argument_specs:
         type: list
         elements: str
         default: []
+      replicad_gateway_tls_days:
+        description: >-
+          Lifetime of the issued certificate in days, or 0 for as long as the CA. Defaults to replicad_tls_days. Apple's
+          browsers are known to reject more than 825 days.
+        type: int
       replicad_gateway_plain_http:
         description: Listen without TLS. Use this only behind a proxy, because requests contain tokens.
         type: bool

@@ -7,6 +7,7 @@
     replicad_tls_key_file: "{{ replicad_gateway_dir }}/tls.key"
     replicad_tls_certificate_file: "{{ replicad_gateway_dir }}/tls.crt"
     replicad_tls_certificate: "" # ignore any custom certificate for a node on the same host
+    _replicad_tls_days: "{{ replicad_gateway_tls_days }}"
     replicad_tls_owner: replicad-gateway
     replicad_tls_common_name: replicad-gateway
     replicad_tls_hosts: "{{ [replicad_address] + replicad_gateway_tls_names }}"

@@ -1,0 +1,4 @@
+---
+all:
+  hosts:
+    log-3: {ansible_host: 198.18.86.14}

@@ -1,0 +1,108 @@
+---
+- name: Lengthen the certificates under load, then replace a host
+  hosts: log-1
+  gather_facts: false
+  vars:
+    fleet: replaced
+    lab_host: log-3
+    keys_file: "{{ replicad_fleet_dir }}/tls-keys.yml"
+  tasks:
+    - name: Delete the list, which release 0.7 did not keep
+      ansible.builtin.file:
+        path: "{{ keys_file }}"
+        state: absent
+      delegate_to: localhost
+
+    - name: Start a client
+      ansible.builtin.include_tasks: ../shared/tasks/load_start.yml
+
+    - name: Upgrade
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: upgrade
+
+    - name: Check that no post failed and every acknowledged post is in every log exactly once
+      ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml
+
+    - name: Check the lifetimes, and that the old keys are revoked
+      ansible.builtin.shell: |
+        set -ex
+        cd /etc/replicad
+        test "$(openssl x509 -noout -enddate -in tls.crt)" = "$(openssl x509 -noout -enddate -in ca.crt)"
+        openssl x509 -checkend $((824 * 86400)) -in ../replicad-gateway/tls.crt
+        test "$(grep -c '^- sha256:' /etc/replicad.yaml)" = 3
+      changed_when: false
+
+    - name: Lose a host
+      ansible.builtin.include_tasks: ../shared/tasks/power_off.yml
+
+    - name: Replace it
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      loop: [remove_worker, add_worker]
+      loop_control:
+        loop_var: playbook
+      vars:
+        playbook_inventories: "{{ fleet_inventories }}"
+        playbook_arguments: [--extra-vars=worker=log-3]
+
+    - name: Lose the list again
+      ansible.builtin.file:
+        path: "{{ keys_file }}"
+        state: absent
+      delegate_to: localhost
+
+    - name: Deploy without it
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        playbook_inventories: "{{ fleet_inventories }}"
+        expected_texts: [(the gateway on log-1)]
+
+    - name: Check that the list was rebuilt
+      ansible.builtin.assert:
+        that: (lookup('ansible.builtin.file', keys_file) | from_yaml).revoked | length == 4
+        quiet: true
+
+- name: Bring the old host back
+  hosts: log-3
+  gather_facts: false
+  tasks:
+    - name: Boot it
+      ansible.builtin.include_tasks: ../shared/tasks/boot.yml
+
+    - name: Wait until its peers have rejected it
+      ansible.builtin.command: journalctl --boot --unit=replicad --grep=revoked_tls_keys
+      register: rejected
+      until: rejected is succeeded
+      retries: 60
+      delay: 1
+      changed_when: false
+
+    # Of two instances of a node, the cluster stops the younger.
+    - name: Restart the replacement, and post to all nodes
+      ansible.builtin.shell: systemctl restart replicad && replicad-cli post --write-concern all --timeout 60s classified
+      environment:
+        AUTH_TOKEN: "{{ lab_token }}"
+      delegate_to: spare
+      changed_when: true
+
+    - name: Check that an outdated inventory does not readmit the old host
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        playbook_fails: true
+        unchanged: true
+        expected_texts: [The TLS key on log-3 has been revoked]
+
+    - name: Check that the old host has not received the record
+      ansible.builtin.command: replicad-cli --address localhost:50052 --ca /etc/replicad/ca.crt list --level local
+      environment:
+        AUTH_TOKEN: "{{ lab_token }}"
+      register: listed
+      failed_when: "'deployed by Ansible' not in listed.stdout or 'classified' in listed.stdout"
+      changed_when: false
+
+    - name: Check that the replacement is healthy
+      ansible.builtin.shell: systemctl is-active replicad && replicad-cli status
+      delegate_to: spare
+      changed_when: false
