@@ -6,7 +6,7 @@ import json
 import os
 import subprocess
 import sys
-import time
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -45,5 +45,5 @@ def test_cluster_restarts_and_accepts_posts_after_400_days_and_five_years(tmp_pa
                 run(*curl, "--data-binary", "over HTTPS", f"https://127.0.0.1:{gateway.port}/v1/messages")
 
             records = map(json.loads, run(*cli, "list", "--output=json").splitlines())
-            since_ms = 1000 * (time.time() + (days - 1) * DAY_S)
-            assert [record["text"] for record in records if record["time_ms"] > since_ms] == ["over gRPC", "over HTTPS"]
+            since = (datetime.now(UTC) + timedelta(days=days - 1)).isoformat()
+            assert [record["text"] for record in records if record["time"] > since] == ["over gRPC", "over HTTPS"]
