@@ -19,6 +19,7 @@ x-node: &node
   init: true                                    # as PID 1, a node would ignore SIGTERM during startup
   restart: unless-stopped
   stop_grace_period: 20s
+  logging: {driver: json-file, options: {max-size: 50m}}    # by default, Docker never rotates logs
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -55,6 +55,13 @@ def test_the_gateway_has_the_sandbox_of_the_nodes() -> None:
     assert gateway.split("# Sandbox")[1] == UNIT.split("# Sandbox")[1]
 
 
+def test_systemd_never_gives_up_restarting_a_service() -> None:
+    units = {file.name: file.read_text() for file in PACKAGING.glob("systemd/*.service")}
+    restarted = [name for name, text in units.items() if "\nRestart=" in text]
+    assert "replicad.service" in restarted
+    assert [name for name in restarted if "\nStartLimitIntervalSec=0\n" not in units[name]] == []
+
+
 def test_exits_that_need_an_operator_are_not_restarted() -> None:
     assert f"RestartPreventExitStatus={ExitCode.USAGE} {ExitCode.CONFIG}" in directives(UNIT)
 
