@@ -26,7 +26,16 @@ from replicad.log.parsing import parse_request
 from replicad.log.position import Position
 from replicad.node.runtime import origin_at
 from replicad.process.metric import Metric, Values
-from replicad.services.consumers.changes import Changes, RetentionView, conflict, existing, may_see, now_ms, version_of
+from replicad.services.consumers.changes import (
+    MAX_WARN_AFTER_MS,
+    Changes,
+    RetentionView,
+    conflict,
+    existing,
+    may_see,
+    now_ms,
+    version_of,
+)
 from replicad.services.consumers.positions import Positions
 from replicad.services.context import NodeContext, master_changed
 from replicad.services.post.intake import RateLimits
@@ -191,6 +200,8 @@ class ConsumerService(Service):
     def _describe(self, state: Position, size: int, origin: str) -> pb.Consumer:
         """Return the consumer's state and lag as of this commit size. Reads from disk."""
         waiting = self._positions.first_waiting(state, size, now_ms=now_ms())
+        retention = self._node.config.retention
+        is_hold = retention is not None and state.name in retention.holds
         return pb.Consumer(
             name=state.name,
             position=state.position,
@@ -199,7 +210,7 @@ class ConsumerService(Service):
             version=version_of(state.number, origin),
             lag=size - waiting.offset,
             lag_ms=0 if waiting.time_ms is None else max(0, now_ms() - waiting.time_ms),
-            warn_after_ms=state.warn_after_ms,
+            warn_after_ms=MAX_WARN_AFTER_MS if is_hold else state.warn_after_ms,
             action=state.action,
             origin=state.origin,
             commit_size=size,

@@ -42,6 +42,7 @@ from replicad.services.retention.clock_watch import ClockWatch
 from replicad.services.retention.dropper import Dropper
 from replicad.services.retention.expiry import Mark
 from replicad.services.retention.proposer import Proposer
+from replicad.storage.store import head_at
 
 
 class Retainer:
@@ -74,6 +75,7 @@ class Retainer:
         self._log = log
         self._positions = Positions(store)
         self._last_commit_size = 0  # at the last step
+        self._held_offset = 0  # legal holds keep the records from here on
 
         data_dir = Path(live.config.data_dir)
         read = runtime.disk.read
@@ -93,6 +95,11 @@ class Retainer:
     def allowed_size(self) -> int:
         """The offset below which this node allows deletion."""
         return self._dropper.allowed_size
+
+    @property
+    def overdue_size(self) -> int:
+        """The offset below which records should have been deleted by now."""
+        return min(self.ages.overdue_size, self._held_offset)
 
     @property
     def wait(self) -> Wait | None:
@@ -135,10 +142,17 @@ class Retainer:
         origin = origin_at(runtime.machine)
         read_consent = partial(expiry.consent_of, self._positions, settings.consumers, origin=origin, size=commit_size)
         self._dropper.consent = await runtime.disk.read(read_consent)
+        self._held_offset = await runtime.disk.read(partial(self._first_held, settings, origin, commit_size))
         machine = runtime.machine
         if isinstance(machine, Master) and machine.state is State.OPEN and origin:
             await self._propose(machine, settings, commit_size)
         await self._dropper.drop_allowed(settings, commit_size=commit_size)
+
+    def _first_held(self, settings: Retention, origin: str, commit_size: int) -> int:
+        """Return the first offset that legal holds keep, given that only whole batches are deleted. Reads from disk."""
+        offset = expiry.consent_of(self._positions, settings.holds, origin=origin, size=commit_size).size
+        store = self._runtime.store
+        return head_at(store, offset).first_offset if store.begin < offset < commit_size else offset
 
     async def _commit_size_on_disk(self) -> int:
         """Return the commit size stored on disk, after bringing it up to date if the log is idle.

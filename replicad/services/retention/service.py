@@ -78,10 +78,10 @@ class RetentionService(Service):
 
     @property
     def overdue_records(self) -> int:
-        """The number of records still on this node that expired more than a day ago."""
+        """The number of records still on this node that expired more than a day ago, except for legal holds."""
         if self._node.config.retention is None:
             return 0
-        return max(0, self._retainer.ages.overdue_size - self._store.begin)
+        return max(0, self._retainer.overdue_size - self._store.begin)
 
     @property
     def expired_size(self) -> int:
