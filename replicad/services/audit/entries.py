@@ -1,6 +1,6 @@
 """Describe a config for audit records and detect changes to it.
 
-An *entry* is a JSON object that describes one node, key, token or retention setting. Entries are compared by hash, so a
+An *entry* is a JSON object that describes one node, key, token or group of settings. Entries are compared by hash, so a
 modified entry appears as a removal and an addition.
 
 In the entry for a retired signing key, ``until`` is the offset at which the key stops being valid. The gateways' ID key
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 
 from cryptography.hazmat.primitives.hashes import SHA256
 
@@ -26,7 +27,8 @@ from replicad.text.json_text import to_json
 
 RECORD_ENTRIES = 32  # maximum entries per record
 ENTRIES_BYTES = PAYLOAD_BYTES - 1024  # total entry size per record; a token with many streams exceeds 2 KiB
-RETENTION = "retention"  # recorded whenever auditing is enabled, since it limits how long audit records are kept
+#: Recorded whenever auditing is enabled, because they determine how long audit records are kept, and what proves them.
+IMPLIED_KINDS = ("retention", "timestamps")
 
 
 class KeysInUse(NamedTuple):
@@ -69,9 +71,13 @@ def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
         for principal in _principals(config):
             entry = _principal(principal)
             entries[_fingerprint(entry, secret=principal.hash)] = entry
-    elif kind == RETENTION and config.retention:
+    elif kind == "retention" and config.retention:
         entry = {"keep_s": round(config.retention.keep_s), "wait_for": config.retention.consumers}
         entries[_fingerprint(entry)] = entry
+    elif kind == "timestamps" and config.timestamps:
+        for url in config.timestamps.urls:
+            entry = {"authority": urlsplit(url).netloc}  # the path may contain an account key
+            entries[_fingerprint(entry)] = entry
     return entries
 
 

@@ -21,7 +21,7 @@ from replicad.core.worker import Worker
 from replicad.errors import ServiceError
 from replicad.node.runtime import Machine
 from replicad.process.logger import Logger
-from replicad.services.audit.entries import RETENTION, KeysInUse, changes_between, entries_of
+from replicad.services.audit.entries import IMPLIED_KINDS, KeysInUse, changes_between, entries_of
 from replicad.services.audit.queue import AuditQueue, now_text
 
 CERTIFICATE_CHECK_S = 1.0  # polling interval for the certificate, which can change without a reload
@@ -197,14 +197,12 @@ class AuditRecorder:
         keys = self._own_keys()
         recorded = self.queue.recorded_config
         enabled = config.audit.events
-        # Retention is not an audit.events option. It is tracked whenever any kind is enabled, because it determines how
-        # long all audit records are kept.
-        watched = (*enabled, RETENTION) if enabled else ()
+        watched = (*enabled, *IMPLIED_KINDS) if enabled else ()
         # Compare a disabled kind once more, so that disabling it cannot hide a change in the same reload.
         current = {kind: entries_of(kind, config, keys) for kind in (*watched, *recorded)}
 
         events: list[tuple[str, Mapping[str, object]]] = []
-        enabled_before = [kind for kind in recorded if kind != RETENTION]
+        enabled_before = [kind for kind in recorded if kind not in IMPLIED_KINDS]
         if set(enabled_before) != set(enabled):
             self.count_logins()
             events.append(("audit", {"events": list(enabled), "before": enabled_before}))
