@@ -52,11 +52,13 @@ class Reason(StrEnum):
     CLOCK_DIFFERS = "clock_differs"
     # The remaining problems are only warnings; see is_warning().
     DAMAGED = "damaged"
+    DISK_LOW = "disk_low"
     MISSING_KEY = "missing_key"
     QUARANTINED = "quarantined"
     NOT_LISTED = "not_listed"
     CHECKPOINT_BLOCKED = "checkpoint_blocked"
     TIMESTAMP_OVERDUE = "timestamp_overdue"
+    TIMESTAMP_SKEW = "timestamp_skew"
     CERTIFICATE_EXPIRY = "certificate_expiry"
     NEEDS_RESTART = "needs_restart"
     ERASURE_UNTRUSTED = "erasure_untrusted"

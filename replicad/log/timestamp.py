@@ -14,6 +14,10 @@ from replicad.log.record import RESERVED_HEADER_PREFIX, TIMESTAMP_PREFIX, TYPE_H
 TIME_HEADER = f"{RESERVED_HEADER_PREFIX}time_ms"
 AUTHORITY_HEADER = f"{RESERVED_HEADER_PREFIX}authority"
 
+#: For tokens whose certificate the master did not trust. Verifiers read them like any other. Masters, including those
+#: of release 0.7, look for the newest timestamp only among the IDs that sort before this prefix.
+UNTRUSTED_PREFIX = f"{TIMESTAMP_PREFIX}~untrusted:"
+
 
 def digest_of(origin: str, size: int, root: bytes) -> bytes:
     """Return what the authority signs: the SHA-256 of an unsigned checkpoint."""
@@ -29,10 +33,17 @@ class TimestampRecord(NamedTuple):
 
     def message(self, *, time_ms: int, authority: str) -> Messages:
         """Return the message that the master posts."""
+        return self._message(TIMESTAMP_PREFIX, {TIME_HEADER: str(time_ms), AUTHORITY_HEADER: authority})
+
+    def untrusted_message(self) -> Messages:
+        """Return the message for a token that anyone could have signed, whose headers therefore omit its claims."""
+        return self._message(UNTRUSTED_PREFIX, {})
+
+    def _message(self, prefix: str, claims: dict[str, str]) -> Messages:
         fields = {"origin": self.origin, "size": self.size, "token": to_base64(self.token)}
         payload = json.dumps(fields, separators=(",", ":")).encode()
-        headers = encode_headers({TYPE_HEADER: "timestamp", TIME_HEADER: str(time_ms), AUTHORITY_HEADER: authority})
-        return Messages([f"{TIMESTAMP_PREFIX}{self.size:020}"], [payload], [headers], len(payload) + len(headers))
+        headers = encode_headers({TYPE_HEADER: "timestamp", **claims})
+        return Messages([f"{prefix}{self.size:020}"], [payload], [headers], len(payload) + len(headers))
 
 
 def parse_timestamp_record(payload: bytes) -> TimestampRecord:

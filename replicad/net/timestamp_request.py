@@ -4,7 +4,8 @@ Unlike a thread, a process can be stopped at any point, such as during a DNS loo
 headers. It also keeps the parsing of a hostile response from holding the node's GIL.
 
 Standard input is a JSON object with ``url``, ``ca_file``, ``digest`` (hex) and ``timeout_s``. The output has either
-``error``, or ``token`` (hex), ``time_ms`` and ``authority``. Keep both compatible, because a node that has not been
+``error``, or ``token`` (hex), ``time_ms`` and ``authority``. If the only error is an untrusted certificate,
+``error`` comes with ``untrusted_token`` (hex). Keep input and output compatible, because a node that has not been
 restarted after an upgrade runs the new version of this module.
 """
 
@@ -49,13 +50,23 @@ def request_token(url: str, ca_file: Path, digest: bytes) -> dict[str, object]:
         with build_opener(_NoRedirects).open(request) as response:
             size = response.readinto(buffer)
         encoded = rfc3161.token_in(bytes(buffer[:size]))
-        token = rfc3161.verify_token(encoded, roots)
-        if (token.algorithm, token.digest, token.nonce) != ("sha256", digest, nonce):
-            raise VerificationError("timestamp", "the token belongs to another request")
+        return _output_for(encoded, roots, digest, nonce)
     except (OSError, HTTPException, ValueError, VerificationError) as exc:
         is_proxied = request.host != urlsplit(url).netloc
         return {"error": _error_text(exc) + (" (through the proxy)" if is_proxied else "")}
-    return {"token": encoded.hex(), "time_ms": token.time_ms, "authority": token.authority}
+
+
+def _output_for(encoded: bytes, roots: rfc3161.Roots, digest: bytes, nonce: int) -> dict[str, object]:
+    """Verify a token and return the output. Raises VerificationError."""
+    try:
+        token = rfc3161.verify_token(encoded, roots)
+        output = {"token": encoded.hex(), "time_ms": token.time_ms, "authority": token.authority}
+    except rfc3161.UntrustedToken as exc:
+        token = exc.token
+        output = {"error": str(exc), "untrusted_token": encoded.hex()}
+    if (token.algorithm, token.digest, token.nonce) != ("sha256", digest, nonce):
+        raise VerificationError("timestamp", "the token belongs to another request")
+    return output
 
 
 def _error_text(error: Exception) -> str:

@@ -136,6 +136,13 @@ EVENTS: dict[str, EventKind] = {
     "timestamp_overdue": EventKind(
         "bb320ab9f6d343359049cef94a40c372", "The master has not obtained an outside timestamp for ten minutes."
     ),
+    "timestamp_skew": EventKind(
+        "5e0087749bad4dbd9c1ca0b15709e683",
+        "The master's clock differs from the timestamp authority's by over a minute.",
+    ),
+    "disk_low": EventKind(
+        "5c39debc7bf1441bbbad0215d69c58c8", "Less than limits.disk_free_percent of the disk is free."
+    ),
     "search_failed": EventKind(
         "6da1252c57a340c1bfbce9786776e7cb", "A search process crashed, hung or could not be started."
     ),

@@ -51,6 +51,15 @@ class Token(NamedTuple):
     authority: str  # the subject of the signing certificate
 
 
+class UntrustedToken(VerificationError):
+    """The token's signature is valid, but its certificate is not trusted."""
+
+    def __init__(self, token: Token, *, issuer: str) -> None:
+        why = "does not chain to a trusted root, or was not valid for timestamping"
+        super().__init__("timestamp", f"the certificate {why} (issuer: {issuer})")
+        self.token = token
+
+
 def read_roots(path: Path) -> Roots:
     """Read the trusted certificates from a PEM file. Raises KeyFileError or OSError."""
     with path.open("rb") as file:
@@ -146,15 +155,17 @@ def _verify(token: bytes, roots: Roots) -> Token:
     time = info["gen_time"].native
     if time.tzinfo is None or time < _EPOCH:
         raise _rejected("the token's time is invalid")
-    _check_path(certificate, list(map(x509.load_der_x509_certificate, encodings)), roots, time)
     imprint = info["message_imprint"]
-    return Token(
+    contents = Token(
         time_ms=(time - _EPOCH) // timedelta(milliseconds=1),
         algorithm=imprint["hash_algorithm"]["algorithm"].native,
         digest=imprint["hashed_message"].native,
         nonce=info["nonce"].native,
         authority=certificate.subject.rfc4514_string()[:_MAX_NAME_CHARS],
     )
+    if not _is_trusted(certificate, list(map(x509.load_der_x509_certificate, encodings)), roots, time):
+        raise UntrustedToken(contents, issuer=certificate.issuer.rfc4514_string()[:_MAX_NAME_CHARS])
+    return contents
 
 
 def _encoding_of(value: Any, tag: int) -> bytes:
@@ -190,7 +201,7 @@ def _check_signature(certificate: x509.Certificate, signer: Any, data: bytes, al
         raise _rejected("the token is not signed with RSA of 2048 bits or ECDSA of 256 bits, or more")
 
 
-def _check_path(certificate: x509.Certificate, others: list[x509.Certificate], roots: Roots, time: datetime) -> None:
+def _is_trusted(certificate: x509.Certificate, others: list[x509.Certificate], roots: Roots, time: datetime) -> bool:
     agnostic = verification.Criticality.AGNOSTIC
     base = verification.ExtensionPolicy.permit_all()
     issuers = (
@@ -211,10 +222,9 @@ def _check_path(certificate: x509.Certificate, others: list[x509.Certificate], r
     intermediates = [other for other in others if other.subject != other.issuer]
     try:
         verifier.verify(certificate, intermediates)
-    except verification.VerificationError as exc:
-        issuer = certificate.issuer.rfc4514_string()[:_MAX_NAME_CHARS]
-        why = "does not chain to a trusted root, or was not valid for timestamping"
-        raise _rejected(f"the certificate {why} (issuer: {issuer})") from exc
+    except verification.VerificationError:
+        return False
+    return True
 
 
 def _require_only_timestamping(_policy: object, _certificate: object, usage: x509.ExtendedKeyUsage) -> None:
