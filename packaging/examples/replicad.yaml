@@ -144,6 +144,9 @@ limits:
   # Disk space reserved so that the node can always write its internal state. Posts fail with 507 when free space falls
   # below this. 0 disables the reserve. Default: 64MiB.
   disk_reserve: 64MiB
+  # Report a problem if less than this percentage of the disk is free, not counting disk_reserve. 0 disables the warning.
+  # Default: 10.
+  disk_free_percent: 10
   # Maximum total rate, in bytes per second, at which the master reads records from disk for workers that are catching
   # up. If clients post faster than this, the workers never catch up. 0 means unlimited. Default: 0.
   catch_up_rate: 0
@@ -214,6 +217,9 @@ metrics:
   # while an archiver exists, the status shows a warning; set [] to confirm that retention should not wait.
   # Default: none.
   #wait_for: [archive]
+  # Consumers that act as legal holds. Retention waits for them too, but neither their lag nor the records that they
+  # hold cause a warning. Default: [].
+  #holds: []
 
 # Have an RFC 3161 authority timestamp the log every five minutes, so that `replicad-cli verify-period` can detect a
 # later rewrite. Disabled if this section is omitted. See docs/operate/timestamps.md.

@@ -68,7 +68,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.VERIFY_FAILED: "verification of a log, backup, receipt or checkpoint failed",
     Exit.STORAGE: "disk error, full disk or corrupt data",
     Exit.NO_POSTS: "status: posts or reads are blocked, or the log has forked",
-    Exit.CHECK_FAILED: "doctor: at least one check failed",
+    Exit.CHECK_FAILED: "doctor or status --strict: at least one check failed",
     Exit.POLICY_OUTDATED: "keys or voters have changed, so a different policy is needed",
     Exit.DROPPED: "records were deleted; use --keep or a newer --checkpoint",
     Exit.ERASED: "record content was erased; auditors accept an erasure with --erased",

@@ -6,8 +6,10 @@ import os
 import shutil
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
+from urllib.parse import SplitResult, urlsplit
 
 import click
 
@@ -28,6 +30,7 @@ from replicad.admin.status import (
     timestamp_text,
     verdict_of,
 )
+from replicad.admin.status.gateways import gateway_warning
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
@@ -42,6 +45,14 @@ from replicad.text.units import period_text
 MIB = 1 << 20
 UNINDEXED_RECORDS = 200_000  # twice the normal indexing backlog under steady load
 SHORT_ROOT = 12  # hex digits; enough to tell roots apart
+
+
+def _gateway_url(text: str) -> SplitResult:
+    with suppress(ValueError):
+        url = urlsplit(text)
+        if url.scheme in ("http", "https") and url.hostname and url.port != 0 and "@" not in url.netloc:
+            return url
+    raise click.BadParameter("specify a URL without credentials, such as https://log.example.org:8443")
 
 
 @click.command(
@@ -61,7 +72,7 @@ The verdict (ok, warning or critical) follows the table. The last line shows
   whether failover is possible and how many more failures can be tolerated.
 Exit code 0: ok or warning; 12: critical (posts with the default write
   concern cannot commit, or the log has forked);
-  7: no node responded.
+  7: no node responded; 13: a warning, with --strict.
 JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
@@ -85,10 +96,28 @@ Examples:
   replicad-cli status --output json | jq -r 'select(.lag != 0) | .node'""",
     ),
 )
-@timeout_option("2s", "How long to wait for each node.")
+@click.option(
+    "--gateway",
+    "gateways",
+    type=_gateway_url,
+    multiple=True,
+    metavar="URL",
+    help="Also check this gateway's readiness and certificate expiry. Can be repeated.",
+)
+@click.option(
+    "--archive",
+    "archives",
+    multiple=True,
+    metavar="CONSUMER",
+    help="Warn unless an archiver has used this consumer. Can be repeated.",
+)
+@click.option("--strict", is_flag=True, help="Exit with code 13 if the verdict is a warning.")
+@timeout_option("2s", "How long to wait for each node and gateway.")
 @common_options
 @click.pass_obj
-def command(session: Session, timeout_s: float) -> None:
+def command(
+    session: Session, /, *, gateways: Sequence[SplitResult], archives: Sequence[str], strict: bool, timeout_s: float
+) -> None:
     """Show the state of all nodes.
 
     You only need to specify one node's address; the other nodes are discovered automatically.
@@ -99,20 +128,24 @@ def command(session: Session, timeout_s: float) -> None:
     as_node = _as_node(session, timeout_s)
 
     async def show() -> Verdict:
+        gateway = await gateway_warning(gateways, timeout_s=timeout_s, now_s=time.time())
         async with make_client(session, timeout_s=timeout_s) as client:
             rows = rows_of(await survey(as_node or status_by(client), node_addresses(session)))
+            verdict = verdict_of(rows, gateway=gateway, archives=archives)
             if output.json:
-                show_json(rows, await maintenance_of(as_node or client.status, rows), output)
+                show_json(rows, verdict, await maintenance_of(as_node or client.status, rows), output)
             else:
                 show_table(rows, output)
-                _show_cluster(rows, output)
-        return verdict_of(rows)
+                _show_cluster(rows, verdict, output)
+        return verdict
 
     verdict = run(show())
     output.flush()
-    if verdict.condition is Condition.CRITICAL:
+    is_critical = verdict.condition is Condition.CRITICAL
+    if is_critical or (strict and verdict.condition is Condition.WARNING):
+        exit_code = ExitCode.NO_POSTS if is_critical else ExitCode.CHECK_FAILED
         facts: dict[str, object] = {"reason": verdict.reason}
-        raise Failure(verdict.message, exit_code=ExitCode.NO_POSTS, remedy=verdict.remedy, facts=facts)
+        raise Failure(verdict.message, exit_code=exit_code, remedy=verdict.remedy, facts=facts)
 
 
 def _as_node(session: Session, timeout_s: float) -> StatusFetcher | None:
@@ -182,15 +215,14 @@ _COLORS = {
 }
 
 
-def show_json(rows: Sequence[Row], maintenance: Maintenance, output: Output) -> None:
+def show_json(rows: Sequence[Row], verdict: Verdict, maintenance: Maintenance, output: Output) -> None:
     """Print one JSON object per node."""
-    verdict = asdict(verdict_of(rows))
     for row in rows:
         judged: dict[str, object] = {
             "in_sync": row.name in maintenance.in_sync,
             "can_restart": maintenance.can_restart(row.name),
             "can_remove": maintenance.can_remove(row.name),
-            "verdict": verdict,
+            "verdict": asdict(verdict),
         }
         if row is open_master(rows):
             judged["spare"] = fault_tolerance_of(rows)
@@ -205,7 +237,7 @@ def show_table(rows: Sequence[Row], output: Output) -> None:
         output.write(columns_text(_table(rows, list(_COLUMNS))))
 
 
-def _show_cluster(rows: Sequence[Row], output: Output) -> None:
+def _show_cluster(rows: Sequence[Row], verdict: Verdict, output: Output) -> None:
     """Print the cluster-wide summary below the table."""
     output.lines(progress_lines(rows))
     output.write(_consumers_text(rows))
@@ -213,7 +245,7 @@ def _show_cluster(rows: Sequence[Row], output: Output) -> None:
         output.write(f"retention: {escape_text(retention)}\n")
     output.write(_erasures_text(rows))
     output.write(f"outside timestamp: {escape_text(timestamp_text(rows))}\n")
-    output.write(_verdict_text(verdict_of(rows), output))
+    output.write(_verdict_text(verdict, output))
     output.write(f"failover: {escape_text(failover_text(rows))}\n")
 
 

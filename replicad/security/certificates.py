@@ -71,6 +71,7 @@ class Identity:
     cas: tuple[x509.Certificate, ...]
     expires_s: float  # the earliest expiry in the path, as a Unix time
     file_contents: tuple[bytes, ...] = field(default=(), repr=False)  # certificate, key and CA bundle, unfiltered
+    renew_by_s: float = 0.0  # the earliest result of renew_by_s() in the path
 
     @property
     def expires_ms(self) -> int:
@@ -156,6 +157,7 @@ def load(
         cas=cas,
         expires_s=min(map(not_after_s, path)),
         file_contents=(certificate_pem, key_pem, ca_pem),
+        renew_by_s=min(map(renew_by_s, path)),
     )
 
 
@@ -285,6 +287,14 @@ def dns_names(certificate: x509.Certificate) -> frozenset[str]:
 def alternative_names(certificate: x509.Certificate) -> list[str]:
     """Return all subject alternative names as strings."""
     return [str(getattr(name, "value", name)) for name in _san(certificate)]
+
+
+def renew_by_s(certificate: x509.Certificate) -> float:
+    """Return the Unix time at which the last quarter of the certificate's life begins.
+
+    Until then, even a close expiry is normal, because tools renew after half or two thirds of the lifetime.
+    """
+    return not_after_s(certificate) - (not_after_s(certificate) - not_before_s(certificate)) / 4
 
 
 def not_after_s(certificate: x509.Certificate) -> float:

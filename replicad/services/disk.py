@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
+from replicad.config.limits import Limits
 from replicad.core.effects import State
 from replicad.core.health import Problem, Reason
 from replicad.errors import (
@@ -21,6 +24,19 @@ from replicad.wire import problems
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 CHECK_S = 1.0  # polling interval; other programs also use the disk
+
+
+def shortage_of(usage: os.statvfs_result, limits: Limits, *, reusable_bytes: int) -> str:
+    """Describe what the file system is running out of, or return "". ``reusable_bytes`` were freed by retention."""
+    size_bytes = (usage.f_blocks - usage.f_bfree + usage.f_bavail) * usage.f_frsize  # without root's blocks, like df
+    free_bytes = max(0, usage.f_bavail * usage.f_frsize + reusable_bytes - limits.disk_reserve)
+    percent = limits.disk_free_percent
+    # Exact figures would tell stream-limited readers how much others post.
+    if 100 * free_bytes < percent * size_bytes:
+        return f"less than {percent}% of its disk is free"
+    if 100 * usage.f_favail < percent * usage.f_files:
+        return f"less than {percent}% of its disk's inodes are free"
+    return ""
 
 
 class DiskService(Service):
@@ -53,6 +69,7 @@ class DiskService(Service):
         self._data_dir = Path(node.config.data_dir)
         self._space_changed = space_changed
         self._wal_warning = ""  # why the write-ahead log cannot shrink
+        self._shortage = ""
         self._quarantined = 0  # records
         self._measured: Values = {}  # cached values of the metrics that require disk access
 
@@ -64,6 +81,9 @@ class DiskService(Service):
 
     def problems(self) -> Iterator[Problem]:
         name = self._node.config.node
+        if self._shortage and not self._runtime.no_space:
+            remedy = f"on {name}, enlarge the file system or delete other files; see docs/operate/disk-space.md"
+            yield Problem(Reason.DISK_LOW.value, self._shortage, remedy)
         if self._quarantined:
             yield problems.quarantined(self._quarantined, node=name)
         if self._wal_warning:
@@ -90,6 +110,7 @@ class DiskService(Service):
         while True:
             await self._shrink_wal()  # first, because it may free space
             await self._check_space()
+            await self._runtime.disk.read(self._check_shortage)
             self._quarantined = await self._runtime.read(lambda: quarantined_records(self._data_dir))
             await asyncio.sleep(CHECK_S)
 
@@ -115,6 +136,12 @@ class DiskService(Service):
             if runtime.no_space:
                 runtime.no_space = ""
                 self._space_changed()
+
+    def _check_shortage(self) -> None:
+        with suppress(OSError):  # the disk probe reports a failing disk
+            self._shortage = shortage_of(
+                os.statvfs(self._data_dir), self._node.config.limits, reusable_bytes=self._runtime.store.reusable_bytes
+            )
 
     async def _measure(self) -> None:
         while True:

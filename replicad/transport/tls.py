@@ -196,10 +196,10 @@ class NodeTls:
                 self._use(identity)
 
     def problems(self) -> Iterator[Problem]:
-        """Yield a problem if new TLS files were rejected, and one if the certificate expires within tls.notice_days."""
+        """Yield a problem if new TLS files were rejected, and one if the certificate or its CA needs renewal."""
         if self.problem is not None:
             yield self.problem
-        if expiry_notice(self.identity.expires_s - self._clock(), self._config) is not None:
+        if needs_renewal(self.identity, self._config, now_s=self._clock()):
             yield certificate_expiry(f"certificate {self._expiry_text()}", expires_ms=self.identity.expires_ms)
 
     def _read(self) -> Identity:
@@ -264,6 +264,11 @@ class NodeTls:
         left_s = self.identity.expires_s - self._clock()
         when = certificates.day(self.identity.expires_s)
         return f"expired on {when}" if left_s <= 0 else f"expires in {left_s / DAY_S:.1f} days, on {when}"
+
+
+def needs_renewal(identity: Identity, config: TlsConfig, *, now_s: float) -> bool:
+    """Return whether the certificate or its CA expires within tls.notice_days, and should have been renewed by now."""
+    return now_s >= identity.renew_by_s and expiry_notice(identity.expires_s - now_s, config) is not None
 
 
 def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:

@@ -37,7 +37,7 @@ def quarantined(records: int, *, node: str) -> Problem:
 
 def certificate_expiry(text: str, *, expires_ms: int) -> Problem:
     """Return a ``Problem`` for a certificate that has expired or will expire soon."""
-    remedy = f"renew the certificate {HOW_TO_RENEW}; see docs/operate/tls.md"
+    remedy = f"renew the certificate {HOW_TO_RENEW}; if its CA expires too, see docs/operate/tls.md"
     return Problem(Reason.CERTIFICATE_EXPIRY.value, text, remedy).with_values(expires_ms=expires_ms)
 
 

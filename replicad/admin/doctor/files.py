@@ -188,7 +188,7 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
     site.identity = identity
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
-        if tls.expiry_notice(identity.expires_s - now_s, section):
+        if tls.needs_renewal(identity, section, now_s=now_s):
             yield warning("certificate", f"{until} and expires soon", f"renew it {HOW_TO_RENEW}")
         else:
             yield ok("certificate", until)

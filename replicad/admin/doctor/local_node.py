@@ -28,7 +28,13 @@ CAPACITY_WARNING = 0.95  # the fraction of the ID filters' capacity at which to 
 #: Problems that prevent a node from working. All others are warnings.
 _FAILURES = (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALLABLE, Reason.DAMAGED)
 #: Other checks report these in more detail.
-_CHECKED_ELSEWHERE = (Reason.LINK_DOWN, Reason.MISSING_KEY, Reason.CERTIFICATE_EXPIRY, Reason.NOT_LISTED)
+_CHECKED_ELSEWHERE = (
+    Reason.LINK_DOWN,
+    Reason.MISSING_KEY,
+    Reason.CERTIFICATE_EXPIRY,
+    Reason.NOT_LISTED,
+    Reason.DISK_LOW,
+)
 
 
 def check_local_node(site: Site, results: ProbeResults) -> Iterator[Finding]:

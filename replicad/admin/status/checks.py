@@ -20,8 +20,8 @@ from collections.abc import Iterable, Sequence
 
 from replicad.admin.status import retention
 from replicad.admin.status.failover import failover_of
-from replicad.admin.status.rows import Condition, Row, newest_master, open_master, statuses_of
-from replicad.admin.status.timestamps import timestamp_overdue
+from replicad.admin.status.rows import TIMESTAMP_PROBLEMS, Condition, Row, newest_master, open_master, statuses_of
+from replicad.admin.status.timestamps import timestamp_problem
 from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Status
 from replicad.core.effects import Obstacle
@@ -35,14 +35,21 @@ _SEE_NOTES = "see the note for each node"
 _OBSTACLES_TO_CATCHING_UP = [reason for reason in Reason if reason != Reason.ROLLED_BACK and not is_warning(reason)]
 
 
-def verdict_of(rows: Sequence[Row]) -> Verdict:
-    """Return the cluster verdict, which reflects the most serious problem."""
+def verdict_of(rows: Sequence[Row], *, gateway: Verdict | None = None, archives: Sequence[str] = ()) -> Verdict:
+    """Return the cluster verdict, which reflects the most serious problem.
+
+    The nodes do not know which gateways and archivers should exist, so the caller can add a warning about a
+    ``gateway``, and the consumer names of the ``archives``.
+    """
     master = newest_master(statuses_of(rows))
     if master is None:
         return _no_master(rows)
     for check in _CHECKS:
         if verdict := check(master, rows):
             return verdict
+    # Timestamps come last, so that a third party cannot hide any other warning.
+    if verdict := gateway or retention.archive_missing(master, archives) or timestamp_problem(rows):
+        return verdict
     others = " and the only node" if len(rows) == 1 else f", and all {len(rows)} nodes are healthy"
     return Verdict(Condition.OK, "", f"All is well: {master.node} is the master{others}", "")
 
@@ -263,7 +270,7 @@ def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | Non
         for problem in row.problems:
             if problem.reason == Reason.LINK_DOWN and not row.links_down:
                 continue  # the link has recovered, or the peer is down
-            if problem.reason == Reason.TIMESTAMP_OVERDUE:
+            if problem.reason in TIMESTAMP_PROBLEMS:
                 continue  # checked last
             if problem.reason == Reason.RETENTION_WAITS:
                 continue  # checked separately, after the consumer problems that may cause it
@@ -352,7 +359,6 @@ _CHECKS = (
     retention.archive_not_awaited,
     retention.consumer_late,
     retention.retention_waits,
-    timestamp_overdue,  # last, so that a third party cannot hide any other warning
 )
 
 

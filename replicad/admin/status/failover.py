@@ -125,7 +125,8 @@ def _automatic_failover(master: Status, workers: Sequence[Row]) -> Failover:
             consequence = "there is no majority"
         else:
             consequence = "posts have stopped"
-        return Failover(f"NONE{causes}: {consequence}", is_lost=True)
+        is_intended = posts_commit and len(ready) == len(workers)  # only the settings rule out a failure
+        return Failover(f"NONE{causes}: {consequence}", is_lost=not is_intended)
     if master.obstacle:
         return Failover("NONE, no master is accepting posts", is_lost=True)
     nodes = "one more node" if spare == 1 else f"{spare} more nodes"

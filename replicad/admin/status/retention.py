@@ -26,6 +26,17 @@ def archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:
     return None
 
 
+def archive_missing(master: Status, names: Sequence[str]) -> Verdict | None:
+    """Warn if one of these consumers does not exist, or has never been used by an archiver."""
+    archives = {consumer.name for consumer in master.consumers if consumer.released is not None}
+    missing = ", ".join(name for name in names if name not in archives)
+    if not missing:
+        return None
+    summary = f"The archive is missing: no archiver has used the consumer {missing}"
+    remedy = "check `replicad-cli consumers`, and `journalctl -u replicad-archive` on the archiver's host"
+    return Verdict(Condition.WARNING, "archive_missing", summary, remedy)
+
+
 def archive_erasure_pending(master: Status, _: Sequence[Row]) -> Verdict | None:
     """Warn if an archive may still contain records that were erased from the log."""
     progress = [

@@ -19,9 +19,12 @@ from replicad.errors import ServiceError
 NORMAL_STATES = ("open", "following")  # for a master and a worker, respectively
 UNKNOWN_NAME = "?"  # shown for an unreachable address that is not in any config
 
+#: Problems that a timestamp authority can cause.
+TIMESTAMP_PROBLEMS = (Reason.TIMESTAMP_OVERDUE, Reason.TIMESTAMP_SKEW)
+
 #: Problems omitted from a node's note.
 _SHOWN_ELSEWHERE = (
-    Reason.TIMESTAMP_OVERDUE,
+    *TIMESTAMP_PROBLEMS,
     Reason.LINK_DOWN,  # ``links_down`` is more recent
     Reason.NOT_LISTED,  # already in the node's ``detail``, which also names the peers
     Reason.RETENTION_WAITS,  # cluster-wide, so shown on a separate line

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replicad.admin.status.rows import Condition, Row, open_master, statuses_of
+from replicad.admin.status.rows import TIMESTAMP_PROBLEMS, Condition, Row, open_master, statuses_of
 from replicad.admin.status.verdict import Verdict
-from replicad.client.types import Status
-from replicad.core.health import Reason
+from replicad.core.health import MAX_SKEW_S
 from replicad.text.units import period_text
 
 
-def timestamp_overdue(_: Status, rows: Sequence[Row]) -> Verdict | None:
+def timestamp_problem(rows: Sequence[Row]) -> Verdict | None:
     for problem in (problem for row in rows for problem in row.problems):
-        if problem.reason == Reason.TIMESTAMP_OVERDUE:
+        if problem.reason in TIMESTAMP_PROBLEMS:
             return Verdict(
                 Condition.WARNING, problem.reason, f"The master needs attention: {problem.text}", problem.remedy
             )
@@ -32,8 +31,9 @@ def timestamp_text(rows: Sequence[Row]) -> str:
         return "not configured on the master"
     text = "none yet"
     if status.timestamp_ms:
-        age_s = max(0, status.time_ms - status.timestamp_ms) / 1000
-        text = f"{period_text(age_s)} ago, by {status.timestamp_authority}"
+        age_s = (status.time_ms - status.timestamp_ms) / 1000
+        when = f"{period_text(-age_s)} in the future" if age_s < -MAX_SKEW_S else f"{period_text(max(0, age_s))} ago"
+        text = f"{when}, by {status.timestamp_authority}"
     if status.timestamp_error:
         text += f"; the last attempt failed: {status.timestamp_error}"
     for worker in statuses_of(rows):

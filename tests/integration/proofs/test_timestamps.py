@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import shutil
+import sys
 import threading
 import time
 from collections.abc import Iterator
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain, pairwise, repeat
 from pathlib import Path
 from typing import Any
 
@@ -18,17 +20,21 @@ pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
-from replicad.log.timestamp import TIME_HEADER
+from replicad.log.timestamp import TIME_HEADER, UNTRUSTED_PREFIX
+from replicad.net.timestamp_request import request_token
 from replicad.security import signing_key
 from replicad.security.rfc3161 import make_request
 from replicad.text.json_text import time_text
+from tests.faults.release import ROOT, previous_release
 from tests.integration.proofs.forging import rewrite
 from tests.support.archives import archive_program, client_of, restore_all_nodes
-from tests.support.authority import Authority, running_authority
+from tests.support.authority import Authority, new_authority, running_authority
+from tests.support.clocks import DAY_S, LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, erase_records, reconfigure
 from tests.support.nodes import edit_config, running_cluster
 from tests.support.scraping import get, samples_in
+from tests.support.tuned_node import set_tuning
 from tests.support.waiting import eventually_true
 
 QUICK = {"timestamp_every_s": 2.0, "timestamp_retry_s": 0.1}
@@ -216,10 +222,10 @@ def test_hostile_authority_causes_only_a_warning(authority: Authority, tmp_path:
 
         reconfigure(cluster, timestamps={"urls": [f"{hostile.url}/secret-account"], "ca_file": "missing.pem"})
         eventually_true(partial(posts_and_reports, "cannot read timestamps.ca_file"), what="the file is reported")
+        hostile.respond = drip
         shutil.copy(authority.root_file, cluster.master.directory / "missing.pem")
         redirect = f"HTTP/1.0 302 Found\r\nLocation: {authority.url}\r\n\r\n".encode()
         behaviors: dict[str, Any] = {
-            "does not chain": hostile.respond_honestly,
             "no complete response": drip,
             "not an RFC 3161 response": lambda _: chain([b"HTTP/1.0 200 OK\r\n\r\n"], repeat(bytes(65536), 1000)),
             "not valid HTTP": lambda _: [b"\x1b[2J\r\n"],
@@ -270,3 +276,143 @@ def test_idle_cluster_adds_only_timestamps_and_positions(authority: Authority, t
             delivered = {record.id.split(":")[1] for records in subscription for record in records}
         assert "epoch" in delivered
         assert "timestamp" not in delivered
+
+
+@pytest.mark.skipif(LIBRARY is None, reason="requires faketime")
+def test_skew_against_the_authority_is_reported_until_it_is_fixed(authority: Authority, tmp_path: Path) -> None:
+    with running_with_clocks(tmp_path / "cluster", {"timestamps": authority.settings}, nodes=1, start=False) as clocks:
+        cli = CommandLine.of(clocks.cluster)
+
+        def set_skew(skew_s: int) -> None:
+            clocks.days = skew_s / DAY_S
+            clocks.write()
+
+        set_skew(-1200)
+        clocks.cluster.start()
+        eventually_true(lambda: "behind the timestamp authority" in cli.run("status").out, what="the skew is reported")
+        assert "in the future, by CN=Test TSA" in cli.succeeds("status").out
+        assert cli.objects("status")[0]["verdict"]["reason"] == "timestamp_skew"
+        set_skew(90)
+        eventually_true(lambda: "ahead of the timestamp" in cli.run("status", "--strict").err, what="so is a small one")
+        set_skew(0)
+        eventually_true(lambda: cli.run("status", "--strict").code == 0, what="the warning ends")
+
+
+def untrusted_times_ms(client: Client) -> list[int]:
+    return [record.time_ms for record in client.list(headers=TIMESTAMPS) if record.id.startswith(UNTRUSTED_PREFIX)]
+
+
+def wait_for_failures(node: DevNode, count: int) -> None:
+    before = node.log_file.read_text().count("timestamp_failed")
+    eventually_true(lambda: node.log_file.read_text().count("timestamp_failed") >= before + count, what="attempts fail")
+
+
+def test_new_root_causes_a_warning_but_no_gap(authority: Authority, tmp_path: Path) -> None:
+    tuning = QUICK | {"timestamp_overdue_s": 3.0, "log_burst": 1000}
+    with (
+        running_authority(tmp_path / "renewed") as renewed,
+        running_cluster(tmp_path / "cluster", nodes=1, metrics=True, settings={"tuning": tuning}) as cluster,
+        client_of(cluster) as client,
+    ):
+        cli = CommandLine.of(cluster)
+        reconfigure(cluster, timestamps=authority.settings | {"urls": [renewed.url, authority.url]})
+        since = protected_since(client)
+        assert untrusted_times_ms(client) == [], "another authority succeeded"
+
+        authority.respond = lambda _: iter([])
+        eventually_true(lambda: untrusted_times_ms(client), what="an untrusted token is stored")
+        trusted_ms = client.status().timestamp_ms
+        assert trusted_ms
+        until = time_text(time.time_ns() // 1_000_000)
+        count = len(untrusted_times_ms(client))
+        eventually_true(lambda: len(untrusted_times_ms(client)) >= count + 2, what="more follow")
+        assert all(later - earlier >= 2000 for earlier, later in pairwise(untrusted_times_ms(client)))
+
+        def assert_overdue() -> None:
+            assert client.status().timestamp_ms == trusted_ms
+            samples = samples_in(get(cluster.master.metrics_address, "/metrics")[1])
+            assert samples["outside_timestamp_seconds"] == trusted_ms / 1000
+            status = cli.run("status", "--strict")
+            assert status.code == 13
+            assert "add it to timestamps.ca_file" in status.err
+
+        assert_overdue()
+        roots = tmp_path / "roots.pem"
+        roots.write_text(authority.root_file.read_text() + renewed.root_file.read_text())
+        verify = ("verify-period", f"--since={since}", f"--until={until}")
+        assert cli.run(*verify, f"--tsa-ca={authority.root_file}").code == 17
+        assert cli.run(*verify, f"--tsa-ca={roots}").code == 0
+
+        # A restart resets neither the warning nor the interval.
+        cluster.stop()
+        stopped_ms = time.time() * 1000
+        set_tuning(cluster.master.config_file, tuning | {"timestamp_every_s": 3600})
+        cluster.start()
+        wait_for_failures(cluster.master, 4)
+        assert_overdue()
+        assert max(untrusted_times_ms(client)) < stopped_ms
+
+        shutil.copy(roots, authority.root_file)
+        eventually_true(lambda: cli.run("status", "--strict").code == 0, what="the new root is used")
+
+
+@pytest.mark.parametrize("flaw", ["", "signature", "nonce", "digest"])
+def test_untrusted_token_must_be_valid_otherwise(authority: Authority, tmp_path: Path, flaw: str) -> None:
+    digest = b"d" * 32
+
+    def respond(query: bytes) -> Iterator[bytes]:
+        queries = {"nonce": make_request(digest, 1), "digest": query.replace(digest, bytes(32))}
+        [response] = authority.respond_honestly(queries.get(flaw, query))
+        yield response[:-4] + bytes(4) if flaw == "signature" else response
+
+    authority.respond = respond
+    output = request_token(authority.url, new_authority().write_root(tmp_path / "other.pem"), digest)
+    assert set(output) == ({"error"} if flaw else {"error", "untrusted_token"})
+
+
+def test_master_of_previous_release_ignores_untrusted_tokens(authority: Authority, tmp_path: Path) -> None:
+    if why := previous_release(tmp_path / "previous"):
+        pytest.skip(why)
+    command = ["env", "PYTHONPATH=release", sys.executable, "-P", "-m", "tests.support.tuned_node"]
+    settings = {"timestamps": authority.settings, "tuning": QUICK | {"timestamp_overdue_s": 2.0}}
+    with (
+        running_authority(tmp_path / "renewed") as renewed,
+        running_cluster(tmp_path / "cluster", metrics=True, settings=settings, command=command, start=()) as cluster,
+        client_of(cluster) as client,
+    ):
+        for node in cluster.nodes:
+            (node.directory / "release").symlink_to(ROOT if node == cluster.master else tmp_path / "previous")
+        cluster.start()
+        next_timestamp(client)
+        authority.respond = renewed.respond_honestly
+        eventually_true(lambda: untrusted_times_ms(client), what="an untrusted token is stored")
+        before = client.status(cluster.master.address)
+
+        cluster.kill(cluster.master.name)
+        client.post("after the failover")
+        master = cluster.node(client.status().master)
+        eventually_true(lambda: client.status(master.address).timestamp_error, what="the new master has tried")
+        after = client.status(master.address)
+        assert after.version != before.version
+        assert after.timestamp_ms == before.timestamp_ms
+        assert "timestamp_overdue" in [problem.reason for problem in after.problems]
+        samples = samples_in(get(master.metrics_address, "/metrics")[1])
+        assert round(samples["outside_timestamp_seconds"] * 1000) == before.timestamp_ms
+
+
+def test_disabling_timestamps_is_audited(authority: Authority, tmp_path: Path) -> None:
+    timestamps = authority.settings | {"urls": [f"{authority.url}/secret-account"]}
+    settings = {"timestamps": timestamps, "audit": {"events": ["logins"]}}
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster, client_of(cluster) as client:
+
+        def events() -> list[dict[str, Any]]:
+            return [json.loads(record.payload) for record in client.list(headers={"replicad:event": "timestamps"})]
+
+        reconfigure(cluster, timestamps=None)
+        reconfigure(cluster, timestamps=timestamps)
+        cluster.stop()
+        reconfigure(cluster, timestamps=None, audit=None)
+        cluster.start()
+        eventually_true(lambda: len(events()) == 4, what="all changes are recorded")
+        for event, change in zip(events(), ("present", "removed", "added", "removed"), strict=True):
+            assert event[change] == [{"authority": authority.url.removeprefix("http://")}]

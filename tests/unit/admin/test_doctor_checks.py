@@ -106,7 +106,7 @@ FAULTS: dict[str, Callable[[DevNode], object]] = {
     "failed key: *but the config lists * -> *restore the correct key file": wrong_key,
     "failed key: *(mode 0644) -> run `chmod 600 *": lambda node: (node.directory / "key").chmod(0o644),
     "failed certificate: *expired on * -> renew it with *": lambda node: issue(node, days=1, ago=3),
-    "warning certificate: *and expires soon -> renew it with *": lambda node: issue(node, days=5, ago=0),
+    "warning certificate: *and expires soon -> renew it with *": lambda node: issue(node, days=50, ago=45),
     "failed tokens: *no such tokens file -> create it with *": lambda node: edit_config(node, tokens_file="none"),
     "warning tokens: *expired for shop -> *": expired_token,
     "failed data: *other users can write to it -> run `chmod go-w *`": lambda node: node.data_dir.chmod(0o777),

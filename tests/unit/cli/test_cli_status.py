@@ -75,7 +75,10 @@ def text_of(rows: list[Row], *, json: bool = False) -> str:
     stream = StringIO()
     if json:
         show_json(
-            rows, Maintenance(frozenset(NAMES), "n1", frozenset(NAMES), frozenset()), Output(Session(json=True), stream)
+            rows,
+            verdict_of(rows),
+            Maintenance(frozenset(NAMES), "n1", frozenset(NAMES), frozenset()),
+            Output(Session(json=True), stream),
         )
     else:
         show_table(rows, Output(Session(), stream))
@@ -358,7 +361,11 @@ def with_nodes(status: Status, **changes: Any) -> Status:
             "critical: ok warning warning",
             "The master has no majority",
         ),
-        (whole(n1=node_status("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "Failover is unavailable"),
+        (
+            whole(n1=with_nodes(node_status("n1", role="master"), ready=False)._replace(spare=0)),
+            "warning: ok ok ok",
+            "Failover is unavailable",
+        ),
         (
             whole(
                 n1=node_status("n1", role="master")._replace(obstacle="disk_full", refusal="the master's disk is full")
@@ -404,7 +411,7 @@ EMPTY = {each: node_status(each, epoch=0, size=0)._replace(master="") for each i
         ({"n1": N1._replace(obstacle="of_a_later_release")}, "critical of_a_later_release"),
         ({"n1": with_nodes(N1, health="UNHEALTHY")._replace(obstacle="")}, "warning node_needs_attention"),
         ({"n3": Unavailable("gone")}, "warning node_unreachable"),
-        ({"n1": N1._replace(spare=0)}, "warning no_failover"),
+        ({"n1": with_nodes(N1, ready=False)._replace(spare=0)}, "warning no_failover"),
         ({"n3": N3._replace(version="1.2.4")}, "warning mixed_versions"),
         ({"n3": N3._replace(version="0.6.0")}, "warning unsupported_version"),
         ({"n1": N1._replace(obstacle="not_open")}, "critical not_open"),

@@ -45,6 +45,7 @@ OTHER_VALUES: dict[str, Any] = {
     "limits.window": "16MiB",
     "limits.connections": 5,
     "limits.disk_reserve": "65MiB",
+    "limits.disk_free_percent": 20,
     "limits.scrub_rate": "2MiB",
     "limits.catch_up_rate": "2MiB",
     "limits.sockets": 5,

@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,15 @@ from replicad.security.pki import Authority
 from replicad.text.units import DAY_S
 from replicad.transport.access import peer_pem
 from replicad.transport.addresses import address_for_caller, address_of, by_mutual_port
-from replicad.transport.tls import EXPIRED_EVERY_S, NOTICE_EVERY_S, WARN_EVERY_S, NodeTls, expiry_notice, load
+from replicad.transport.tls import (
+    EXPIRED_EVERY_S,
+    NOTICE_EVERY_S,
+    WARN_EVERY_S,
+    NodeTls,
+    expiry_notice,
+    load,
+    needs_renewal,
+)
 from tests.support.certificates import TlsIdentity, issue_client, issue_node, new_ca, now
 from tests.support.waiting import eventually
 from tests.unit.config.test_model import with_tls
@@ -119,14 +128,30 @@ def test_the_log_level_rises_as_the_expiry_nears(left_days: float, notice: tuple
     assert expiry_notice(left_days * DAY_S, END) == notice
 
 
+@pytest.mark.parametrize(
+    ("ca_left_days", "days", "quiet_days"), [(3650, 3650, 3620), (3650, 90, 67.5), (3650, 2, 1.5), (40, 40, 10)]
+)
+def test_renewal_is_due_late_in_the_life_of_the_certificate_or_its_ca(
+    tmp_path: Path, ca_left_days: int, days: int, quiet_days: float
+) -> None:
+    ca = new_ca(tmp_path / "pki", days=3650, at=now() - timedelta(days=3650 - ca_left_days))
+    files = issue_node(ca, "node-1", days=days)
+    config = parse(with_tls(certificate=str(files.certificate), key=str(files.key), ca=str(files.ca)), env={})
+    identity = load(config, now_s=time.time())
+    assert identity
+    assert not needs_renewal(identity, END, now_s=time.time() + (quiet_days - 0.1) * DAY_S)
+    assert needs_renewal(identity, END, now_s=time.time() + (quiet_days + 0.1) * DAY_S)
+
+
 def test_expiry_warnings_respect_their_interval(stage: Stage) -> None:
     stage.now_s += 20 * DAY_S  # as many are left
     for hour in range(3 * 24):
         stage.tls._log_expiry()
         stage.now_s += 3600
         assert stage.log.count("info certificate_expiry") == hour // 24 + 1
+    stage.now_s += 8 * DAY_S
     [problem] = stage.tls.problems()
-    assert "expires in 17.0 days, on " in problem.text
+    assert "expires in 9.0 days, on " in problem.text
     stage.now_s += 20 * DAY_S
     stage.tls._log_expiry()
     assert stage.log.events[-1][0] == "error certificate_expiry"
