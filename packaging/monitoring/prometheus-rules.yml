@@ -2,7 +2,7 @@
 # Prometheus alerting rules for replicad; see docs/operate/alerts.md.
 #
 # Scrape each cluster as one job whose name contains "replicad", and label its gateway targets with component="gateway".
-# Scrape the node exporters of auditor hosts in a second such job, with component="auditor".
+# Scrape the node exporters of auditor and archiver hosts in a second such job, with component="auditor" or "archiver".
 #
 # Order matters: causes precede their effects, and "unless ALERTS" suppresses an effect while its cause is pending or
 # firing.
@@ -12,7 +12,7 @@ groups:
       # If Prometheus cannot reach the master but the workers can, ReplicadNodeDown fires instead.
       - alert: ReplicadAcceptsNoPosts
         expr: |
-          group by (job) (up{job=~".*replicad.*", component!~"gateway|count|auditor"})
+          group by (job) (up{job=~".*replicad.*", component!~"gateway|count|auditor|archiver"})
           unless on (job) (replicad_accepts_posts == 1 unless on (job, instance) replicad_problem{reason="not_callable"} == 1)
           unless on (job) (replicad_has_master == 1 unless on (job) replicad_is_master == 1)
         for: 1m
@@ -111,7 +111,9 @@ groups:
           description: Run `systemctl status replicad-checkpoint.timer prometheus-node-exporter` on that host, and check its clock.
 
       - alert: ReplicadNodeDown
-        expr: up{job=~".*replicad.*", component!~"gateway|count|auditor"} == 0 and on (job) up{component!~"gateway|count|auditor"} == 1
+        expr: |
+          up{job=~".*replicad.*", component!~"gateway|count|auditor|archiver"} == 0
+          and on (job) up{component!~"gateway|count|auditor|archiver"} == 1
         for: 5m
         labels:
           severity: warning
@@ -173,6 +175,7 @@ groups:
           max_over_time(
             replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_pending|timestamp_overdue"}[1m]
           ) == 1
+          unless (replicad_problem{reason="disk_low"} and on (job, instance) ALERTS{alertname="ReplicadDiskLow"})
           unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)
           unless (
             max_over_time(replicad_problem{reason="not_callable"}[1m])
@@ -190,7 +193,7 @@ groups:
           replicad_node_info
           and on (job, name) label_replace(replicad_worker_lag_seconds > 60, "name", "$1", "worker", "(.*)")
           unless on (job, instance) ALERTS{alertname=~"Replicad(DiskFull|LogDamaged|LogForked|WorkerUnreachable)"}
-          unless on (job, instance) ALERTS{alertname="ReplicadNodeProblem", reason=~"disk_.*|rolled_back"}
+          unless on (job, instance) ALERTS{alertname="ReplicadNodeProblem", reason=~"disk_slow|disk_stalled|rolled_back"}
         for: 15m
         labels:
           severity: warning
@@ -205,7 +208,7 @@ groups:
         expr: |
           max by (job) (replicad_spare_voters and replicad_voters >= 3) < 1
           unless on (job) ALERTS{alertname=~"Replicad(AcceptsNoPosts|NodeDown|DiskFull|LogDamaged|LogForked|Worker.*)"}
-          unless on (job) ALERTS{alertname="ReplicadNodeProblem", reason=~"disk_.*|rolled_back"}
+          unless on (job) ALERTS{alertname="ReplicadNodeProblem", reason=~"disk_slow|disk_stalled|rolled_back"}
         for: 15m
         labels:
           severity: warning
@@ -315,6 +318,31 @@ groups:
         annotations:
           summary: The archive for consumer {{ $labels.consumer }} in {{ $labels.job }} has a break that the archiver cannot repair.
           description: Run `replicad-cli status` to see the affected file and offsets. The nodes retain those records in the meantime.
+
+      - alert: ReplicadArchiveCheckFailed
+        expr: node_systemd_unit_state{component="archiver", name="replicad-archive-verify.service", state="failed"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The scheduled verification of the archive failed on {{ $labels.instance }}.
+          description: Run `journalctl -u replicad-archive-verify` on that host. Exit code 10 means that the archive is corrupt.
+
+      # A new timer has never been triggered, so check its state. The last line catches a hung run, and allows for a
+      # monthly schedule.
+      - alert: ReplicadArchiveCheckSilent
+        expr: |
+          up{job=~".*replicad.*", component="archiver"}
+          unless on (job, instance) (
+            node_systemd_unit_state{name="replicad-archive-verify.timer", state="active"} == 1
+            unless on (job, instance, name) time() - (node_systemd_timer_last_trigger_seconds > 0) > 32 * 86400
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not verifying the archive, or Prometheus cannot scrape it."
+          description: Run `systemctl status replicad-archive-verify.timer prometheus-node-exporter` on that host.
 
       - alert: ReplicadRetentionLate
         expr: replicad_overdue_records > 0

@@ -194,3 +194,34 @@ tests:
       - {series: 'up{job="replicad-auditors",instance="x",component="auditor"}', values: 0x10}
     promql_expr_test:
       - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadAuditorSilent"}', value: 1}]}
+
+  - name: the archive check fails
+    interval: 1m
+    input_series:
+      - series: 'up{job="replicad-auditors",instance="x",component="archiver"}'
+        values: 1x30
+      - series: 'node_systemd_unit_state{job="replicad-auditors",instance="x",component="archiver",name="replicad-archive-verify.timer",state="active"}'
+        values: 1x30
+      - series: 'node_systemd_unit_state{job="replicad-auditors",instance="x",component="archiver",name="replicad-archive-verify.service",state="failed"}'
+        values: 0x20 1x9
+    promql_expr_test:
+      - {eval_time: 20m, expr: *fired}
+      - {eval_time: 25m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadArchiveCheckFailed"}', value: 1}]}
+
+  - name: the archive check's timer stops
+    interval: 1m
+    input_series:
+      - series: 'up{job="replicad-auditors",instance="x",component="archiver"}'
+        values: 1x30
+      - series: 'node_systemd_unit_state{job="replicad-auditors",instance="x",component="archiver",name="replicad-archive-verify.timer",state="active"}'
+        values: 0x30
+    promql_expr_test:
+      - {eval_time: 20m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadArchiveCheckSilent"}', value: 1}]}
+
+  - name: the clock differs from the authority's
+    interval: 1m
+    input_series:
+      - series: 'replicad_problem{job="replicad",instance="a",reason="timestamp_skew"}'
+        values: 1x5
+    promql_expr_test:
+      - {eval_time: 3m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeProblem"}', value: 1}]}

@@ -47,6 +47,8 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
         "ReplicadTimestampOverdue",
         "ReplicadAuditorCheckFailed",
         "ReplicadAuditorSilent",
+        "ReplicadArchiveCheckFailed",
+        "ReplicadArchiveCheckSilent",
         "ReplicadSshJobsMissing",
     )
     assert {*re.findall(r"Replicad\w+", " ".join(faults + days + delivered)), *simulated} == set(ALERTS)
