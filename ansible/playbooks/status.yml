@@ -31,7 +31,7 @@
       ansible.builtin.set_fact:
         replicad_report: >-
           {{ replicad_peers | replicad.cluster.status_report(dict(replicad_hosts | zip(replicad_states)), replicad_status.nodes,
-               disk_free_percent=replicad_disk_free_percent | int, error=replicad_status.error) }}
+               error=replicad_status.error) }}
       vars:
         replicad_hosts: "{{ groups['replicad_reachable'] }}"
         replicad_states: "{{ replicad_hosts | map('extract', hostvars, 'replicad_host') | map('default', {}) }}"

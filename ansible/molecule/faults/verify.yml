@@ -7,7 +7,6 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: status
-        playbook_arguments: [--extra-vars=replicad_disk_free_percent=1]
 
     - name: Check that no problem is reported and nothing was changed
       ansible.builtin.assert:

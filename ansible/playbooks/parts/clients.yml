@@ -1,5 +1,5 @@
 ---
-# Deploy the HTTP gateways and archivers, or update their node lists and certificates. Imported by other playbooks.
+# Deploy the HTTP gateways, archivers and heartbeats, or update their node lists and certificates.
 - name: Deploy the gateways one at a time
   # The group is optional, and Ansible warns about patterns with unknown groups.
   hosts: "{{ replicad_gateway_pattern | default('replicad_gateways') if 'replicad_gateways' in groups else '!all' }}"
@@ -20,3 +20,13 @@
     replicad_has_passed_preflight: true
   roles:
     - role: replicad.cluster.replicad_archive
+
+- name: Deploy the heartbeat timer
+  hosts: "{{ 'replicad_reachable' if 'replicad_reachable' in groups else '!all' }}"
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Set up or remove the heartbeat timer
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: heartbeat

@@ -103,9 +103,22 @@ def gateways(groups: Groups, hostvars: HostVars) -> list[str]:
     return found
 
 
-def auditor_exporters(groups: Groups, hostvars: HostVars) -> list[str]:
-    """Return HOST:PORT for the node exporter on each auditor host."""
-    return [f"{_address(host, hostvars[host])}:{NODE_EXPORTER_PORT}" for host in groups.get("replicad_auditors", ())]
+def gateway_urls(groups: Groups, hostvars: HostVars, caller: str) -> dict[str, str]:
+    """Return the URL at which the host ``caller`` reaches each gateway host, or "" for another host's loopback."""
+    urls = {}
+    for host in groups.get("replicad_gateways", ()):
+        variables = hostvars[host]
+        scheme = "http" if _is_true(variables.get("replicad_gateway_plain_http")) else "https"
+        listen = variables.get("replicad_gateway_listen_address", "::")
+        address = _address(host, variables) if listen in ("0.0.0.0", "::") else bracketed(listen)  # noqa: S104
+        port = variables.get("replicad_gateway_port", GATEWAY_PORT)
+        urls[host] = f"{scheme}://{address}:{port}" if on_network(listen) or host == caller else ""
+    return urls
+
+
+def node_exporters(hosts: Sequence[str], hostvars: HostVars) -> list[str]:
+    """Return HOST:PORT for the node exporter on each host."""
+    return [f"{_address(host, hostvars[host])}:{NODE_EXPORTER_PORT}" for host in hosts]
 
 
 def unreachable(addresses: Sequence[str]) -> list[str]:
@@ -229,7 +242,8 @@ class FilterModule:
             "rolling_order": rolling_order,
             "leading_host": leading_host,
             "gateways": gateways,
-            "auditor_exporters": auditor_exporters,
+            "gateway_urls": gateway_urls,
+            "node_exporters": node_exporters,
             "unreachable": unreachable,
             "config_entries": config_entries,
             "node_names": node_names,

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator, Mapping
 from ..module_utils.shapes import Peer, StatusRow, Survey
 
 NODE_COLUMNS = ("role", "state", "version", "size", "lag", "health")
-TIMESTAMP_OVERDUE = "timestamp_overdue"
+TIMESTAMP_PROBLEMS = ("timestamp_overdue", "timestamp_skew")
 
 
 def status_report(
-    peers: list[Peer], hosts: Mapping[str, Survey], nodes: list[StatusRow], *, disk_free_percent: int, error: str = ""
+    peers: list[Peer], hosts: Mapping[str, Survey], nodes: list[StatusRow], *, error: str = ""
 ) -> dict[str, list[str]]:
     """Return ``lines``, a table with one row per node and any warning, and ``problems``, with their remedies.
 
@@ -27,13 +27,13 @@ def status_report(
     for peer in peers:
         name, host, node = peer["name"], hosts.get(peer["host"], {}), by_name.get(peer["name"], {})
         table.append((name, *_cells(host, node)))
-        problems += [f"{name}: {problem}" for problem in _host_problems(host, node, disk_free_percent)]
+        problems += [f"{name}: {problem}" for problem in _host_problems(host, node)]
         if nodes and not node:
             remedy = "set replicad_node to the old name if you renamed the host, or run replicad.cluster.add_worker"
             problems.append(f"{name}: missing from the cluster configuration; {remedy}")
     if not nodes:
         problems.append(f"cluster: {error or 'no node responded'}")
-    elif (verdict := nodes[0]["verdict"]).get("reason") == TIMESTAMP_OVERDUE:
+    elif (verdict := nodes[0]["verdict"]).get("reason") in TIMESTAMP_PROBLEMS:
         # A third party must not be able to fail a playbook. This verdict ranks last, so it hides no other.
         warnings.append(f"WARNING - {verdict['summary']}; {verdict['remedy']}")
     elif verdict["condition"] != "ok":
@@ -55,15 +55,13 @@ def _cells(host: Survey, node: StatusRow) -> tuple[str, ...]:
     )
 
 
-def _host_problems(host: Survey, node: StatusRow, disk_free_percent: int) -> Iterator[str]:
+def _host_problems(host: Survey, node: StatusRow) -> Iterator[str]:
     if not host:
         also = "" if node.get("reachable", True) else " and the node is not responding; start the host"
         yield f"the host is unreachable over SSH{also}"
     elif host["unit"] != "active":
         text = f" ({host['status_text']})" if host.get("status_text") else ""
         yield f"replicad.service is {host['unit']}{text}; on its host, check journalctl -u replicad and start it"
-    if host.get("free", 100) < disk_free_percent:
-        yield f"{host['free']} % of its data disk is free; delete other files or enlarge the disk"
 
 
 class FilterModule:

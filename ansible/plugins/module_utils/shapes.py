@@ -91,6 +91,7 @@ class Survey(TypedDict, total=False):
     has_unit: bool
     status_text: str
     has_firewall: bool
+    has_heartbeat: bool
     has_log: bool
     log_id: str
     principals: dict[str, str]

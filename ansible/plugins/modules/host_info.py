@@ -48,6 +48,7 @@ unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
 has_firewall: {description: Whether replicad-firewall.service is installed., type: bool}
+has_heartbeat: {description: Whether the playbooks have set up heartbeats on the host., type: bool}
 has_log: {description: Whether the data directory contains a log., type: bool}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
 principals: {description: "The name of each installed token, by fingerprint.", type: dict}
@@ -93,6 +94,7 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "has_unit": unit["LoadState"] == "loaded",
         "status_text": unit["StatusText"],
         "has_firewall": host.path("/etc/systemd/system/replicad-firewall.service").exists(),
+        "has_heartbeat": "Written by Ansible" in host.text("/etc/replicad-heartbeat/environment"),
         "has_log": (directory / "log.db").exists(),
         "log_id": log_id_of(configured_dir / "log.db") or log_id_of(directory / "log.db"),
         "principals": credentials.principals_of(host.text(TOKENS)),

@@ -25,7 +25,7 @@ from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, eras
 from ..module_utils.data_dir import UNKNOWN_LOG
 from . import erasure_key, fleet
 from . import site_checks as rules
-from .site import AUDITOR, Site, is_generated
+from .site import AUDITOR, HEARTBEAT, HEARTBEAT_TOKEN_FILE, Site, is_generated
 from .tls_keys import keys_in_use
 
 Rule = Callable[[Site], Iterable[str]]
@@ -45,7 +45,7 @@ class Policy:
 
     rejects: tuple[Rule, ...] = ()
     warns: tuple[Rule, ...] = ()
-    # Which of "operator", "archiver", AUDITOR, "journals" and "id_key" it creates if they are missing.
+    # Which of "operator", "archiver", AUDITOR, HEARTBEAT, "journals" and "id_key" it creates if they are missing.
     generates: tuple[str, ...] = ()
     writes_config: bool = False
     enables_erasure: bool = False
@@ -56,12 +56,14 @@ POLICIES = {
     "deploy": Policy(
         (*_ROLLING, rules.changed_nodes),
         warns=(rules.unsigned_orders,),
-        generates=("operator", "archiver", "id_key"),
+        generates=("operator", "archiver", HEARTBEAT, "id_key"),
         writes_config=True,
         enables_erasure=True,
     ),
     "restore": Policy(
-        (*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver"), writes_config=True
+        (*_NODES, rules.unreachable_nodes, rules.surviving_log),
+        generates=("operator", "archiver", HEARTBEAT),
+        writes_config=True,
     ),
     "upgrade": Policy(
         (*(rule for rule in _ROLLING if rule is not rules.old_releases), rules.skipped_release),
@@ -200,6 +202,9 @@ def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check
     for name in principals:
         prefix = "" if name == "archiver" else "rpcd_"  # archiver.secret has always been stored without it
         changed |= fleet.create_token(site.token_files[name], prefix=prefix, check_mode=check_mode)
+    if policy.generates and HEARTBEAT not in site.token_files and not check_mode:
+        # This run revokes the token, so enabling heartbeats again must create a new one.
+        (site.directory / HEARTBEAT_TOKEN_FILE).unlink(missing_ok=True)
     if site.settings.new_id_key or (site.is_new and "id_key" in policy.generates):
         changed |= fleet.create_id_key(site.directory / "id.key", check_mode=check_mode)
     return changed

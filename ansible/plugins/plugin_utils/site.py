@@ -18,6 +18,8 @@ from . import fleet
 from .tls_keys import TlsKeys, keys_in_use
 
 AUDITOR = "auditor-host"  # the principal of the auditor hosts; "auditor" is likely to be taken by a person
+HEARTBEAT = "heartbeat-timer"
+HEARTBEAT_TOKEN_FILE = "heartbeat.token"  # noqa: S105
 
 
 @dataclass(frozen=True)
@@ -31,6 +33,7 @@ class Settings:
     tokens: list[Json] = field(default_factory=list)
     former_nodes: list[Json] = field(default_factory=list)
     timestamp_urls: list[str] = field(default_factory=list)
+    heartbeat_url: str = field(default="", repr=False)
     erasure: bool = False
     erasure_keys: list[str] = field(default_factory=list)
     revoked_erasure_keys: list[str] = field(default_factory=list)
@@ -161,6 +164,8 @@ class Site:
             files["archiver"] = self.directory / "archiver.secret"
         if self.group("auditors"):
             files[AUDITOR] = self.directory / "auditor.token"
+        if self.settings.heartbeat_url:
+            files[HEARTBEAT] = self.directory / HEARTBEAT_TOKEN_FILE
         for host in self.group("journals"):
             files[journal_name(host)] = Path(journal_token_file(host, self.directory))
         return files
@@ -219,4 +224,4 @@ class Site:
 
 def is_generated(principal: str) -> bool:
     """Return whether the playbooks generate the tokens of principals with this name."""
-    return principal in ("operator", "archiver", AUDITOR) or principal.startswith("journal-")
+    return principal in ("operator", "archiver", AUDITOR, HEARTBEAT) or principal.startswith("journal-")

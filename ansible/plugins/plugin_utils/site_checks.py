@@ -15,7 +15,7 @@ from ..module_utils.host import OLDEST_RELEASE, PREVIOUS_RELEASE, is_supported, 
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
 from . import erasure_key, fleet
-from .site import AUDITOR, Site, is_generated
+from .site import AUDITOR, HEARTBEAT, Site, is_generated
 from .tls_keys import keys_in_use
 
 GUIDE = "docs/operate/fleet.md"
@@ -115,7 +115,7 @@ def missing_tokens(site: Site, generated: set[str]) -> Iterator[str]:
     in_use = set() if site.settings.new_fleet else set(site.installed_principals.values())
     missing = [name for name, path in site.token_files.items() if name in in_use and not path.exists()]
     if names := set(missing) - generated:
-        delivered_by = {"archiver": "deploy", AUDITOR: "auditors"}
+        delivered_by = {"archiver": "deploy", HEARTBEAT: "deploy", AUDITOR: "auditors"}
         playbooks = {delivered_by.get(name, "journals") for name in missing if name != "operator"}
         revoke = "run replicad.cluster.tokens -e replicad_new_fleet=true"
         if len(playbooks) > 1:  # no single playbook can deliver all of the new tokens

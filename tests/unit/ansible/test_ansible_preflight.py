@@ -87,7 +87,7 @@ class Cluster:
     def install_tokens(self, playbook: str = "tokens", **settings: Any) -> Any:
         outcome = self.check(playbook, **settings)
         tokens = {entry["name"]: entry["token"] for entry in settings.get("tokens", [])}
-        for name, file in self.site().token_files.items():
+        for name, file in self.site(**settings).token_files.items():
             if file.exists():
                 tokens[name] = "rpcd_" + file.read_text().strip().removeprefix("rpcd_")
         entries = [{"name": name, "hash": token_hash(token)} for name, token in tokens.items()]
@@ -557,6 +557,16 @@ def test_auditor_must_not_be_a_node(cluster: Cluster) -> None:
         cluster.groups["replicad_auditors"] = [host]
         cluster.rejects("auditors", f"{host} is a node")
         cluster.check("deploy")
+
+
+def test_heartbeat_token_is_rotated_by_deploy_and_revoked_with_its_url(cluster: Cluster) -> None:
+    url = "https://example.org/ping"
+    cluster.install_tokens("deploy", heartbeat_url=url)
+    (cluster.fleet / "heartbeat.token").unlink()
+    cluster.rejects("tokens", "run replicad.cluster.deploy", heartbeat_url=url)
+    assert len(cluster.install_tokens("deploy", heartbeat_url=url).revoked) == 1
+    assert len(cluster.install_tokens("deploy").revoked) == 2
+    assert len(cluster.install_tokens("deploy", heartbeat_url=url).revoked) == 2
 
 
 def test_only_the_auditors_playbook_replaces_their_token(cluster: Cluster) -> None:

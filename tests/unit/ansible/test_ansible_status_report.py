@@ -26,7 +26,7 @@ def node(name: str, **changes: Any) -> dict[str, Any]:
 
 
 def report(hosts: dict[str, dict[str, Any]], nodes: list[dict[str, Any]], error: str = "") -> dict[str, list[str]]:
-    found: dict[str, list[str]] = status_report(PEERS, HOSTS | hosts, nodes, disk_free_percent=10, error=error)
+    found: dict[str, list[str]] = status_report(PEERS, HOSTS | hosts, nodes, error=error)
     return found
 
 
@@ -46,7 +46,6 @@ def test_a_healthy_cluster_has_a_line_for_each_node_and_no_problem() -> None:
     ("host", "reachable", "problem"),
     [
         ({"unit": "failed", "status_text": "no key"}, True, "replicad.service is failed (no key); on its host, *"),
-        ({"unit": "active", "free": 9}, True, "9 % of its data disk is free; *"),
         ({}, True, "the host is unreachable over SSH"),
         ({}, False, "the host is unreachable over SSH and the node is not responding; start the host"),
     ],

@@ -88,7 +88,8 @@ replicad_reinstate: []
 # Monitoring.
 replicad_metrics_listen_address: 127.0.0.1
 replicad_metrics_port: 9469
-replicad_disk_free_percent: 10
+replicad_heartbeat_url: ""
+replicad_heartbeat_gateways: {}
 
 # Backups.
 replicad_backup_dir: "{{ inventory_dir }}/backups"

@@ -376,10 +376,16 @@ argument_specs:
         description: Seconds to wait for a majority of the other nodes before a restart.
         type: int
         default: 60
-      replicad_disk_free_percent:
-        description: Percentage of free disk space below which replicad.cluster.status reports a problem.
-        type: int
-        default: 10
+      replicad_heartbeat_url:
+        description: Secret URL that the first node requests every two minutes, unless the cluster needs attention.
+        type: str
+        default: ""
+      replicad_heartbeat_gateways:
+        description: >-
+          URL at which the heartbeat checks a gateway, by inventory host, if the first node cannot connect to it directly.
+          An empty URL skips that gateway.
+        type: dict
+        default: {}
       replicad_backup_dir:
         description: Directory on the controller in which to store backups. Defaults to backups/ next to the inventory.
         type: path

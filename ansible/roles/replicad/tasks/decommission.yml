@@ -15,6 +15,10 @@
     enabled: false
   when: replicad_host.has_unit
 
+- name: Remove the heartbeat timer
+  ansible.builtin.include_tasks: heartbeat_off.yml
+  when: replicad_host.has_heartbeat
+
 - name: Remove the firewall rules
   ansible.builtin.include_tasks: firewall_off.yml
   when: replicad_host.has_firewall

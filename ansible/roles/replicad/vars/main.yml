@@ -17,6 +17,7 @@ replicad_inventory_problems: >-
   {{ groups | replicad.cluster.group_problems
      + (replicad_token_problems if replicad_checks_tokens else [])
      + (replicad_peers | replicad.cluster.variable_problems(replicad_checked) if replicad_checks_variables else [])
+     + (groups | replicad.cluster.heartbeat_problems(hostvars) if replicad_playbook | default('') in ['deploy', 'auditors'] else [])
      + (replicad_timestamp_problems if replicad_checks_variables else []) }}
 replicad_checks_tokens: "{{ 'replicad' in group_names and replicad_playbook | default('') != 'backup' }}"
 replicad_checks_variables: >-
@@ -76,6 +77,12 @@ replicad_archiver_token: "rpcd_{{ lookup('ansible.builtin.file', replicad_archiv
 replicad_auditor_hosts: "{{ groups['replicad_auditors'] | default([]) }}"
 replicad_auditor_token_file: "{{ replicad_fleet_dir }}/auditor.token"
 replicad_has_auditor_token: "{{ replicad_auditor_hosts != [] and replicad_auditor_token_file is exists }}"
+
+# One node sends the heartbeats, because they must stop anyway if it fails.
+_replicad_sends_heartbeats: "{{ replicad_heartbeat_url is truthy and inventory_hostname == replicad_peers[0].host }}"
+_replicad_heartbeat_token_file: "{{ replicad_fleet_dir }}/heartbeat.token"
+_replicad_heartbeat_gateways: >-
+  {{ groups | replicad.cluster.gateway_urls(hostvars, inventory_hostname) | combine(replicad_heartbeat_gateways) }}
 
 # The gateways' ID key, which is empty if the cluster does not have one.
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"

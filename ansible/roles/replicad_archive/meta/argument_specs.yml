@@ -32,3 +32,12 @@ argument_specs:
         description: Environment variables for S3, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
         type: dict
         default: {}
+      replicad_archive_heartbeat_url:
+        description: Secret URL to request after each successful scheduled verification. Use a separate one for each archive.
+        type: str
+        default: ""
+      replicad_archive_exporter:
+        description: >-
+          Whether to install prometheus-node-exporter, which reports the verification's result on port 9100. Defaults to
+          true if the replicad_scrapers group has a host.
+        type: bool

@@ -70,3 +70,16 @@
     name: replicad-archive-verify.timer
     enabled: true
     state: started
+
+# An unreachable repository must not stop a restore. The alert or the receiver reports what is then missing.
+- name: Install the packages that monitor the verification
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: install_system
+    apply:
+      ignore_errors: true
+  vars:
+    replicad_system_packages: >-
+      {{ (['prometheus-node-exporter', 'dbus'] if replicad_archive_exporter | bool else [])
+         + (['ca-certificates'] if replicad_archive_heartbeat_url is match('https') else []) }}
+  when: replicad_system_packages != []

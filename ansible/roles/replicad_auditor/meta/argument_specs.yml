@@ -20,6 +20,10 @@ argument_specs:
         elements: str
         choices: [policy, keep, erased]
         default: []
+      replicad_auditor_heartbeat_url:
+        description: Secret URL to request after each successful check. Use a separate one for each host.
+        type: str
+        default: ""
       replicad_auditor_exporter:
         description: >-
           Whether to install prometheus-node-exporter, which reports the check's result on port 9100. Defaults to true if

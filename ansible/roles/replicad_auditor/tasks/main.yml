@@ -24,13 +24,15 @@
     tasks_from: install
 
 # Debian's build enables the systemd collector, which needs D-Bus.
-- name: Install the node exporter
+- name: Install the packages that monitor the check
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: install_system
   vars:
-    replicad_system_packages: [prometheus-node-exporter, dbus]
-  when: replicad_auditor_exporter | bool
+    replicad_system_packages: >-
+      {{ (['prometheus-node-exporter', 'dbus'] if replicad_auditor_exporter | bool else [])
+         + (['ca-certificates'] if replicad_auditor_heartbeat_url is match('https') else []) }}
+  when: replicad_system_packages != []
 
 - name: Report the timer in check mode
   ansible.builtin.debug:

@@ -5,9 +5,13 @@
     dest: /etc/replicad-checkpoint/ca.crt
     mode: "0644"
 
-- name: Write the token
+- name: Write the token and the heartbeat URL
   ansible.builtin.copy:
-    content: "AUTH_TOKEN={{ replicad_auditor_token }}\n"
+    content: |
+      AUTH_TOKEN={{ replicad_auditor_token }}
+      {% if replicad_auditor_heartbeat_url %}
+      REPLICAD_HEARTBEAT_URL={{ replicad_auditor_heartbeat_url | quote }}
+      {% endif %}
     dest: /etc/replicad-checkpoint/token.env
     mode: "0600"
   no_log: true

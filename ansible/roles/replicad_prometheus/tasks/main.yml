@@ -57,7 +57,7 @@
     dest: "{{ replicad_prometheus_prefix }}.targets.yml"
     mode: "0644"
 
-- name: Write the auditor targets
+- name: Write the targets for auditor and archiver hosts
   ansible.builtin.template:
     src: auditors.yml.j2
     dest: "{{ replicad_prometheus_prefix }}.auditors.yml"

@@ -1,0 +1,17 @@
+"""Run the installed node with short timestamp intervals, and with a slow clock if /srv/slow exists.
+
+Test hosts share the machine's clock, so it cannot be set.
+"""
+
+import sys
+import time
+from pathlib import Path
+
+from replicad.__main__ import main
+from replicad.config.tuning import Tuning
+
+if Path("/srv/slow").exists():
+    real_ns = time.time_ns
+    time.time_ns = lambda: real_ns() - 120 * 10**9
+    time.time = lambda: time.time_ns() / 1e9
+sys.exit(main(Tuning(timestamp_every_s=5, timestamp_retry_s=1, timestamp_overdue_s=10)))

@@ -1,0 +1,37 @@
+"""Filter that checks the heartbeat URLs. They are secrets, so its messages never quote them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from ..module_utils.shapes import Groups, HostVars
+
+VARIABLES = {
+    "replicad": "replicad_heartbeat_url",
+    "replicad_archivers": "replicad_archive_heartbeat_url",
+    "replicad_auditors": "replicad_auditor_heartbeat_url",
+}
+URL = r"(?=[!-~]+\Z)https?://[^/@]+(/.*)?"
+
+
+def heartbeat_problems(groups: Groups, hostvars: HostVars) -> list[str]:
+    """Check the inventory's heartbeat URLs without contacting a receiver, which may be down."""
+    owners: dict[str, str] = {}
+    for group, variable in VARIABLES.items():
+        urls = {str(hostvars[host].get(variable, "")) for host in groups.get(group, ())}
+        if group == "replicad" and len(urls) > 1:
+            return [f"{variable} differs between the nodes. Set it in the vars of the replicad group"]
+        for url in urls - {""}:
+            if not re.fullmatch(URL, url):
+                return [f"{variable} is invalid. Use an http or https URL without spaces or a user name"]
+            if owners.setdefault(url, variable) != variable:
+                return [f"{variable} equals {owners[url]}, so one check would hide the other's failure. Use two URLs"]
+    return []
+
+
+class FilterModule:
+    """Registers the filters with Ansible."""
+
+    def filters(self) -> dict[str, Callable[..., object]]:
+        return {"heartbeat_problems": heartbeat_problems}

@@ -1,0 +1,63 @@
+---
+- name: Report the heartbeat timer in check mode
+  ansible.builtin.debug:
+    msg: would check the settings and replicad-heartbeat.timer
+  when: ansible_check_mode
+
+- name: Report gateways that cannot be checked
+  ansible.builtin.debug:
+    msg: >-
+      WARNING - heartbeats do not cover the gateway on {{ _replicad_unchecked | join(', ') }}, which listens on a loopback
+      address. Add its proxy's URL to replicad_heartbeat_gateways
+  vars:
+    _replicad_unchecked: >-
+      {{ _replicad_heartbeat_gateways | dict2items | rejectattr('value') | map(attribute='key')
+         | reject('in', replicad_heartbeat_gateways) }}
+  when: _replicad_unchecked != []
+
+# The receiver reports missing heartbeats, so no failure here needs to stop a deployment or a restore.
+- name: Set up the heartbeat timer
+  when: not ansible_check_mode
+  block:
+    - name: Copy the CA certificate for the heartbeat
+      ansible.builtin.copy:
+        src: "{{ replicad_fleet_dir }}/ca.crt"
+        dest: /etc/replicad-heartbeat/
+        mode: "0644"
+        directory_mode: "0755"
+
+    - name: Write the heartbeat's settings
+      ansible.builtin.template:
+        src: heartbeat.j2
+        dest: /etc/replicad-heartbeat/environment
+        mode: "0600"
+      diff: false
+
+    - name: Start the heartbeat timer
+      ansible.builtin.systemd_service:
+        name: replicad-heartbeat.timer
+        enabled: true
+        state: started
+
+    - name: Install the CAs for the receiver
+      ansible.builtin.include_tasks: install_system.yml
+      vars:
+        replicad_system_packages: [ca-certificates]
+      when: replicad_heartbeat_url is match('https')
+
+    # Retry, because a node may have just restarted.
+    - name: Send a heartbeat
+      ansible.builtin.systemd_service:
+        name: replicad-heartbeat.service
+        state: started
+      register: _replicad_heartbeat_sent
+      until: _replicad_heartbeat_sent is succeeded
+      retries: 2
+      delay: 3
+      changed_when: false
+  rescue:
+    - name: Report the missing heartbeat
+      ansible.builtin.debug:
+        msg: >-
+          WARNING - no heartbeat was sent. See the error above, and journalctl -u replicad-heartbeat on
+          {{ inventory_hostname }}. If the timer or its token is missing, run replicad.cluster.upgrade and then deploy
