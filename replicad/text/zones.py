@@ -7,8 +7,11 @@ and may be updated after records were indexed.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import timedelta, timezone, tzinfo
 from functools import cache
+from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
@@ -16,6 +19,7 @@ import tzdata
 
 ZONE_DATA_VERSION: str = tzdata.IANA_VERSION
 
+_UNKNOWN_ZONE = "*/*"
 _ZONE_DATA = Path(tzdata.__file__).parent
 _OFFSET = re.compile(r"([+-])(0\d|1[0-4])(?::?([0-5]\d))?", re.ASCII)
 _YEAR = re.compile(r"19[7-9]\d|2\d{3}", re.ASCII)
@@ -32,8 +36,24 @@ def parse_zone(text: str) -> tzinfo:
         raise ValueError(
             f"timezone {text[:32]!r} is unknown; use a name such as America/New_York or an offset such as -05:00"
         )
-    with (_ZONE_DATA / "zoneinfo" / text).open("rb") as file:
-        return ZoneInfo.from_file(file, key=text)
+    return ZoneInfo.from_file(BytesIO(_rules(text)), key=text)
+
+
+def zone_fingerprints(texts: Iterable[str]) -> dict[str, str]:
+    """Map each zone name among ``texts`` to a digest of its rules. UTC and offsets never change, so they are omitted.
+
+    A later tzdata may define a name that is unknown now. Because writers can invent any number of those, they share one
+    entry, which changes with the list of names.
+    """
+    names = {text if text in _zone_names() else _UNKNOWN_ZONE for text in texts if "/" in text}
+    return {name: sha256(_rules(name)).hexdigest()[:16] for name in names}
+
+
+@cache
+def _rules(name: str) -> bytes:
+    if name == _UNKNOWN_ZONE:
+        return " ".join(sorted(_zone_names())).encode()
+    return (_ZONE_DATA / "zoneinfo" / name).read_bytes()
 
 
 @cache

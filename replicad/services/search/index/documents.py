@@ -50,6 +50,7 @@ from replicad.query.text import Payload
 from replicad.query.words import spaced_words
 from replicad.services.search.index.splits import IndexLimits
 from replicad.storage.store import parsing_block
+from replicad.text.zones import zone_fingerprints
 from replicad.wire.records import Record, block_records
 
 OFFSET = "offset"
@@ -157,7 +158,7 @@ class BlockTerms:
     arrival_times: list[int]
     event_times: list[int | None]  # None if unknown
     size_bytes: int  # see IndexLimits.split_bytes
-    has_named_zone: bool
+    zones: dict[str, str]  # see zone_fingerprints
 
     def event_time_bounds(self) -> list[int]:
         known = [time_ms for time_ms in self.event_times if time_ms is not None]
@@ -213,7 +214,7 @@ class TermExtractor:
             arrival_times=arrival_times,
             event_times=event_times,
             size_bytes=sum(map(_Terms.size_bytes, all_terms)),
-            has_named_zone=any("/" in record.headers.get(TIMEZONE_HEADER, "") for record in records),
+            zones=zone_fingerprints(record.headers.get(TIMEZONE_HEADER, "") for record in records),
         )
 
     def _examine(self, events: list[Event]) -> list[_Terms]:

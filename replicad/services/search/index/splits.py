@@ -25,11 +25,12 @@ from replicad.errors import ReplicadError
 from replicad.files import is_dir, write_new
 from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
-from replicad.text.zones import ZONE_DATA_VERSION
+from replicad.text.zones import ZONE_DATA_VERSION, zone_fingerprints
 
 FORMAT = 7  # splits in any other format are rebuilt
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
+_ANY_ZONE = "tzdata"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,8 +82,20 @@ class Manifest:
     size_bytes: int
     checksums: dict[str, str]  # by file name
     erasures: str = ""  # needed because erasure does not change the root
-    #: Set only if a record names its time zone. The rules change often, which must not invalidate other splits.
-    zone_data: str = ""
+    #: The fingerprints of the zones that the records name, or "" if there are none. Release 0.7 stored tzdata's version
+    #: instead, and rebuilds a split with any other value.
+    zone_data: dict[str, str] | str = ""
+
+    def zones(self) -> dict[str, str]:
+        """Return the zone fingerprints. Records that release 0.7 indexed may depend on any zone."""
+        if isinstance(self.zone_data, dict):
+            return dict(self.zone_data)
+        return {_ANY_ZONE: self.zone_data} if self.zone_data else {}
+
+    def has_current_zones(self) -> bool:
+        zones = self.zones()
+        current = zone_fingerprints(zones) | {_ANY_ZONE: ZONE_DATA_VERSION}
+        return zones.items() <= current.items()
 
     def split_at(self, path: Path) -> Split:
         return Split(
@@ -114,13 +127,15 @@ def seal(directory: Path, manifest: Manifest) -> Split:
 
 
 def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
-    """Return the verified manifest, or None if the split has another format. Raises BrokenSplit or OSError."""
+    """Return the verified manifest, or None if the split is outdated. Raises BrokenSplit or OSError."""
     _, _, checksum = directory.name.rpartition("-")
     verify_file(directory / MANIFEST_NAME, checksum)
     try:
         values = json.loads((directory / MANIFEST_NAME).read_bytes())
-        is_current = values["format"] == expected_format and values.get("zone_data") in ("", ZONE_DATA_VERSION)
-        return Manifest(**values) if is_current else None
+        if values["format"] != expected_format or "zone_data" not in values:
+            return None
+        manifest = Manifest(**values)
+        return manifest if manifest.has_current_zones() else None
     except (ValueError, KeyError, TypeError) as exc:  # the split may have been copied from elsewhere
         raise BrokenSplit(f"{MANIFEST_NAME} is malformed") from exc
 

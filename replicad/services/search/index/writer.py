@@ -28,7 +28,6 @@ from replicad.services.search.index.splits import (
     seal,
     verify_file,
 )
-from replicad.text.zones import ZONE_DATA_VERSION
 
 HEAP_BYTES = 96_000_000  # tantivy starts a new segment when a thread's buffer reaches this size
 _REPLACED_FILES = ("meta.json", ".managed.json")  # all other file names are unique to their content
@@ -81,7 +80,7 @@ class _SplitWriter:
         self._arrival_times: list[int] = []
         self._event_times: list[int] = []
         self._size_bytes = 0
-        self._zone_data = ""
+        self._zones: dict[str, str] = {}
         directory.parent.mkdir(mode=0o700, exist_ok=True)
         directory.mkdir(mode=0o700)
         if base is not None:
@@ -105,7 +104,7 @@ class _SplitWriter:
         self._arrival_times += [base.arrival_times[0], base.arrival_times[-1]]
         self._event_times += [base.event_times[0], base.event_times[-1]]
         self._size_bytes = base.size_bytes
-        self._zone_data = manifest.zone_data
+        self._zones = manifest.zones()
 
     def add(self, blocks: Sequence[BlockTerms]) -> int:
         documents = []
@@ -114,8 +113,7 @@ class _SplitWriter:
             self._arrival_times += [min(block.arrival_times), max(block.arrival_times)]
             self._event_times += block.event_time_bounds()
             self._size_bytes += block.size_bytes
-            if block.has_named_zone:
-                self._zone_data = ZONE_DATA_VERSION
+            self._zones |= block.zones
         # Submitting the documents together avoids waking tantivy's thread for each one.
         with _writing():
             for document in documents:
@@ -138,7 +136,7 @@ class _SplitWriter:
             event_times=[min(self._event_times), max(self._event_times) + 1],
             size_bytes=self._size_bytes,
             erasures=erasures,
-            zone_data=self._zone_data,
+            zone_data=self._zones or "",
             checksums=self._checksums(),
         )
         return seal(self._directory, manifest)

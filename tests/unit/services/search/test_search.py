@@ -395,15 +395,3 @@ def test_nested_fields_cannot_forge_a_builtin_field(log: SearchedLog) -> None:
         for scan in (False, True):
             assert log.search(Filter(query=f"{field}:*"), offsets, scan=scan) == [], field
             assert log.search(Filter(query=f"{field}.a:*"), scan=scan) == list(offsets), field
-
-
-def test_new_zone_rules_invalidate_only_the_splits_that_use_them(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with closing(SearchedLog(tmp_path, IndexLimits(split_records=128))) as log:
-        for zone in ("-05:00", "UTC", "America/New_York", "UTC"):
-            log.add([(b"Mar 14 09:30:00 web-1 cron: tick", {"event_timezone": zone})] * 64)
-            log.build()
-        assert (log.restart(), log.index.records) == ([], 256)
-        monkeypatch.setattr("replicad.services.search.index.splits.ZONE_DATA_VERSION", "2999a")
-        assert (log.restart(), [split.offsets for split in log.index.splits]) == ([], [range(128)])

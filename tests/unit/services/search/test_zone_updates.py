@@ -1,0 +1,70 @@
+"""Test which splits survive an update of tzdata."""
+
+import json
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from replicad.services.search.index import splits
+from replicad.text import zones
+from tests.support.searching import SearchedLog
+
+pytestmark = pytest.mark.extended
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Iterator[SearchedLog]:
+    with closing(SearchedLog(tmp_path, splits.IndexLimits(split_records=128))) as log:
+        yield log
+    forget_zones()
+
+
+def forget_zones() -> None:
+    for function in (zones.parse_zone, zones._rules, zones._zone_names):
+        function.cache_clear()
+
+
+def index_half_splits(log: SearchedLog, *names: str) -> None:
+    for name in names:
+        log.add([(b"Mar 14 09:30:00 web-1 cron: tick", {"event_timezone": name})] * 64)
+        log.build()
+
+
+def surviving_splits(log: SearchedLog) -> list[int]:
+    forget_zones()
+    assert log.restart() == []
+    return [split.offsets.start // 128 for split in log.index.splits]
+
+
+def test_only_a_change_to_its_zones_discards_a_split(
+    log: SearchedLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index_half_splits(log, "-05:00", "UTC", "America/New_York", "Asia/Tokyo", "Asia/Tokyo", "UTC", "Asia/New", "UTC")
+    update = shutil.copytree(zones._ZONE_DATA, tmp_path / "tzdata")
+    monkeypatch.setattr(zones, "_ZONE_DATA", update)
+    monkeypatch.setattr(splits, "ZONE_DATA_VERSION", "2999a")
+    shutil.copy(update / "zoneinfo/UTC", update / "zoneinfo/Europe/Paris")
+    assert surviving_splits(log) == [0, 1, 2, 3]
+
+    shutil.copy(update / "zoneinfo/UTC", update / "zoneinfo/America/New_York")
+    assert surviving_splits(log) == [0, 2, 3]
+
+    (update / "zones").write_text((update / "zones").read_text() + "\nAsia/New\n")
+    assert surviving_splits(log) == [0, 2]
+
+
+def test_split_of_release_0_7_lasts_until_tzdata_changes(log: SearchedLog, monkeypatch: pytest.MonkeyPatch) -> None:
+    index_half_splits(log, "UTC", "UTC", "America/New_York")
+    file = Path(log.index.splits[1].path, splits.MANIFEST_NAME)
+    values = json.loads(file.read_text()) | {"zone_data": zones.ZONE_DATA_VERSION}
+    file.unlink()
+    splits.seal(file.parent, splits.Manifest(**values))
+    assert surviving_splits(log) == [0, 1]
+
+    index_half_splits(log, "Asia/Tokyo")  # extending it must not hide its unrecorded zones
+    assert surviving_splits(log) == [0, 1]
+    monkeypatch.setattr(splits, "ZONE_DATA_VERSION", "2999a")
+    assert surviving_splits(log) == [0]
