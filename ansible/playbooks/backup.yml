@@ -7,7 +7,8 @@
     replicad_playbook: backup
 
 - name: Choose the node to back up
-  hosts: "{{ groups['replicad_reachable'] | default([]) | sort | first | default('localhost') }}"
+  # Without a reachable node, this play must fail, so it needs a host that --limit has not excluded.
+  hosts: "{{ groups['replicad_reachable'] | default([]) | sort | first | default('all:localhost') }}"
   any_errors_fatal: true
   gather_facts: false
   become: true

@@ -9,7 +9,7 @@
 - name: Read the cluster status from a reachable host
   hosts: >-
     {{ hostvars | dict2items | selectattr('key', 'in', groups['replicad_reachable'] | default([]))
-       | sort(attribute='value.replicad_host.unit,key') | map(attribute='key') | first | default('localhost') }}
+       | sort(attribute='value.replicad_host.unit,key') | map(attribute='key') | first | default('all:localhost') }}
   any_errors_fatal: true
   gather_facts: false
   become: true

@@ -55,9 +55,10 @@ Examples:
     metavar="FILE",
     help="Also write the backup's checkpoint to FILE, and fail if there is no checkpoint.",
 )
+@click.option("--temporary", is_flag=True, help="Do not count this copy as a backup in the node's metrics.")
 @output_option
 @click.pass_obj
-def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: Path | None) -> None:
+def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: Path | None, temporary: bool) -> None:
     """Back up a running node's log to a file.
 
     Run this command on the node's host, as root or as the daemon user. The backup contains the records covered by the
@@ -67,7 +68,7 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     All records are verified in the copy. The file is created with mode 0600 and appears only once it is
     complete. It does not include quarantined records, keys or the config. To restore it, use replicad-cli restore.
 
-    The backup time is recorded in the data directory and exposed in the node's metrics.
+    If the command succeeds, the backup time is recorded in the data directory and exposed in the node's metrics.
     """
     from replicad.admin.backup import back_up_node  # noqa: PLC0415 - slow to import
 
@@ -79,13 +80,6 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     started_unix_s = time.time()
     with closing(output.progress_line()) as progress:
         backup, why_no_checkpoint = back_up_node(config, config_file, out, progress.show)
-    try:
-        record_backup(Path(config.data_dir), started_unix_s)
-    except OSError as exc:
-        output.note(
-            f"the backup is complete, but the node's metrics will not show it: cannot write to {config.data_dir}: "
-            f"{exc.strerror}; check for free disk space and run the command as root or as the daemon user"
-        )
     if backup.checkpoint is None:
         if checkpoint_out is not None:  # the file may still contain an earlier backup's checkpoint
             raise Unavailable(
@@ -95,6 +89,15 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
         output.note(f"the backup has no checkpoint, so `restore` will need --unproved: {why_no_checkpoint}")
     elif checkpoint_out is not None:
         write_file(checkpoint_out, backup.checkpoint.note.encode())
+    if not temporary:
+        try:
+            record_backup(Path(config.data_dir), started_unix_s)
+        except OSError as exc:
+            output.note(
+                f"the backup is complete, but the node's metrics will not show it: cannot write to "
+                f"{config.data_dir}: {exc.strerror}; check for free disk space and run the command as root or as the "
+                "daemon user"
+            )
     output.as_utf8()  # checkpoints contain non-ASCII characters and must be printed verbatim
     output.show_completed(_text(backup, time.monotonic() - started), _fields(backup, config))
 

@@ -1,7 +1,7 @@
 """Track the time of a node's last backup in a file in the data directory.
 
-The backup command writes the file, and the daemon reads it. The time is reported in metrics and by ``replicad-cli
-doctor`` so that operators notice when backups stop running.
+The backup command or playbook writes the file once a backup is stored. The time is reported in metrics and by
+``replicad-cli doctor`` so that operators notice when backups stop running.
 """
 
 from __future__ import annotations

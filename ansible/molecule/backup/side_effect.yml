@@ -18,6 +18,19 @@
         playbook: backup
         playbook_killed_at: Save the checkpoint and policy separately from the backup
 
+    - name: Check that a copy that was never stored does not count
+      ansible.builtin.command: test ! -e /var/lib/replicad/last-backup
+      delegate_to: log-3
+      changed_when: false
+
+    - name: Check that a run without a reachable node fails despite --limit
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: backup
+        playbook_arguments: [--limit=log-3, --extra-vars=ansible_port=1]
+        playbook_fails: true
+        expected_texts: [is reachable over SSH]
+
     - name: Make the leftovers two days old
       ansible.builtin.shell: find /var/tmp/replicad-backup-* -exec touch --date='2 days ago' {} +
       delegate_to: log-3
@@ -33,6 +46,13 @@
         that: played.words is search('prod-log-3-[0-9]{8}T[0-9]{6}Z[.]backup. [0-9]+ records from log-3')
         fail_msg: "{{ played.text }}"
         quiet: true
+
+    - name: Check that the stored backup counts
+      ansible.builtin.command: cat /var/lib/replicad/last-backup
+      delegate_to: log-3
+      register: last_backup
+      changed_when: false
+      failed_when: (now().timestamp() - last_backup.stdout | int) | abs > 600
 
     - name: Check that the next run removed the leftovers
       ansible.builtin.find:
@@ -59,7 +79,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: backup
-        playbook_arguments: [--extra-vars=replicad_backup_keep=1 node=log-1]
+        playbook_arguments: [--extra-vars=replicad_backup_keep=1, --limit=log-1]
 
     - name: List the backups
       ansible.builtin.find:
@@ -75,6 +95,25 @@
           - kept.files[0].path is search('prod-log-1-')
           - kept.files[0].mode == '0600'
         fail_msg: "{{ kept.files | map(attribute='path') | join(', ') }}"
+        quiet: true
+
+    - name: Stop the majority
+      ansible.builtin.systemd_service:
+        name: replicad
+        state: stopped
+      delegate_to: "{{ item }}"
+      loop: [log-1, log-2]
+
+    - name: Back up without a checkpoint
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: backup
+        playbook_arguments: [--extra-vars=replicad_backup_keep=1 node=log-3]
+        expected_texts: [NO CHECKPOINT]
+
+    - name: Check that the last proved backup was kept
+      ansible.builtin.assert:
+        that: kept.files[0].path is file
         quiet: true
 
     - name: Create a corrupt copy of the backup

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
+import sqlite3
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 from ..module_utils.data_dir import log_id_of
@@ -50,6 +52,9 @@ def seed_source(peers: list[Peer], rows: list[StatusRow], mode: str, unreachable
 def old_backups(directory: str, cluster: str, nodes: list[str], keep: int, newest: str) -> list[str]:
     """Return all but the newest ``keep`` backups of a cluster. If ``keep`` is 0, return none.
 
+    The last backup with a checkpoint is always kept, because the others cannot be proved. So is ``newest``, which looks
+    old if its node's clock is slow.
+
     Files are named CLUSTER-NODE-TIME.backup. NODE must be in ``nodes``, the list of current and former nodes, so that
     cluster "prod" does not match the backups of "prod-eu". Because two clusters can even use identical names, a backup
     must also have the same log ID as the file ``newest``.
@@ -58,7 +63,16 @@ def old_backups(directory: str, cluster: str, nodes: list[str], keep: int, newes
     named = [(match[1], path) for path in Path(directory).glob("*.backup") if (match := wanted.fullmatch(path.name))]
     log_id = log_id_of(Path(newest))
     backups = [str(path) for _, path in sorted(named, reverse=True) if log_id_of(path) == log_id]
-    return backups[keep:] if keep > 0 else []
+    last_proved = next(filter(_has_checkpoint, backups), None)
+    return [backup for backup in backups[keep:] if backup not in (str(newest), last_proved)] if keep > 0 else []
+
+
+def _has_checkpoint(backup: str) -> bool:
+    try:
+        with closing(sqlite3.connect(f"{Path(backup).resolve().as_uri()}?mode=ro&immutable=1", uri=True)) as connection:
+            return bool(connection.execute("SELECT 1 FROM meta WHERE key = 'checkpoint'").fetchall())
+    except sqlite3.Error:
+        return False
 
 
 class FilterModule:

@@ -153,6 +153,11 @@ def test_a_backup_is_reported_and_promtool_accepts_all_metrics(cluster: DevClust
     assert "last_backup_timestamp_seconds" not in scrape(node)
     (node.data_dir / LAST_BACKUP_NAME).rmdir()
 
+    cli.succeeds(*back_up, str(tmp_path / "temporary"), "--temporary")
+    assert cli.run(*back_up, str(tmp_path / "failed"), "--checkpoint-out=/proc/version").code != 0
+    assert (tmp_path / "failed").exists()
+    assert not (node.data_dir / LAST_BACKUP_NAME).exists()
+
     cli.succeeds(*back_up, str(tmp_path / "recorded"))
     backup_s = eventually_true(lambda: scrape(node).get("last_backup_timestamp_seconds"), what="the backup's time")
     assert began_s <= backup_s <= time.time()

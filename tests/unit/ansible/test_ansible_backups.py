@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from replicad.storage.bootstrap import mark_new_cluster
+from replicad.storage.sqlite.schema import CHECKPOINT_KEY
 from tests.unit.ansible.collection import plugin
 
 FILTERS = plugin("filter.backups").FilterModule().filters()
@@ -85,3 +88,15 @@ def test_the_newest_backups_of_this_cluster_stay_and_all_of_others(tmp_path: Pat
     assert old_backups(tmp_path, "prod", nodes, 3, newest) == []
     assert old_backups(tmp_path, "prod", nodes, 0, newest) == []
     assert old_backups(tmp_path / "none", "prod", nodes, 1, newest) == []
+
+
+def test_the_last_proved_backup_and_the_new_one_are_never_pruned(tmp_path: Path) -> None:
+    mark_new_cluster(tmp_path, cluster="prod", node="a")
+    files = [str(tmp_path / f"prod-a-2026112{day}T030000Z.backup") for day in range(4)]
+    for file in files:
+        shutil.copy(tmp_path / "log.db", file)
+    for file in files[:2]:
+        with closing(sqlite3.connect(file)) as database, database:
+            database.execute("INSERT INTO meta VALUES (?, 'note')", (CHECKPOINT_KEY,))
+    assert old_backups(tmp_path, "prod", ["a"], 1, files[3]) == [files[2], files[0]]
+    assert old_backups(tmp_path, "prod", ["a"], 1, files[2]) == [files[0]]  # from a node with a slow clock

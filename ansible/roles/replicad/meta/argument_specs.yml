@@ -407,7 +407,9 @@ argument_specs:
         type: bool
         default: true
       replicad_backup_keep:
-        description: Number of backups of this cluster to keep in replicad_backup_dir. 0 keeps all.
+        description: >-
+          Number of backups of this cluster to keep in replicad_backup_dir. 0 keeps all. The last backup with a checkpoint is
+          always kept.
         type: int
         default: 0
       replicad_restore_policy:

@@ -36,7 +36,9 @@
 
     - name: Copy and verify the log
       replicad.cluster.cli:
-        arguments: [backup, --out, "{{ replicad_backup_temp_dir.path }}"]
+        arguments: >-
+          {{ ['backup', '--out', replicad_backup_temp_dir.path]
+             + (['--temporary'] if replicad_host.versions['replicad-cli'] | default('0') is version('0.8', '>=') else []) }}
         background: true
       register: replicad_backup_result
 
@@ -60,7 +62,13 @@
 
     - name: Move the file into place
       ansible.builtin.command:
-        argv: [sh, -ec, 'chmod 600 "$1"; sync "$1"; mv "$1" "$2"', sh, "{{ replicad_backup_part }}", "{{ replicad_backup_destination }}"]
+        argv:
+          - sh
+          - -ec
+          - chmod 600 "$1"; sync "$1"; mv "$1" "$2"; sync "${2%/*}"
+          - sh
+          - "{{ replicad_backup_part }}"
+          - "{{ replicad_backup_destination }}"
       delegate_to: localhost
       become: false
       changed_when: true
@@ -72,6 +80,16 @@
         state: absent
       when: replicad_backup_temp_dir.path is defined
       changed_when: false
+
+# See replicad/storage/last_backup.py. Root must not follow links in a directory that the daemon controls.
+- name: Record the stored backup for the node's metrics
+  ansible.builtin.command:
+    argv: [runuser, -u, replicad, --, sh, -ec, "cat >last-backup.new; mv -fT last-backup.new last-backup"]
+    chdir: "{{ replicad_data_dir }}"
+    stdin: "{{ (replicad_backup_file | split('-') | last | to_datetime('%Y%m%dT%H%M%S%z.backup')).timestamp() | int }}"
+  changed_when: true
+  ignore_errors: true # noqa: ignore-errors (a node with a full disk can still be backed up)
+  when: not ansible_check_mode
 
 - name: Remove old backups
   ansible.builtin.file:

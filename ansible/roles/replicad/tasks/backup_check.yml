@@ -4,8 +4,9 @@
     that: "'replicad_reachable' in group_names"
     quiet: true
     fail_msg: >-
-      None of the hosts ({{ groups['replicad'] | join(', ') }}) is reachable over SSH. Check that they are running and that
-      their addresses in the inventory are correct
+      None of the hosts ({{ groups['replicad'] | join(', ') }}) is reachable over SSH. Check that they are running, that
+      their addresses in the inventory are correct, and that --limit includes one of them
+  run_once: true
 
 - name: Read the cluster status
   ansible.builtin.import_tasks: status.yml
