@@ -2,6 +2,9 @@
 - name: Query authentication events
   ansible.builtin.import_playbook: authentication.yml
 
+- name: Enroll a host without apt
+  ansible.builtin.import_playbook: without_apt.yml
+
 - name: Check idempotence and replace a token
   hosts: replicad_journals
   gather_facts: false

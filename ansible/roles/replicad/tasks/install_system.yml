@@ -4,4 +4,3 @@
   replicad.cluster.packages:
     names: "{{ replicad_system_packages }}"
     remedy: If this host cannot reach its distribution's repository, install them by hand and run the playbook again
-  register: replicad_system_install

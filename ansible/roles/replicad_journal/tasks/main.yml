@@ -1,10 +1,38 @@
 ---
+- name: Look for the uploader, the public CAs and a package manager
+  ansible.builtin.command:
+    argv: "{{ ['ls', '-dL'] + _replicad_journal_paths.values() | list }}"
+  register: _replicad_journal_listing
+  changed_when: false
+  failed_when: _replicad_journal_listing.rc not in [0, 1, 2] # some are always missing
+  check_mode: false
+
 - name: Install systemd-journal-upload
-  ansible.builtin.include_role:
-    name: replicad.cluster.replicad
-    tasks_from: install_system
-  vars:
-    replicad_system_packages: [systemd-journal-remote, ca-certificates]
+  when: _replicad_journal_packages != []
+  block:
+    - name: Check that the host has a supported package manager
+      ansible.builtin.assert:
+        that: "'apt' in _replicad_journal_present or 'dnf' in _replicad_journal_present"
+        quiet: true
+        fail_msg: >-
+          {{ inventory_hostname }} has neither apt nor dnf. Install its equivalent of
+          {{ _replicad_journal_packages | join(' and ') }} and run the playbook again{{
+          '. Instead of the public CAs, you can set replicad_journal_ca' if 'ca-certificates' in _replicad_journal_packages else '' }}
+
+    - name: Install with apt
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad
+        tasks_from: install_system
+      vars:
+        replicad_system_packages: "{{ _replicad_journal_packages }}"
+      when: "'apt' in _replicad_journal_present"
+
+    # The dnf module needs bindings that the host's Python may lack.
+    - name: Install with dnf
+      ansible.builtin.command:
+        argv: "{{ [_replicad_journal_paths.dnf, 'install', '--assumeyes'] + _replicad_journal_packages }}"
+      changed_when: true
+      when: "'apt' not in _replicad_journal_present"
 
 - name: Create the directories
   ansible.builtin.file:
@@ -61,4 +89,4 @@
     state: >-
       {{ 'restarted' if [replicad_journal_trust, replicad_journal_unit, replicad_journal_settings] | select('changed')
          else 'started' }}
-  when: not (ansible_check_mode and replicad_system_install is changed)
+  when: not (ansible_check_mode and _replicad_journal_packages != [])

@@ -14,4 +14,21 @@ replicad_journal_token: >-
 replicad_journal_dir: /etc/systemd/journal-upload.conf.d
 replicad_journal_unit_dir: /etc/systemd/system/systemd-journal-upload.service.d
 replicad_journal_ca_file: >-
-  {{ replicad_journal_dir ~ '/replicad-ca.crt' if replicad_journal_ca else '/etc/ssl/certs/ca-certificates.crt' }}
+  {{ replicad_journal_dir ~ '/replicad-ca.crt' if replicad_journal_ca else _replicad_journal_paths[_replicad_journal_cas] }}
+
+_replicad_journal_paths:
+  uploader: /lib/systemd/systemd-journal-upload
+  usr_uploader: /usr/lib/systemd/systemd-journal-upload
+  apt: /usr/bin/apt-get
+  dnf: /usr/bin/dnf
+  debian_cas: /etc/ssl/certs/ca-certificates.crt
+  rhel_cas: /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem
+_replicad_journal_present: >-
+  {{ _replicad_journal_paths | dict2items | selectattr('value', 'in', _replicad_journal_listing.stdout_lines) | map(attribute='key') }}
+_replicad_journal_cas: >-
+  {{ 'rhel_cas' if 'apt' not in _replicad_journal_present and _replicad_journal_present | intersect(['dnf', 'rhel_cas'])
+     else 'debian_cas' }}
+# The missing packages, which have the same names in Debian and RHEL.
+_replicad_journal_packages: >-
+  {{ ([] if _replicad_journal_present | intersect(['uploader', 'usr_uploader']) else ['systemd-journal-remote'])
+     + ([] if replicad_journal_ca or _replicad_journal_cas in _replicad_journal_present else ['ca-certificates']) }}
