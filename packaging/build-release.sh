@@ -55,6 +55,7 @@ debsbom generate --sbom-type cdx --root "$work/image/$layer" --distro-name repli
     --out - >"$dist/$image.cdx.json"
 
 cd "$dist"
+# shellcheck disable=SC2094 # find skips the output file
 find . -type f ! -name InRelease ! -name SHA256SUMS -printf '%P\0' | sort --zero-terminated | xargs --null sha256sum >SHA256SUMS
 [ -z "${KEY-}" ] || gpg --batch --quiet --local-user "$KEY" --armor --detach-sign SHA256SUMS
 cd "$OLDPWD"

@@ -24,6 +24,7 @@ for name; do
 done
 [ $# -gt 0 ] || exit 0
 
+# shellcheck disable=SC2329 # xargs runs it
 scenario() {
     local started_at=$SECONDS log=$logs/$1.log
     local command="molecule test -s $1"

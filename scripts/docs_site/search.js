@@ -1,7 +1,9 @@
 // Result excerpts are fetched from the pages, which browsers do not allow for local files.
+// biome-ignore lint/correctness/noUndeclaredVariables: Sphinx defines it.
 DOCUMENTATION_OPTIONS.SHOW_SEARCH_SUMMARY = location.protocol !== "file:";
 
-// Search ranking weights. Sphinx looks for a global variable with this name.
+// Search ranking weights.
+// biome-ignore lint/correctness/noUnusedVariables: Sphinx looks for a global variable with this name.
 var Scorer = {
   title: 15,
   partialTitle: 7,

@@ -82,7 +82,9 @@ export function setSeries(counted) {
   series = counted.map(({ value, rows }) => {
     return { value, counts: new Map(rows.map((row) => [Date.parse(row.time), row.count])) };
   });
-  bars.forEach((bar, index) => plot.children[index].style.setProperty("--fill", series.length ? stackOf(bar) : ""));
+  for (const [index, bar] of bars.entries()) {
+    plot.children[index].style.setProperty("--fill", series.length ? stackOf(bar) : "");
+  }
 }
 
 function stackOf(bar) {
@@ -182,7 +184,9 @@ function showSelection() {
   if (!bars.length) return;
   const { zone } = currentState();
   const selected = selectedBars();
-  bars.forEach((bar, index) => plot.children[index].classList.toggle("is-selected", selected.includes(bar)));
+  for (const [index, bar] of bars.entries()) {
+    plot.children[index].classList.toggle("is-selected", selected.includes(bar));
+  }
   const text = selected.length ? selectionText(selected, zone) : captionText(zone);
   setText($("chart-note"), text);
   plot.ariaValueNow = (cursor ?? 0) + 1;

@@ -33,7 +33,9 @@ export function showStatus(status) {
   const list = $("nodes");
   while (list.children.length > status.nodes.length) list.lastElementChild.remove();
   while (list.children.length < status.nodes.length) list.append($("node").content.firstElementChild.cloneNode(true));
-  status.nodes.forEach((node, index) => showNode(list.children[index], node));
+  for (const [index, node] of status.nodes.entries()) {
+    showNode(list.children[index], node);
+  }
 }
 
 /** Report that the status is unavailable, and gray out the last known status. */

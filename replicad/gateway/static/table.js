@@ -74,7 +74,9 @@ export function setMarks(newMarks) {
 export function addRecords(records, { areNewer = false, keep = Infinity } = {}) {
   if (!records.length) return;
   const added = records.map(entryOf);
-  for (const { fields } of added) fields.forEach((values, name) => rememberField(name, values));
+  for (const { fields } of added) {
+    for (const [name, values] of fields) rememberField(name, values);
+  }
   const hadSample = entries.length >= SAMPLE;
   entries = (areNewer ? [...added, ...entries] : [...entries, ...added]).slice(0, keep);
   if (!hadSample) defaults = defaultColumns(entries.map((entry) => entry.fields));
