@@ -1,11 +1,11 @@
 # Run `make help` for a list of targets. All tools are in $(VENV), which is created on first use.
 # Use another Python: make PYTHON=python3.13 VENV=.venv-3.13 check
 PYTHON ?= python3
-VENV ?= .venv
-ANSIBLE_VENV ?= .venv-ansible
-RELEASE_VENV ?= .venv-release
-DOCS_VENV ?= .venv-docs
-ACTIONLINT_ENV ?= .venv-actionlint
+# Only make's command line overrides these, because an exported VENV usually belongs to another project.
+VENV := .venv
+ANSIBLE_VENV := .venv-ansible
+RELEASE_VENV := .venv-release
+DOCS_VENV := .venv-docs
 # The Debian releases that packages are tested on.
 RELEASES ?= bullseye bookworm trixie
 # Target architectures for `make deb`: amd64, arm64 or both. The default is this machine's.
@@ -32,7 +32,6 @@ RUN_READY := $(VENV)/.ready-to-run
 ANSIBLE_READY := $(ANSIBLE_VENV)/.ready
 RELEASE_READY := $(RELEASE_VENV)/.ready
 DOCS_READY := $(DOCS_VENV)/.ready
-ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test` and `make test-extended`, they run every test.
 RELEASE_TESTS := test-portability test-cluster test-thorough test-fuzz test-faults test-sources test-archive test-recipes test-runtime test-hosts test-containers test-dist test-molecule
@@ -43,7 +42,7 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release ansible molecule
+.PHONY: help run check format format-check lint lint-ansible lint-scripts types proto check-proto man docs deb dist release ansible molecule
 .PHONY: test test-extended coverage test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 # `make help` lists these first, followed by every other target that has a `##` description.
@@ -59,12 +58,11 @@ help:
 	@grep -v $(EVERYDAY:%=-e ^%:) -e '^test-' Makefile | $(DESCRIBE)
 
 # The stamp is written last, so that an interrupted setup is repeated.
-$(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
+$(READY): $(RUN_READY)
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --requirement requirements/dev.txt
-	@$(PY) -m pip install -qq --no-deps --no-build-isolation --editable .
-	@touch $(RUN_READY) $@
+	@touch $@
 
-# Runtime dependencies only. Any target that needs the development tools replaces this environment.
+# Runtime dependencies only. The development tools are added in place, because `make run` may still be running.
 $(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive]"
 	@touch $@
@@ -87,9 +85,9 @@ $(DOCS_READY): requirements/docs.txt scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(DOCS_VENV) --requirement requirements/docs.txt
 	@touch $@
 
-$(ACTIONLINT_READY): requirements/actionlint.conda.txt
-	@rm -rf $(ACTIONLINT_ENV)
-	micromamba create --quiet --yes --prefix "$(abspath $(ACTIONLINT_ENV))" --channel conda-forge --file $<
+build/linters/.ready: requirements/linters.conda.txt
+	@rm -rf build/linters
+	micromamba create --quiet --yes --prefix "$$PWD/build/linters" --channel conda-forge --file $<
 	@touch $@
 
 run: $(RUN_READY)  ## start a local three-node cluster with a guided tour; Ctrl-C stops it
@@ -223,9 +221,13 @@ lint-ansible: $(ANSIBLE_READY)  ## run yamllint and ansible-lint
 	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" yamllint --strict . ../.config ../deploy
 	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" ANSIBLE_CONFIG=../ansible.cfg ansible-lint --offline
 
+# SC2016 objects to every script that is quoted for another shell.
 # actionlint checks the scripts in the workflows only if shellcheck is on PATH.
-lint-workflows: $(ACTIONLINT_READY)  ## lint the GitHub workflows; needs micromamba
-	PATH="$(abspath $(ACTIONLINT_ENV))/bin:$$PATH" actionlint .github/workflows/*.yml
+lint-scripts: build/linters/.ready  ## lint the JavaScript, the shell scripts and the GitHub workflows; needs micromamba
+	build/linters/bin/biome lint --config-path=.config/biome.jsonc --error-on-warnings $$(git ls-files '*.js')
+	build/linters/bin/shellcheck --external-sources --exclude=SC2016 \
+	    $$(git grep -lE '^#(!.*[/ ](ba)?sh\b| shellcheck shell)' -- ':!*.md' ':!*.py')
+	PATH="$$PWD/build/linters/bin:$$PATH" actionlint .github/workflows/*.yml
 
 bench: $(READY)  ## benchmark a three-node cluster (ARGS=--help lists the other benchmarks and options)
 	$(PY) -m benchmarks $(ARGS)
@@ -247,6 +249,6 @@ lock:  ## update requirements/ to the newest compatible releases, and raise the 
 	PYTHON="$(PYTHON)" scripts/lock.sh
 
 clean:  ## remove all build products and environments
-	rm -rf $(VENV) $(ANSIBLE_VENV) $(RELEASE_VENV) $(DOCS_VENV) $(ACTIONLINT_ENV)
+	. scripts/environments.sh && remove_envs "$(VENV)" "$(ANSIBLE_VENV)" "$(RELEASE_VENV)" "$(DOCS_VENV)"
 	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find replicad tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -3,8 +3,8 @@
 #
 #   packaging/build-apt-repository.sh OUT DEBS [--key FINGERPRINT]
 #
-# OUT is replaced entirely and can be served by any web server. With --key, the repository is signed with gpg and the
-# public key is written to OUT/replicad.asc. apt accepts an unsigned repository only with `Trusted: yes`.
+# OUT can be served by any web server. An earlier repository in it is replaced. With --key, the repository is signed with gpg
+# and the public key is written to OUT/replicad.asc. apt accepts an unsigned repository only with `Trusted: yes`.
 set -euo pipefail
 
 usage() {
@@ -12,7 +12,11 @@ usage() {
     exit 2
 }
 [ $# -eq 2 ] || { [ $# -eq 4 ] && [ "$3" = --key ]; } || usage
-out=$1 debs=$2 key=${4-}
+out=${1:?} debs=$2 key=${4-}
+if [[ -e $out/pool || -e $out/dists ]] && ! grep -qsx 'Origin: replicad' "$out/dists/stable/Release"; then
+    echo "build-apt-repository: $out is not a replicad repository; choose a new directory" >&2
+    exit 1
+fi
 tools=(apt-utils xz-utils)
 [ -z "$key" ] || tools+=(gpg gpg-agent)
 "$(dirname "$0")/../scripts/apt_install.sh" "${tools[@]}"
@@ -42,6 +46,6 @@ if [ -n "$key" ]; then
 fi
 chmod -R u=rwX,go=rX "$work"
 cd "$OLDPWD"
-rm -rf "$out"
-mkdir -p "$(dirname "$out")"
-cp --recursive "$work" "$out"
+rm -rf "$out/dists/stable" "$out"/pool/*replicad*.deb "$out/replicad.asc"
+mkdir -p "$out"
+cp --recursive "$work"/* "$out"

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Create a virtual environment and run `pip install` in it: make_venv.sh DIR PIP-ARGUMENTS...
+# Create a virtual environment unless it exists, and run `pip install` in it: make_venv.sh DIR PIP-ARGUMENTS...
 #
 # PYTHON selects the interpreter (default: python3). Debian's python3 requires python3-venv, which the script installs
 # if it runs as root. Otherwise it falls back to an existing pip, and then to unpacking pip from Debian's package.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. scripts/environments.sh
 venv=$1
 shift
 python=${PYTHON:-python3}
@@ -35,19 +36,32 @@ venv_with_debians_pip() {
     return $status
 }
 
-echo "creating $venv with $("$python" --version) ..."
-rm -rf "$venv"
-if ! has_venv && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-    scripts/apt_install.sh python3-venv || true
+create() {
+    echo "creating $venv with $("$python" --version) ..."
+    ! is_our_env "$venv" || remove_envs "$venv"
+    mkdir -p "$venv"
+    touch "$venv/$env_marker"
+    if ! has_venv && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
+        scripts/apt_install.sh python3-venv || true
+    fi
+    if has_venv; then
+        "$python" -m venv "$venv"
+    elif has_pip; then
+        "$python" -m venv --without-pip "$venv"
+        "$python" -m pip --python "$venv/bin/python" install --quiet pip
+    elif ! venv_with_debians_pip; then
+        fail "$python cannot create a virtual environment; run: sudo apt install python3-venv"
+    fi
+}
+
+if [ -e "$venv" ] && [ -n "$(ls -A "$venv" 2>&1)" ] && ! is_our_env "$venv"; then
+    fail "$venv exists, but make did not create it; move it away, or choose a new directory as in make VENV=.venv-new"
 fi
-if has_venv; then
-    "$python" -m venv "$venv"
-elif has_pip; then
-    "$python" -m venv --without-pip "$venv"
-    "$python" -m pip --python "$venv/bin/python" install --quiet pip
-elif ! venv_with_debians_pip; then
-    rm -rf "$venv"
-    fail "$python cannot create a virtual environment; run: sudo apt install python3-venv"
+# A working environment may be in use, so it is never replaced.
+if is_finished_env "$venv" && "$venv/bin/python" -c 'import pip' 2>/dev/null; then
+    echo "updating $venv, which uses $("$venv/bin/python" --version) ..."
+else
+    create
 fi
 
 # --no-compile saves time: most of Ansible's 16,000 files are never used.

@@ -49,8 +49,9 @@ def random_id() -> str:
 
 
 def create_cluster(directory: Path, events: str) -> None:
-    """Create a stopped cluster whose first record was written DAYS ago, replacing anything in ``directory``."""
-    shutil.rmtree(directory, ignore_errors=True)
+    """Create a stopped cluster whose first record was written DAYS ago, replacing an earlier one."""
+    if (directory / FIRST_NODE / "replicad.yaml").exists():
+        shutil.rmtree(directory)
     settings: dict[str, object] = {"limits": {"scrub_rate": 0}}
     if events == "small":  # indexing the payloads of 50 million would take two hours
         settings["search"] = {"words": False, "fields": False}

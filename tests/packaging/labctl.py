@@ -67,6 +67,10 @@ def destroy(directory: Path) -> None:
     if found := existing(directory):
         found[0].remove()
     elif directory.exists():
+        if any(directory.iterdir()) and directory.parent != (ROOTS.parent / "molecule").resolve():
+            raise SystemExit(
+                f"{directory} is not a lab, because it has no {SPECIFICATION}; check it and delete it yourself"
+            )
         shutil.rmtree(directory)  # creation was interrupted before any host existed
 
 
