@@ -13,7 +13,7 @@
     - name: Copy the erasure key to the host, which has the CLI of the previous release
       ansible.builtin.copy:
         src: "{{ replicad_fleet_dir }}/erasure.key"
-        dest: /root/signing.key
+        dest: /root/key
         mode: "0600"
 
     - name: Post a card number and erase it
@@ -23,7 +23,7 @@
         token: "{{ lab_token }}"
       loop:
         - [post, --write-concern, all, --timeout, 60s, card 4111000011110000]
-        - [erase, "4111000011110000", --reason, !unsafe "case {{ 17 }}", --signing-key=/root/signing.key, --file=/root/erasure.orders, --yes]
+        - [erase, "4111000011110000", --reason, !unsafe "case {{ 17 }}", --signing-key=/root/key, --file=/root/erasure.orders, --yes]
 
     - name: Put the order into the fleet directory
       ansible.builtin.fetch:
@@ -33,5 +33,5 @@
 
     - name: Remove the key from the host
       ansible.builtin.file:
-        path: /root/signing.key
+        path: /root/key
         state: absent
