@@ -28,10 +28,10 @@ from replicad.transport.access import KEY_REVOKED
 from replicad.transport.peers.calls import connected
 from replicad.wire import rpcs
 from tests.integration.access.test_certificate_rotation import PATIENT, event_lines, renew_all, under_load
-from tests.integration.access.test_stolen_credentials import TAIL_REQUEST, end_of
+from tests.integration.access.test_stolen_credentials import end_of
 from tests.support.certificates import TlsIdentity, identity_of, issue_client, issue_node, now, rpc_status
 from tests.support.nodes import TOKEN, edit_config, raw_logs, reload, running_cluster, wait_in_sync
-from tests.support.rawlog import RawLog
+from tests.support.rawlog import TAIL_REQUEST, RawLog
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 
