@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from tests.support.certificates import (
     issue_expired_client,
     issue_node,
     new_ca,
+    now,
     rpc_status,
 )
 from tests.support.commandline import CommandLine
@@ -238,7 +240,7 @@ async def test_an_expiring_certificate_is_reported_in_the_log_status_line_and_st
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, start=()) as cluster:
-        issue_node(Authority.open(cluster.layout.pki), "node-1", days=20)
+        issue_node(Authority.open(cluster.layout.pki), "node-1", days=100, at=now() - timedelta(days=80))
         with Daemon(cluster.master.config_file, env={"AUTH_TOKEN": TOKEN}) as daemon:
             await asyncio.to_thread(daemon.wait_ready)
             await asyncio.to_thread(daemon.wait_status, "certificate expires in 20.0 days, on ")
