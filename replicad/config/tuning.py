@@ -23,6 +23,8 @@ class Tuning:
     hung_write_s: float = 30.0
 
     # --- warnings ---
+    #: Off in most tests, whose results must not depend on how full the developer's disk is.
+    reports_low_disk: bool = True
     #: Log lines allowed per event, peer and reason before rate limiting starts.
     log_burst: int = 10
     #: Minimum wall clock jump to report. NTP does not step the clock of a running host this far.

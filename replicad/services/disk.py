@@ -81,7 +81,7 @@ class DiskService(Service):
 
     def problems(self) -> Iterator[Problem]:
         name = self._node.config.node
-        if self._shortage and not self._runtime.no_space:
+        if self._shortage and self._node.tuning.reports_low_disk and not self._runtime.no_space:
             remedy = f"on {name}, enlarge the file system or delete other files; see docs/operate/disk-space.md"
             yield Problem(Reason.DISK_LOW.value, self._shortage, remedy)
         if self._quarantined:

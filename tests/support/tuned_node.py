@@ -39,6 +39,7 @@ def set_tuning(config_file: Path, fields: Mapping[str, float]) -> bool:
 def _read_tuning(config_file: Path) -> Tuning:
     file = config_file.with_name("tuning.json")
     fields = json.loads(file.read_text()) if file.exists() else {}
+    fields.setdefault("reports_low_disk", False)  # not in QUICK, which the previous release also reads
     return Tuning(**fields)
 
 

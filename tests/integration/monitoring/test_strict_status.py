@@ -20,7 +20,8 @@ from tests.support.waiting import eventually_true
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    with running_cluster(tmp_path_factory.mktemp("strict") / "cluster", nodes=1) as running:
+    settings = {"tuning": {"reports_low_disk": True}, "limits": {"disk_free_percent": 0}}
+    with running_cluster(tmp_path_factory.mktemp("strict") / "cluster", nodes=1, settings=settings) as running:
         yield running
 
 
