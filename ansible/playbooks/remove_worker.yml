@@ -55,10 +55,31 @@
   vars:
     replicad_node_pattern: "replicad:!{{ worker }}"
 
+# If the host came back, its archiver could otherwise read the log, and its heartbeats could hide a fault.
+- name: Replace the tokens that a lost host held
+  hosts: "replicad:!{{ worker | default('none') }}"
+  any_errors_fatal: true
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Generate and install new tokens
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad
+        tasks_from: "{{ _replicad_step }}"
+      loop: [preflight, tokens]
+      loop_control:
+        loop_var: _replicad_step
+      vars:
+        replicad_playbook: lost_host
+      when:
+        - worker not in groups['replicad_reachable']
+        - worker in groups['replicad_archivers'] | default([]) or replicad_heartbeat_url | default('') is truthy
+
 - name: Remove the node from the gateways' settings
   ansible.builtin.import_playbook: parts/clients.yml
   vars:
     replicad_gateway_pattern: "replicad_gateways:!{{ worker }}" # its host may be down
+    _replicad_archiver_pattern: "replicad_archivers{{ '' if worker in groups['replicad_reachable'] | default([]) else ':!' ~ worker }}"
 
 - name: Remove the node from the Prometheus targets
   ansible.builtin.import_playbook: parts/prometheus.yml

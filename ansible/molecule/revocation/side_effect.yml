@@ -102,7 +102,13 @@
       failed_when: "'deployed by Ansible' not in listed.stdout or 'classified' in listed.stdout"
       changed_when: false
 
+    - name: Check that the old archiver's token is rejected
+      ansible.builtin.shell: set -a; . /etc/replicad-archive/environment; replicad-cli --address 198.18.86.11:50052 list
+      register: as_archiver
+      failed_when: "'invalid token' not in as_archiver.stderr"
+      changed_when: false
+
     - name: Check that the replacement is healthy
-      ansible.builtin.shell: systemctl is-active replicad && replicad-cli status
+      ansible.builtin.shell: systemctl is-active replicad && systemctl is-active replicad-archive && replicad-cli status
       delegate_to: spare
       changed_when: false

@@ -13,7 +13,7 @@
     - role: replicad.cluster.replicad_gateway
 
 - name: Deploy the archivers
-  hosts: "{{ 'replicad_archivers' if 'replicad_archivers' in groups else '!all' }}"
+  hosts: "{{ _replicad_archiver_pattern | default('replicad_archivers') if 'replicad_archivers' in groups else '!all' }}"
   gather_facts: false
   become: true
   vars:

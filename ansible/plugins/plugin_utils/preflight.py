@@ -47,6 +47,7 @@ class Policy:
     warns: tuple[Rule, ...] = ()
     # Which of "operator", "archiver", AUDITOR, HEARTBEAT, "journals" and "id_key" it creates if they are missing.
     generates: tuple[str, ...] = ()
+    replaces_lost_tokens: bool = False
     writes_config: bool = False
     enables_erasure: bool = False
     updates_fleet: bool = True
@@ -74,6 +75,8 @@ POLICIES = {
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
     "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,), writes_config=True),
     "remove_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.irrevocable_key,), writes_config=True),
+    # The last step of remove_worker if the host is unreachable.
+    "lost_host": Policy(_TOKENS, generates=("archiver", HEARTBEAT), replaces_lost_tokens=True),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "auditors": Policy(
@@ -200,6 +203,10 @@ def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check
     """Create the missing secrets, and return whether there were any."""
     changed = False
     for name in principals:
+        # Any node may have sent the heartbeats, because the inventory's order can change.
+        is_lost = name == HEARTBEAT or site.worker in site.group("archivers")
+        if policy.replaces_lost_tokens and is_lost and not check_mode:
+            site.token_files[name].unlink(missing_ok=True)
         prefix = "" if name == "archiver" else "rpcd_"  # archiver.secret has always been stored without it
         changed |= fleet.create_token(site.token_files[name], prefix=prefix, check_mode=check_mode)
     if policy.generates and HEARTBEAT not in site.token_files and not check_mode:

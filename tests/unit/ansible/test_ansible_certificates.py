@@ -147,3 +147,20 @@ def test_malformed_list_does_not_delay_a_token_revocation(cluster: Cluster) -> N
     (cluster.fleet / "tls-keys.yml").write_text("<<<<<<< HEAD\n")
     cluster.rejects("deploy", "malformed")
     assert not cluster.check("tokens").warnings
+
+
+@pytest.mark.parametrize(
+    ("archiver", "replaced"), [("n1", {"heartbeat-timer"}), ("n2", {"archiver", "heartbeat-timer"})]
+)
+def test_lost_hosts_tokens_are_replaced(cluster: Cluster, archiver: str, replaced: set[str]) -> None:
+    cluster.groups["replicad_archivers"] = [archiver]
+    cluster.install_tokens("deploy", heartbeat_url="http://receiver")
+    cluster.down = {"n2"}
+    site = cluster.site(heartbeat_url="http://receiver")
+    site.worker = "n2"
+    before = site.wanted_principals()
+
+    outcome = plugin("plugin_utils.preflight").preflight(site, "lost_host")
+
+    assert {before[key] for key in outcome.revoked} == replaced
+    assert sorted(site.wanted_principals().values()) == sorted(before.values())

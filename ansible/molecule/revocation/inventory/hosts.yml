@@ -22,3 +22,6 @@ all:
     replicad_gateways:
       hosts:
         log-1:
+    replicad_archivers:
+      hosts:
+        log-3:
