@@ -21,6 +21,14 @@
       vars:
         replicad_change: remove
 
+    # The inventory may already point to the blank replacement.
+    - name: Note that the worker's host is lost
+      ansible.builtin.add_host:
+        name: "{{ worker }}"
+        groups: _replicad_lost
+      changed_when: false
+      when: hostvars[worker].replicad_host.config | default('') | replicad.cluster.node_names == []
+
     - name: Choose the node that acts as master during the change
       ansible.builtin.group_by:
         key: replicad_leading
@@ -72,14 +80,13 @@
       vars:
         replicad_playbook: lost_host
       when:
-        - worker not in groups['replicad_reachable']
+        - "'_replicad_lost' in groups"
         - worker in groups['replicad_archivers'] | default([]) or replicad_heartbeat_url | default('') is truthy
 
 - name: Remove the node from the gateways' settings
   ansible.builtin.import_playbook: parts/clients.yml
   vars:
     replicad_gateway_pattern: "replicad_gateways:!{{ worker }}" # its host may be down
-    _replicad_archiver_pattern: "replicad_archivers{{ '' if worker in groups['replicad_reachable'] | default([]) else ':!' ~ worker }}"
 
 - name: Remove the node from the Prometheus targets
   ansible.builtin.import_playbook: parts/prometheus.yml

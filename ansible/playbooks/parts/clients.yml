@@ -13,7 +13,9 @@
     - role: replicad.cluster.replicad_gateway
 
 - name: Deploy the archivers
-  hosts: "{{ _replicad_archiver_pattern | default('replicad_archivers') if 'replicad_archivers' in groups else '!all' }}"
+  hosts: >-
+    {{ ('replicad_archivers' if 'replicad_archivers' in groups else '!all')
+       ~ (':!_replicad_lost' if '_replicad_lost' in groups else '') }}
   gather_facts: false
   become: true
   vars:
