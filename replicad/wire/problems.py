@@ -47,10 +47,12 @@ def not_listed(node: str) -> Problem:
     return Problem(Reason.NOT_LISTED.value, "rejected by other nodes because it is not in their configs", remedy)
 
 
-def retention_consumer_missing(consumer: str) -> Problem:
-    """Report that retention.wait_for refers to a nonexistent consumer."""
+def retention_consumer_missing(consumer: str, *, is_hold: bool = False) -> Problem:
+    """Report that retention.wait_for or retention.holds refers to a nonexistent consumer."""
     text = f"retention is blocked waiting for the consumer {consumer}, which does not exist"
     remedy = f"correct retention.wait_for, or run: replicad-cli consumers add {consumer} --from start"
+    if is_hold:
+        remedy = f"correct retention.holds, or run: replicad-cli consumers add {consumer} --from start --plain"
     return Problem(Reason.RETENTION_WAITS.value, text, remedy).with_values(missing_consumer=consumer)
 
 

@@ -11,6 +11,7 @@ Because retention can wait for a consumer, these rules also determine what may b
 - An admin can *give up* records, allowing their deletion even though the consumer may not have received them.
 - A position committed with a stream-limited token does not allow any deletion, because the consumer has not seen the
   other streams.
+- A legal hold cannot advance or be removed, so that only a change of the configuration releases its records.
 """
 
 from __future__ import annotations
@@ -82,10 +83,23 @@ class Changes:
             return await self._add(request, newest, size, call)
         state = existing(request.name, newest, call.principal)
         if isinstance(request, pb.CommitConsumerRequest):
-            return await self._commit(request, state, size, call)
-        if isinstance(request, pb.ResetConsumerRequest):
-            return await self._reset(request, state, size, call)
-        return state._replace(number=state.number + 1, action=REMOVE)
+            changed = await self._commit(request, state, size, call)
+        elif isinstance(request, pb.ResetConsumerRequest):
+            changed = await self._reset(request, state, size, call)
+        else:
+            changed = state._replace(number=state.number + 1, action=REMOVE)
+        if self.is_hold(state) and (changed.position > state.position or not self.is_hold(changed)):
+            raise BadRequest(
+                f"consumer {state.name} is a legal hold, so it cannot advance or be removed; read its records with "
+                "`replicad-cli list`, or release them by deleting it from retention.holds on all nodes"
+            )
+        return changed
+
+    def is_hold(self, state: Position) -> bool:
+        """Return whether the consumer is a legal hold. An archiver's never is, because it must keep advancing."""
+        retention = self._node.config.retention
+        is_listed = retention is not None and state.name in retention.holds
+        return is_listed and state.released is None and state.action != REMOVE
 
     async def _add(self, request: pb.AddConsumerRequest, newest: Position | None, size: int, call: Call) -> Position:
         """Create a consumer.

@@ -200,8 +200,6 @@ class ConsumerService(Service):
     def _describe(self, state: Position, size: int, origin: str) -> pb.Consumer:
         """Return the consumer's state and lag as of this commit size. Reads from disk."""
         waiting = self._positions.first_waiting(state, size, now_ms=now_ms())
-        retention = self._node.config.retention
-        is_hold = retention is not None and state.name in retention.holds
         return pb.Consumer(
             name=state.name,
             position=state.position,
@@ -210,7 +208,7 @@ class ConsumerService(Service):
             version=version_of(state.number, origin),
             lag=size - waiting.offset,
             lag_ms=0 if waiting.time_ms is None else max(0, now_ms() - waiting.time_ms),
-            warn_after_ms=MAX_WARN_AFTER_MS if is_hold else state.warn_after_ms,
+            warn_after_ms=MAX_WARN_AFTER_MS if self._changes.is_hold(state) else state.warn_after_ms,
             action=state.action,
             origin=state.origin,
             commit_size=size,

@@ -11,7 +11,7 @@ All functions block. They may raise CorruptionError, or OffsetExpired if the sta
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -122,11 +122,18 @@ class Consent(NamedTuple):
 
 
 def consent_of(
-    positions: Positions, names: Iterable[str], *, origin: str | None, size: int, now_ms: int | None = None
+    positions: Positions,
+    names: Iterable[str],
+    *,
+    origin: str | None,
+    size: int,
+    now_ms: int | None = None,
+    holds: Container[str] = (),
 ) -> Consent:
     """Return the offset below which all the named consumers allow deletion, based on the first ``size`` records.
 
     Consumer positions written under a different log ``origin`` are ignored; pass None to accept any origin.
+    The plain consumers in ``holds`` are exempt, because they never advance, and would block retention after a restore.
 
     If ``now_ms`` is specified, expired deletion approvals are also ignored. This check is optional because a recent
     approval is required only to append a retention record, not to apply an existing one.
@@ -137,7 +144,8 @@ def consent_of(
         if state is None or state.action == REMOVE:
             consent = _consent(0, name, "which does not exist", WaitKind.MISSING_CONSUMER)
         else:
-            consent = _allowed_by(state, origin, now_ms)
+            is_hold = state.plain and name in holds
+            consent = _allowed_by(state, None if is_hold else origin, now_ms)
             # Records that an admin has given up for this consumer do not need approval.
             consent = Consent(max(consent.size, state.given_up), consent.wait)
         if consent.size < least.size:

@@ -140,17 +140,24 @@ class Retainer:
             return
         commit_size = await self._commit_size_on_disk()
         origin = origin_at(runtime.machine)
-        read_consent = partial(expiry.consent_of, self._positions, settings.consumers, origin=origin, size=commit_size)
+        read_consent = partial(
+            expiry.consent_of,
+            self._positions,
+            settings.consumers,
+            origin=origin,
+            size=commit_size,
+            holds=settings.holds,
+        )
         self._dropper.consent = await runtime.disk.read(read_consent)
-        self._held_offset = await runtime.disk.read(partial(self._first_held, settings, origin, commit_size))
+        self._held_offset = await runtime.disk.read(partial(self._first_held, settings, commit_size))
         machine = runtime.machine
         if isinstance(machine, Master) and machine.state is State.OPEN and origin:
             await self._propose(machine, settings, commit_size)
         await self._dropper.drop_allowed(settings, commit_size=commit_size)
 
-    def _first_held(self, settings: Retention, origin: str, commit_size: int) -> int:
+    def _first_held(self, settings: Retention, commit_size: int) -> int:
         """Return the first offset that legal holds keep, given that only whole batches are deleted. Reads from disk."""
-        offset = expiry.consent_of(self._positions, settings.holds, origin=origin, size=commit_size).size
+        offset = expiry.consent_of(self._positions, settings.holds, origin=None, size=commit_size).size
         store = self._runtime.store
         return head_at(store, offset).first_offset if store.begin < offset < commit_size else offset
 
@@ -203,6 +210,7 @@ class Retainer:
             expiry.consent_of,
             self._positions,
             settings.consumers,
+            holds=settings.holds,
             origin=origin_at(master),
             size=commit_size,
             now_ms=now_ms,

@@ -47,7 +47,9 @@ class RetentionService(Service):
         wait = self.wait
         # Only the master reports a missing consumer, because a worker may not have replicated its creation yet.
         if wait and wait.kind is WaitKind.MISSING_CONSUMER and self._node.acting_master is not None:
-            yield problems.retention_consumer_missing(wait.consumer)
+            settings = self._node.config.retention
+            is_hold = settings is not None and wait.consumer in settings.holds
+            yield problems.retention_consumer_missing(wait.consumer, is_hold=is_hold)
         elif overdue := self.overdue_records:
             yield problems.retention_late(overdue, node=self._node.config.node, waits_for=wait.text if wait else "")
 
