@@ -288,6 +288,10 @@ def renew(
     _show(output, renewed)
     if not keep_key and any(entry.kind == pki.NODE for entry in renewed):
         _suggest_revocation(output, directory)
+    ca = authority.bundle[0]
+    if renewed and _now().timestamp() >= certificates.renew_by_s(ca):
+        end = certificates.day(certificates.not_after_s(ca))
+        output.note(f"no certificate outlives the CA, which expires on {end}; start with `replicad-cli pki renew ca`")
     if not renewed:
         reason = "there are no certificates" if within is None else f"none expires within {within} days"
         output.hint(f"no certificate was renewed: {reason}")

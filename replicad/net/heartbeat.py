@@ -13,6 +13,7 @@ import ssl
 import sys
 from http.client import HTTPException
 from urllib.error import HTTPError, URLError
+from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
 from replicad import __version__
@@ -29,8 +30,9 @@ def send(url: str, *, timeout_s: float = TIMEOUT_S) -> str:
     for _ in range(ATTEMPTS):
         try:
             request = Request(url, headers={"User-Agent": f"replicad/{__version__}"})  # noqa: S310 - see main()
-            with urlopen(request, timeout=timeout_s):  # noqa: S310
-                return ""
+            with urlopen(request, timeout=timeout_s) as response:  # noqa: S310
+                is_same_page = urlsplit(response.url).path.rstrip("/") == urlsplit(url).path.rstrip("/")
+                return "" if is_same_page else "redirected to another page, such as a login form"
         except HTTPError as exc:
             exc.close()
             error = f"HTTP status {exc.code}"
@@ -41,7 +43,7 @@ def send(url: str, *, timeout_s: float = TIMEOUT_S) -> str:
 
 def _error_text(error: object) -> str:
     if isinstance(error, ssl.SSLError):
-        return f"{error.reason} (https requires the ca-certificates package)"
+        return f"{error.reason} (the receiver's CA must be in the system store, from the ca-certificates package)"
     if isinstance(error, OSError):
         return error.strerror or "no response"
     return "the URL, the proxy setting or the response is invalid"

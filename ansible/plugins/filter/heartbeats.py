@@ -22,6 +22,8 @@ def heartbeat_problems(groups: Groups, hostvars: HostVars) -> list[str]:
         urls = {str(hostvars[host].get(variable, "")) for host in groups.get(group, ())}
         if group == "replicad" and len(urls) > 1:
             return [f"{variable} differs between the nodes. Set it in the vars of the replicad group"]
+        if urls == {""} and any(hostvars[host].get(variable) for host in groups.get("all", ())):
+            return [f"{variable} is set only for hosts outside the {group} group. Set it in the vars of the all group"]
         for url in urls - {""}:
             if not re.fullmatch(URL, url):
                 return [f"{variable} is invalid. Use an http or https URL without spaces or a user name"]

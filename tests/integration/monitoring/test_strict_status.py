@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from replicad.dev import DevCluster
+from replicad.errors import BadRequest
 from tests.support.archives import archive_program, client_of
 from tests.support.certificates import issue_node, new_ca, now
 from tests.support.commandline import CommandLine
@@ -51,6 +53,15 @@ def test_gateway_and_its_certificate(cluster: DevCluster, tmp_path: Path, days: 
     wait_for_reason(cluster, "gateway_down", option)
 
 
+def test_gateways_whole_chain_is_checked(cluster: DevCluster, tmp_path: Path) -> None:
+    files = issue_node(new_ca(tmp_path / "pki"), "gateway")
+    new_ca(tmp_path / "expired", days=1, at=now() - timedelta(days=2))
+    chain = tmp_path / "chain.crt"
+    chain.write_text((tmp_path / "pki/gateway.crt").read_text() + (tmp_path / "expired/ca.crt").read_text())
+    with running_gateway(tmp_path, cluster.client_env(), f"--tls-cert={chain}", f"--tls-key={files.key}") as gateway:
+        wait_for_reason(cluster, "certificate_expiry", f"--gateway=https://127.0.0.1:{gateway.port}")
+
+
 def test_gateway_that_reaches_no_node_is_down(cluster: DevCluster, tmp_path: Path) -> None:
     with running_gateway(tmp_path, {"REPLICAD_ADDRESS": "127.0.0.1:1"}) as gateway:
         status = CommandLine.of(cluster).run("status", "--strict", f"--gateway=http://127.0.0.1:{gateway.port}")
@@ -91,6 +102,17 @@ def test_legal_hold_keeps_records_and_hides_no_other_delay(tmp_path: Path) -> No
         client.reset_consumer("siem", "end")
         wait_for_reason(cluster, "")
         assert 0 < client.status().begin <= held
+
+        version = client.consumer("case").version
+        for release in (
+            partial(client.commit_consumer, "case", held + 1, version=version),
+            partial(client.reset_consumer, "case", "end"),
+            partial(client.reset_consumer, "case", give_up_below=held + 1),
+            partial(client.remove_consumer, "case"),
+        ):
+            with pytest.raises(BadRequest, match="legal hold"):
+                release()
+        assert client.reset_consumer("case", held - 1).position == held - 1
 
         reconfigure(cluster, retention={"holds": ["misspelled"]})
         client.remove_consumer("case")

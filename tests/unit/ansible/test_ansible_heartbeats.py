@@ -30,6 +30,13 @@ def test_urls_are_checked_but_not_quoted(first: str, second: str, archive: str, 
     assert "secret" not in text
 
 
+def test_url_that_does_not_reach_its_host_is_rejected() -> None:
+    hostvars = {"node": {"replicad_auditor_heartbeat_url": URL}, "audit": {}}
+    groups = {"all": list(hostvars), "replicad": ["node"], "replicad_auditors": ["audit"]}
+    [problem] = plugin("filter.heartbeats").heartbeat_problems(groups, hostvars)
+    assert "the all group" in problem
+
+
 def test_loopback_gateway_is_reachable_only_from_its_host() -> None:
     loopback = {"replicad_gateway_listen_address": "::1", "replicad_gateway_plain_http": True}
     hostvars = {"a": loopback, "b": loopback, "c": {"replicad_gateway_port": 443}}

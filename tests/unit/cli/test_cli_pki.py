@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ import yaml
 
 from replicad.admin.new_cluster import issue_certificates
 from replicad.cli.main import main
+from tests.support.certificates import issue_node, new_ca, now
 
 
 @pytest.fixture(autouse=True)
@@ -137,3 +139,8 @@ def test_container_setup_extends_only_the_former_default_lifetime(capsys: pytest
     expiries = {entry["name"]: entry["expires_ms"] for entry in objects(capsys, "show")}
     assert expiries.pop("custom") == custom["expires_ms"]
     assert set(expiries.values()) == {ca["expires_ms"]}
+
+
+def test_renewal_says_when_the_ca_must_be_replaced(capsys: pytest.CaptureFixture[str]) -> None:
+    issue_node(new_ca(Path("pki"), days=3650, at=now() - timedelta(days=3630)), "node-1")
+    assert "pki renew ca" in run(capsys, "renew")[1]
