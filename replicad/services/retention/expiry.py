@@ -143,9 +143,10 @@ def consent_of(
         state = positions.newest(name, size)
         if state is None or state.action == REMOVE:
             consent = _consent(0, name, "which does not exist", WaitKind.MISSING_CONSUMER)
+        elif state.plain and name in holds:
+            consent = _allowed_by(state, None, now_ms)
         else:
-            is_hold = state.plain and name in holds
-            consent = _allowed_by(state, None if is_hold else origin, now_ms)
+            consent = _allowed_by(state, origin, now_ms)
             # Records that an admin has given up for this consumer do not need approval.
             consent = Consent(max(consent.size, state.given_up), consent.wait)
         if consent.size < least.size:

@@ -57,7 +57,7 @@ def test_retention_requires_deletion_approval_or_admin(state: Position, now_ms: 
     assert consent_of(Positions(store), ["archive"], origin="ours", size=log.size, now_ms=now_ms).size == allowed
 
 
-@pytest.mark.parametrize(("state", "allowed"), [(READER._replace(plain=True), 50), (ARCHIVER, 0)])
+@pytest.mark.parametrize(("state", "allowed"), [(READER._replace(plain=True, given_up=60), 50), (ARCHIVER, 0)])
 def test_legal_hold_keeps_its_position_after_a_restore(state: Position, allowed: int) -> None:
     log = LogBuilder()
     log.add_messages(state.message())
