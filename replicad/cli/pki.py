@@ -303,7 +303,8 @@ def renew(
         """\
 JSON fields, one object per certificate: name, kind (ca, node, server or
   client), subject, names (SAN), usages, expires_ms, issuer, file, current
-  (true for the active CA and the certificates that it issued), key_fingerprint.""",
+  (true for the active CA and the certificates that it issued),
+  key_fingerprint.""",
         """\
 Examples:
   # List all certificates with their expiry dates
