@@ -79,7 +79,7 @@
       changed_when: false
 
     # Of two instances of a node, the cluster stops the younger.
-    - name: Restart the replacement, and post to all nodes
+    - name: Restart the replacement, and post to all nodes # noqa: command-instead-of-module
       ansible.builtin.shell: systemctl restart replicad && replicad-cli post --write-concern all --timeout 60s classified
       environment:
         AUTH_TOKEN: "{{ lab_token }}"
@@ -108,7 +108,7 @@
       failed_when: "'invalid token' not in as_archiver.stderr"
       changed_when: false
 
-    - name: Check that the replacement is healthy
+    - name: Check that the replacement is healthy # noqa: command-instead-of-module
       ansible.builtin.shell: systemctl is-active replicad && systemctl is-active replicad-archive && replicad-cli status
       delegate_to: spare
       changed_when: false
