@@ -34,7 +34,7 @@ def _preview(data_dir: Path, settings: Retention) -> str:
         size = log.commit_size()
         marks = expiry.load_marks(data_dir, log, size=size)
         expired_size = expiry.expired_size(log, marks, now=Mark(now_ms, size), keep_ms=round(1000 * settings.keep_s))
-        consent = expiry.consent_of(Positions(log), settings.consumers, origin=None, size=size)
+        consent = expiry.consent_of(Positions(log), settings.consumers, origin=None, size=size, holds=settings.holds)
         begin = log.begin
     allowed_size = max(begin, min(expired_size, consent.size))
 
