@@ -15,6 +15,7 @@ import difflib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from hashlib import sha256
 from typing import Any, ClassVar, NamedTuple
 from urllib.parse import urlsplit
 
@@ -189,6 +190,8 @@ class TlsKeyFingerprints(Names):
             if not isinstance(item, str) or not re.fullmatch("sha256:[0-9a-f]{64}", item):
                 remedy = "copy key_fingerprint from `replicad-cli pki show --output json`"
                 raise BadValue(f"entry {number} must be sha256: followed by 64 lowercase hex digits", remedy)
+            if item == f"sha256:{sha256(b'').hexdigest()}":  # what sha256sum prints if openssl has failed
+                raise BadValue(f"entry {number} is the hash of empty input", "check the command that computed it")
         return tuple(sorted(set(value)))
 
     def form(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from hashlib import sha256
 from itertools import pairwise
 from typing import Any
 
@@ -273,3 +274,9 @@ def test_a_reload_turns_retention_on_changes_it_and_turns_it_off() -> None:
 def test_retention_needs_a_period_of_a_day_with_its_unit(section: dict[str, object]) -> None:
     with pytest.raises(ConfigError, match=r"retention\.(keep|wait_for)"):
         config(retention=section)
+
+
+@pytest.mark.parametrize("entry", ["a" * 64, "sha256:abc", f"sha256:{sha256(b'').hexdigest()}"])
+def test_revocation_that_can_match_no_key_is_rejected(entry: str) -> None:
+    with pytest.raises(ConfigError, match="revoked_tls_keys: entry 1"):
+        config(revoked_tls_keys=[entry])
