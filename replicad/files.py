@@ -291,3 +291,8 @@ def fill_standard_streams() -> None:
         sys.stdout = Path(os.devnull).open("w", encoding="utf-8")  # noqa: SIM115 - stays open until exit
     if sys.stderr is None:
         sys.stderr = Path(os.devnull).open("w", encoding="utf-8")  # noqa: SIM115
+
+
+def scratch_root() -> str:
+    """Return the directory for large temporary files. The default is /var/tmp, because /tmp is often memory-backed."""
+    return os.environ.get("TMPDIR") or "/var/tmp"  # noqa: S108

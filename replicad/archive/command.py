@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -16,15 +17,17 @@ from typing import Any
 import click
 
 from replicad import __version__
+from replicad.admin.drill import drill_keyring, drilling
 from replicad.admin.evidence import config_policy, fixed_policy
 from replicad.admin.period import report as period_report
 from replicad.admin.proof_files import read_checkpoint, read_policy
 from replicad.archive import report
-from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
+from replicad.archive.keys import BatchKeys, stored_keys
 from replicad.archive.target import Directory, Target
 from replicad.archive.verify import COLD, UNERASED, UNREADABLE, ArchiveProblem, VerifyOptions
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure, missing_extra_failure
+from replicad.cli.evidence import origins_of, parse_erasure_keys, trusted_cluster
 from replicad.cli.options import (
     CommandGroup,
     FilePath,
@@ -40,15 +43,16 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
+from replicad.cli.restore import drill_option, run_drill
 from replicad.cli.verify_period import period_check, period_options
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
-from replicad.errors import ExitCode, KeyFileError
-from replicad.log.checkpoint import cluster_of
-from replicad.log.order_book import parse_erasure_key
-from replicad.log.policy import OUTDATED, Policy
+from replicad.errors import ExitCode
+from replicad.log.policy import OUTDATED, Policy, policy_keys
+from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
 from replicad.security.order_files import legacy_orders, order_book_of
+from replicad.storage.evidence import Evidence
 from replicad.text.units import DAY_S, period_text
 
 PROGRAM = "replicad-archive"
@@ -78,13 +82,6 @@ def program() -> None:
     """Archive a replicad log as Parquet files that you can query, verify and restore."""
 
 
-def _parse_erasure_keys(context: click.Context, parameter: click.Parameter, lines: Sequence[str]) -> list[str]:
-    try:
-        return list(map(parse_erasure_key, lines))
-    except KeyFileError as exc:
-        raise click.BadParameter(f"{exc}; copy a line from the nodes' erasure_keys", context, parameter) from exc
-
-
 def _target_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the TARGET argument and the options common to all commands."""
     function = timeout_option("30s", "How long to wait for a server to respond.")(function)
@@ -96,7 +93,7 @@ def _target_options(function: Callable[..., None]) -> Callable[..., None]:
         "erasure_keys",
         multiple=True,
         envvar="REPLICAD_ERASURE_KEYS",
-        callback=_parse_erasure_keys,
+        callback=parse_erasure_keys,
         metavar="PUBLIC_KEY",
         help="Obey the erasure orders that this key has signed; can be repeated.  [default: REPLICAD_ERASURE_KEYS]",
     )(function)
@@ -377,8 +374,10 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
 @program.command(
     epilog=epilog(
         """\
-JSON fields: file, log, begin, size, root, proved, and former_keys, each with
-  node, public_key and until.
+JSON fields: log, log_id, size, root, last_epoch, newest_ms. --out adds file,
+  begin, proved, and former_keys, each with node, public_key and until. --drill
+  adds former_keys and the fields of replicad-cli restore --drill. --newest
+  adds policy, policy_index and retired_keys.
 Exit code 10: a required file is modified, missing or not verified; 7: it
   cannot be read; 2: there are several histories and you must choose one;
   14: the newest file was signed with keys that --config lists as retired.""",
@@ -386,7 +385,10 @@ Exit code 10: a required file is modified, missing or not verified; 7: it
 Examples:
   # Write a backup file, then restore each node from it
   replicad-archive restore s3://audit/archive --policy policy --out log.backup
-  replicad-cli restore log.backup --policy policy""",
+  replicad-cli restore log.backup --policy policy
+
+  # Rehearse both steps; TMPDIR needs space for two copies of the log
+  replicad-archive restore s3://audit/archive --policy policy --drill""",
     )
 )
 @_target_options
@@ -397,9 +399,30 @@ Examples:
     metavar="FILE",
     help="The config of a node to restore. Its keys are trusted as if passed with --policy.",
 )
-@click.option("--out", type=OutputPath(), required=True, metavar="FILE", help="The backup file to create.")
+@click.option("--out", type=OutputPath(), metavar="FILE", help="The backup file to create.")
+@drill_option
+@click.option("--dry-run", is_flag=True, help="With --newest, read only the newest files and show where the log ends.")
 @_policy_option
 @click.option("--log", metavar="FOLDER", help="The history to restore, if there are several for this cluster.")
+@click.option(
+    "--newest", is_flag=True, help="Choose the history of the newest --policy that has one. List policies oldest first."
+)
+@click.option(
+    "--node-key",
+    "node_keys",
+    multiple=True,
+    metavar="PUBLIC_KEY",
+    help="A key that may have signed batches, in case TARGET/_keys lacks it. Can be repeated.",
+)
+@click.option(
+    "--checkpoint",
+    "checkpoint_files",
+    type=FilePath(),
+    multiple=True,
+    metavar="FILE",
+    help="With --drill, a saved checkpoint whose records must be restored. Can be repeated.",
+)
+@all_signatures_option
 @click.option("--before", "before_offset", type=offset, metavar="N", help="Use only files that start below offset N.")
 @click.option("--unproved", is_flag=True, help="Also restore records that no verified checkpoint covers.")
 @output_option
@@ -412,7 +435,13 @@ def restore(
     timeout_s: float,
     erasure_keys: Sequence[str],
     config_file: Path | None,
-    out: Path,
+    out: Path | None,
+    drill: bool,
+    dry_run: bool,
+    newest: bool,
+    node_keys: Sequence[str],
+    checkpoint_files: Sequence[Path],
+    all_signatures: bool,
     policy_files: Sequence[Path],
     log: str | None,
     unproved: bool,
@@ -424,29 +453,64 @@ def restore(
     Use this command if all nodes have been lost. It requires only a policy or a config with the cluster's public keys.
     Records that retention has deleted remain in the archive but are not included in the backup.
     """
+    if [out is not None, drill, dry_run].count(True) != 1:
+        raise click.UsageError("Specify exactly one of --out, --drill and --dry-run.")
+    if (checkpoint_files or all_signatures) and not drill:
+        raise click.UsageError("--checkpoint and --all-signatures require --drill.")
+    if newest and (log or unproved or config_file):
+        raise click.UsageError("--newest relies on --policy alone; omit --log, --unproved and --config.")
+    if dry_run and not newest:
+        raise click.UsageError("--dry-run requires --newest.")
     target = _open_target(url, timeout_s)
     output = Output(session)
-    from replicad.archive.reading import ArchiveReader
-    from replicad.archive.restore import history_to_restore, write_backup
+    from replicad.archive.conversion import Conversion
+    from replicad.archive.newest import PolicySeries
     from replicad.storage.backup import check_missing
 
-    check_missing(out)
     config = load_for_tool(config_file, as_node=False) if config_file else None
-    policies = _policies(policy_files)
-    cluster = _cluster_of(policies, config)
+    loaded = [read_policy(file) for file in policy_files]
+    policies = [file.policy for file in loaded]
+    cluster = trusted_cluster(policies, config)
     options = _verify_options(
         policies, config, erasure_keys, cluster=cluster, consumer=consumer, before_offset=before_offset
     )
-    with closing(output.progress_line()) as progress:
-        reader = ArchiveReader(target, options, progress.show)
-        archive, history = history_to_restore(reader, log=log, unproved=unproved)
-        book = reader.order_book(cluster, output.warn)
-    report.note_problems(archive, history, target, options, output)
-    candidates = [key for policy in policies for key in policy_keys(policy)]
+    series = None
+    if newest:
+        series = PolicySeries([file.text.decode(errors="replace") for file in loaded])
+        options = replace(options, policies=[*options.policies, series.newest_for])
+    conversion = Conversion(target, options, output, series=series, log=log, unproved=unproved)
+    if series and dry_run:
+        conversion.show_end(series)
+        return
+    candidates = [*map(parse_vkey, node_keys), *(key for policy in policies for key in policy_keys(policy))]
     keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
-    with closing(output.progress_line()) as progress:
-        write_backup(target, archive, history, out, keys=keys, book=book, progress=progress.show)
-    report.show_restored(out, archive, history, keys, output)
+    if out:
+        check_missing(out)
+        archive, history, fields = conversion.write(out, keys)
+        report.show_restored(out, archive, history, keys, output, fields=fields)
+        return
+    evidence = Evidence(options.policies, kept={str(file): read_checkpoint(file) for file in checkpoint_files})
+    with drilling() as rehearsal:
+        backup = rehearsal.directory / "archive.backup"
+        _, _, fields = conversion.write(backup, keys)
+        if all_signatures and keys.substitutes:
+            raise Failure(
+                f"Verification failed: no known key matches some batches from {', '.join(keys.substitutes)}",
+                exit_code=ExitCode.VERIFY_FAILED,
+                remedy="pass the nodes' former keys with --node-key",
+            )
+        signing_keys = [key.public_key for key in keys.needed]
+        run_drill(
+            rehearsal,
+            backup,
+            output,
+            cluster=cluster,
+            keyring=drill_keyring(cluster, config, node_keys=signing_keys, erasure_keys=erasure_keys),
+            evidence=evidence,
+            unproved=unproved,
+            all_signatures=all_signatures,
+            source_fields=fields,
+        )
 
 
 @program.command(
@@ -494,7 +558,7 @@ def receipt(
     chosen = chosen_record(message_id, at)
     policies = _policies(policy_files)
     options = _verify_options(
-        policies, None, erasure_keys, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer
+        policies, None, erasure_keys, cluster=trusted_cluster(policies, None) if policies else "", consumer=consumer
     )
     proof, record = receipt_of(ArchiveReader(target, options), chosen, output.warn)
     show_receipt(output, proof.encode(bare=bare), record, payload_out, bare=bare)
@@ -502,29 +566,6 @@ def receipt(
 
 def _policies(files: Sequence[Path]) -> list[Policy]:
     return [read_policy(file)[1] for file in files]
-
-
-def _origins(policies: Sequence[Policy]) -> list[str]:
-    """Return the origins of the logs listed in the policies."""
-    return sorted({key.name for policy in policies for key in policy.logs})
-
-
-def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
-    """Return the cluster name from the policies and config.
-
-    Raises click.UsageError if neither was specified, or if they refer to different clusters.
-    """
-    clusters = set(map(cluster_of, _origins(policies)))
-    if config:
-        clusters.add(config.cluster)
-    if not clusters:
-        raise click.UsageError("Specify --policy or --config.")
-    if len(clusters) > 1:
-        raise click.UsageError(
-            f"The specified keys belong to several clusters ({', '.join(sorted(clusters))}); specify keys for a "
-            "single cluster."
-        )
-    return clusters.pop()
 
 
 def _verify_options(
@@ -536,4 +577,4 @@ def _verify_options(
         trusted.append(partial(config_policy, config))
         erasure_keys = [*erasure_keys, *config.erasure_keys]
         fields["legacy_orders"] = order_book_of(config).legacy
-    return VerifyOptions(trusted, erasure_keys=erasure_keys, origins=_origins(policies), **fields)
+    return VerifyOptions(trusted, erasure_keys=erasure_keys, origins=origins_of(policies), **fields)

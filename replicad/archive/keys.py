@@ -21,8 +21,7 @@ from replicad.errors import KeyFileError, PeerError, TargetError
 from replicad.log.batch import Batch, signed_bytes
 from replicad.log.checkpoint import MAX_TEXT_BYTES
 from replicad.log.keyring import Keyring
-from replicad.log.policy import Policy
-from replicad.log.public_key import Verifier, make_verifier, parse_vkey
+from replicad.log.public_key import Verifier, parse_vkey
 from replicad.security.keyring import keyring_of, public_lines
 from replicad.security.signing_key import Signer
 
@@ -55,13 +54,11 @@ def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
                     yield parse_vkey(line)
 
 
-def policy_keys(policy: Policy) -> list[Verifier]:
-    """Return the policy's witness keys as verifiers, using each witness's node name as the key name."""
-    keys = []
-    for witness in policy.witnesses.values():
-        _, _, node = witness.name.rpartition("/")
-        keys.append(make_verifier(node, witness.public_key))
-    return keys
+def has_stored_keys(target: Target, cluster: str) -> bool:
+    """Return whether an archiver of this cluster has ever used TARGET. Raises TargetError."""
+    prefix = keys_prefix(cluster)
+    # A longer cluster name can have the same prefix, so strip the log ID, the history and the hash.
+    return any(stored.path.rsplit("-", 3)[0] == prefix for stored in target.list(prefix))
 
 
 class NeededKey(NamedTuple):

@@ -59,6 +59,7 @@ class ArchiveFile:
     sha256: str
     start: Point
     end: Point
+    last_epoch: int
     consistency: Consistency  # its checkpoint and the consistency proof from the file's end
     cosigned: Cosigned | None  # set if a policy accepts its checkpoint
     rejection: VerificationError | None  # otherwise, why the checkpoint was rejected
@@ -70,6 +71,11 @@ class ArchiveFile:
     retains: Sequence[tuple[int, RetentionRecord]]
     audit: ErasureAudit  # its erased records and erasure records
     flaw: VerificationError | None  # an encoding error; relevant only if the file's bytes are not verified
+
+    @property
+    def time_ms(self) -> int:
+        """The timestamp of the last record."""
+        return self.points[self.end]
 
     @property
     def has_retired_signers(self) -> bool:
@@ -228,7 +234,7 @@ class History:
     @property
     def time_ms(self) -> int:
         """The timestamp of the last record."""
-        return self.last.points[self.last.end]
+        return self.last.time_ms
 
     @cached_property
     def points(self) -> set[Point]:

@@ -7,7 +7,7 @@ files: the Merkle roots at selected offsets, the archiver's position records, an
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, day_of, name_of
@@ -80,7 +80,11 @@ class ArchiveReader:
 
     def read_from(self, cluster: str, offset: int) -> Archive:
         """Build a model of the files that may contain records at or after ``offset``."""
-        names = self.names_newest_first(cluster, offset)
+        return self.read(self.names_newest_first(cluster, offset), cluster)
+
+    def read(self, names: Sequence[FileName], cluster: str = "") -> Archive:
+        """Build a model of these files, which belong to ``cluster`` or else to the cluster in the options."""
+        cluster = cluster or self.options.cluster
         for count, name in enumerate(names):
             if name not in self._entries:
                 self._progress(Progress("verifying", count, len(names), "files"))
@@ -186,11 +190,13 @@ class ArchiveReader:
         retains: list[tuple[int, RetentionRecord]] = []
         audit = ErasureAudit()
         unchecked: list[Batch] = []
+        last_epoch = 0
         with self.target.open(name.path, version) as content:
             reader = parquet.FileReader(content, name)
             footer = reader.footer
             for batch in reader.batches():
                 head = batch.head
+                last_epoch = head.epoch
                 audit.add(batch.as_append(with_body=False))
                 unchecked.append(head)
                 if head.end == footer.end or head.end - unchecked[0].first_offset >= RANGE_RECORDS:
@@ -215,6 +221,7 @@ class ArchiveReader:
             sha256=sha256,
             start=Point(name.first, reader.first_root),
             end=Point(footer.end, footer.root),
+            last_epoch=last_epoch,
             consistency=footer.consistency,
             cosigned=cosigned,
             rejection=rejection,

@@ -59,13 +59,34 @@ def note_problems(archive: Archive, history: History, target: Target, options: V
         output.note(line)
 
 
-def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys, output: Console) -> None:
-    """Print a summary of the new backup and the next steps."""
+def end_fields(last: ArchiveFile) -> dict[str, object]:
+    """Describe the end of a history as JSON fields."""
+    return {
+        "log": last.name.directory,
+        "log_id": f"{last.name.log_id:016x}",
+        "size": last.end.size,
+        "root": last.end.root.hex(),
+        "last_epoch": last.last_epoch,
+        "newest_ms": last.time_ms,
+    }
+
+
+def end_text(last: ArchiveFile) -> str:
+    return f"would restore {last.name.directory} up to offset {last.end.size - 1} ({time_text(last.time_ms)})"
+
+
+def note_substitutes(keys: BatchKeys, output: Console) -> None:
     if keys.substitutes:
         output.note(
             f"no known key matches some batches from {', '.join(keys.substitutes)}; their records are verified, so "
-            "they were re-signed with a new key, which is listed below"
+            "they were re-signed with a new key"
         )
+
+
+def show_restored(
+    out: Path, archive: Archive, history: History, keys: BatchKeys, output: Console, *, fields: dict[str, object]
+) -> None:
+    """Print a summary of the new backup and the next steps. The JSON output includes ``fields``."""
     is_verified = archive.proofs.is_verified(history.last)
     root = history.last.end.root.hex()
     records = count_text(history.size - history.begin, "record")
@@ -77,15 +98,7 @@ def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys
         lines.append("each config needs these keys; add any that are missing to the listed node's `former_keys`:")
         lines += [escape_text(f"  {node}: - {{public_key: {key}, until: {until}}}") for node, key, until in keys.needed]
     lines.append(f"restore each node from it: replicad-cli restore {out}{' --policy POLICY' if keys.needed else ''}")
-    fields = {
-        "file": str(out),
-        "log": history.directory,
-        "begin": history.begin,
-        "size": history.size,
-        "root": root,
-        "proved": is_verified,
-        "former_keys": [key._asdict() for key in keys.needed],
-    }
+    fields = {"file": str(out), **fields, "begin": history.begin, "proved": is_verified}
     output.show_completed("\n".join(lines), fields)
 
 

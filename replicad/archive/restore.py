@@ -131,7 +131,7 @@ def _no_choice_error(archive: Archive) -> Exception:
     """Build an error that lists the available histories or explains why there are none."""
     if not archive.histories:
         if archive.unusable:
-            return _unusable_error(archive, archive.unusable[-1].name, "none of the cluster's files is usable")
+            return unusable_error(archive, archive.unusable[-1].name, "none of the cluster's files is usable")
         text = "the archive contains no log for the cluster"
         return CommandRejected(text, remedy="check TARGET and the policy or config", exit_code=ExitCode.USAGE)
     lines = ["the archive contains these histories for the cluster:"]
@@ -196,7 +196,7 @@ def _check_end(archive: Archive, history: History, possible_successors: set[str]
     for entry in archive.unusable:
         name = entry.name
         if name.directory == history.directory and name.first >= history.size:
-            raise _unusable_error(
+            raise unusable_error(
                 archive, name, f"to restore only the records that precede this file, pass --before {name.first}"
             )
         # If another log's last file is unusable, that log could be newer and contain any number of records. Ignore the
@@ -205,7 +205,7 @@ def _check_end(archive: Archive, history: History, possible_successors: set[str]
         is_last = all(file.name < name for file in archive.by_directory.get(name.directory, ()))
         is_other_log = name.directory != history.directory and name.directory in possible_successors
         if is_other_log and is_last and name.first >= max(history.begin, history.unbroken_from):
-            raise _unusable_error(archive, name, f"to restore without this file, pass --log {history.directory}")
+            raise unusable_error(archive, name, f"to restore without this file, pass --log {history.directory}")
 
 
 def _check_no_gaps(archive: Archive, history: History) -> None:
@@ -219,7 +219,7 @@ def _check_no_gaps(archive: Archive, history: History) -> None:
     intact_end = max((link.stop for link in history.links if link.stop <= first), default=0)
     in_gap = [entry.name for entry in archive.unusable if intact_end <= entry.name.first < first]
     if in_gap:
-        raise _unusable_error(
+        raise unusable_error(
             archive, in_gap[-1], f"the records below offset {first} are required for the restore, because {why}"
         )
     raise VerificationError(
@@ -228,7 +228,7 @@ def _check_no_gaps(archive: Archive, history: History) -> None:
     )
 
 
-def _unusable_error(archive: Archive, name: FileName, consequence: str) -> Exception:
+def unusable_error(archive: Archive, name: FileName, consequence: str) -> Exception:
     """Build the error for a required file: TargetError if it is unreadable, VerificationError if it is corrupt."""
     error = archive.entries[name].error
     text = f"{name.path}: {error}; {consequence}"

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, Protocol
 
 from replicad.errors import TargetError, UnreadableFileError
-from replicad.files import is_dir, sync_directory
+from replicad.files import is_dir, scratch_root, sync_directory
 
 DRAFT = ".draft"  # suffix of hidden files that are still being written
 ASIDE = "_damaged"  # holds files removed from the archive; query engines ignore names that start with _
@@ -94,11 +94,8 @@ def sha256_of(file: BinaryIO) -> str:
 
 @contextmanager
 def scratch_file() -> Iterator[BinaryIO]:
-    """Yield an anonymous temporary file. Raises TargetError.
-
-    The default directory is /var/tmp, because files can reach 600 MiB and /tmp is often memory-backed.
-    """
-    directory = os.environ.get("TMPDIR") or "/var/tmp"  # noqa: S108
+    """Yield an anonymous temporary file, which can reach 600 MiB. Raises TargetError."""
+    directory = scratch_root()
     remedy = "free some space, or set TMPDIR to another directory"
     with _as_target_error(f"a temporary file in {directory}", remedy), tempfile.TemporaryFile(dir=directory) as file:
         yield file

@@ -16,8 +16,10 @@ from replicad.admin.evidence import gather_evidence
 from replicad.cli.options import FilePath
 from replicad.cli.proofs import policies_option
 from replicad.config.model import Config
-from replicad.errors import ExitCode
-from replicad.log.policy import OUTDATED
+from replicad.errors import ExitCode, KeyFileError
+from replicad.log.checkpoint import cluster_of
+from replicad.log.order_book import parse_erasure_key
+from replicad.log.policy import OUTDATED, Policy
 from replicad.storage.evidence import TRUNCATED, Evidence
 from replicad.storage.verify import VerificationReport
 from replicad.text.human import cosigners_fields, cosigners_text, count_text, second_text
@@ -51,6 +53,36 @@ def evidence_of(config: Config | None, policy_files: Sequence[Path], checkpoint_
     if evidence.kept and not evidence.policies:
         raise click.UsageError("--checkpoint requires --policy or --config")
     return evidence
+
+
+def parse_erasure_keys(context: click.Context, parameter: click.Parameter, lines: Sequence[str]) -> list[str]:
+    try:
+        return list(map(parse_erasure_key, lines))
+    except KeyFileError as exc:
+        raise click.BadParameter(f"{exc}; copy a line from the nodes' erasure_keys", context, parameter) from exc
+
+
+def origins_of(policies: Sequence[Policy]) -> list[str]:
+    """Return the origins of the logs listed in the policies."""
+    return sorted({key.name for policy in policies for key in policy.logs})
+
+
+def trusted_cluster(policies: Sequence[Policy], config: Config | None) -> str:
+    """Return the cluster name from the policies and config.
+
+    Raises click.UsageError if neither was specified, or if they refer to different clusters.
+    """
+    clusters = set(map(cluster_of, origins_of(policies)))
+    if config:
+        clusters.add(config.cluster)
+    if not clusters:
+        raise click.UsageError("Specify --policy or --config.")
+    if len(clusters) > 1:
+        raise click.UsageError(
+            f"The specified keys belong to several clusters ({', '.join(sorted(clusters))}); specify keys for a "
+            "single cluster."
+        )
+    return clusters.pop()
 
 
 def records_text(report: VerificationReport) -> str:

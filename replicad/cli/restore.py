@@ -6,12 +6,18 @@ that still holds the old log.
 
 from __future__ import annotations
 
+import os
 import re
-from contextlib import closing
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
+from replicad.admin.drill import Drill, drill_keyring, drilling
+from replicad.admin.proof_files import read_policy
 from replicad.admin.restore import plan_join, restore_node
 from replicad.cli.errors import Failure
 from replicad.cli.evidence import (
@@ -19,9 +25,11 @@ from replicad.cli.evidence import (
     NEWER_CHECKPOINT,
     evidence_of,
     evidence_options,
+    parse_erasure_keys,
     proof_fields,
     proof_text,
     records_text,
+    trusted_cluster,
 )
 from replicad.cli.options import FilePath, Session, all_signatures_option, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm
@@ -29,14 +37,17 @@ from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import CorruptionError, ExitCode
 from replicad.log.erasure import Order
-from replicad.log.policy import OUTDATED
+from replicad.log.keyring import Keyring
+from replicad.log.policy import OUTDATED, Policy, policy_keys
 from replicad.node.missing_keys import missing_keys
 from replicad.security.order_files import read_orders
 from replicad.storage.bootstrap import new_log_id
-from replicad.storage.evidence import TRUNCATED
+from replicad.storage.evidence import TRUNCATED, Evidence
 from replicad.storage.restore import UNPROVED
 from replicad.storage.verify import VerificationReport
 from replicad.text.human import count_text
+from replicad.text.json_text import time_text
+from replicad.text.units import period_text
 
 _WARNING = """\
 Restore only if all nodes have been lost. Every node must be stopped and restored from the same file.
@@ -49,6 +60,13 @@ _NO_ORDERS = (
 _HOW_TO_PROVE = (
     "pass the --policy in effect when the backup was made, or a --checkpoint that covers it; if you are sure that the "
     "file has not been modified, pass --unproved"
+)
+
+
+drill_option = click.option(
+    "--drill",
+    is_flag=True,
+    help="Rehearse: restore into a scratch directory in TMPDIR (default: /var/tmp), verify the result and delete it.",
 )
 
 
@@ -69,7 +87,8 @@ def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str 
         """\
 JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
   log_id, proved, proved_size, origin, cosigners, newer_orders,
-  skipped_orders.
+  skipped_orders. --drill adds newest_ms, age_ms and took_s, and omits
+  data_dir, node and log_id.
 Exit code 10: the backup is corrupt, incomplete, rewritten or unverified;
   3: the file is not a backup or belongs to another cluster, the data
   directory is in use or not empty, or a node is running; 11: disk error or
@@ -83,7 +102,10 @@ Examples:
   replicad-cli restore log.backup --log-id 5f3a9c0e71d2b846 --yes
 
   # On a new or wiped node, while the others are running
-  replicad-cli restore log.backup --join""",
+  replicad-cli restore log.backup --join
+
+  # Rehearse a restore on any host
+  replicad-cli restore log.backup --drill --policy prod.policy""",
     ),
 )
 @click.argument("backup", metavar="FILE", type=FilePath())
@@ -92,6 +114,7 @@ Examples:
     "--log-id", metavar="HEX", callback=_parse_log_id, help="The log ID printed when the first node was restored."
 )
 @click.option("--join", is_flag=True, help="Seed this node of a running cluster, so that it has less to catch up on.")
+@drill_option
 @evidence_options
 @all_signatures_option
 @click.option(
@@ -109,6 +132,14 @@ Examples:
     help="Erasure orders that `replicad-cli erase` saved, or the archive's _erasures/CLUSTER directory. Without them, "
     "content that was erased after the backup returns. Can be repeated.",
 )
+@click.option(
+    "--erasure-key",
+    "erasure_keys",
+    multiple=True,
+    callback=parse_erasure_keys,
+    metavar="PUBLIC_KEY",
+    help="With --drill, apply the orders that this key has signed, as if it were in the config. Can be repeated.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 @click.pass_obj
@@ -119,6 +150,8 @@ def command(
     config_file: Path,
     log_id: int | None,
     join: bool,
+    drill: bool,
+    erasure_keys: Sequence[str],
     policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
     all_signatures: bool,
@@ -137,16 +170,40 @@ def command(
 
     The backup must pass the same checks as in replicad-cli verify, and all of its records must be covered by
     checkpoints. The command never overwrites an existing log, so move any existing log to another directory first.
+
+    A --drill is safe while the nodes are running, and needs no config if you pass --policy.
     """
     if join and (log_id is not None or unproved):
         raise click.UsageError("--join keeps the cluster's log ID and needs its proof; omit --log-id and --unproved")
+    if drill and (join or log_id is not None):
+        raise click.UsageError("--drill does not restore a node; omit --join and --log-id")
+    if erasure_keys and not drill:
+        raise click.UsageError("--erasure-key requires --drill; add the key to erasure_keys in the config instead")
     output = Output(session)
-    config = load_for_tool(config_file)
-    evidence = evidence_of(config, policy_files, checkpoint_files)
     invalid_lines: list[str] = []
     orders = [order for file in order_files for order in read_orders(file, invalid_lines.append)]
     for warning in invalid_lines:
         output.warn(warning)
+    if drill:
+        drill_config, cluster, keyring = _drill_keys(
+            config_file, policy_files, erasure_keys, all_signatures=all_signatures
+        )
+        with drilling() as rehearsal:
+            run_drill(
+                rehearsal,
+                backup,
+                output,
+                cluster=cluster,
+                keyring=keyring,
+                evidence=evidence_of(drill_config, policy_files, checkpoint_files),
+                orders=orders,
+                invalid_orders=len(invalid_lines),
+                unproved=unproved,
+                all_signatures=all_signatures,
+            )
+        return
+    config = load_for_tool(config_file)
+    evidence = evidence_of(config, policy_files, checkpoint_files)
     if config.retention and not join:
         output.note("retention is configured, so the nodes will delete any restored records that have expired")
     if not (yes or join):
@@ -154,27 +211,20 @@ def command(
     is_first_node = log_id is None and not join
     log_id = log_id or new_log_id()
     peer_orders: list[Order] = []
-    with closing(output.progress_line()) as progress:
-        try:
-            if join:
-                log_id, evidence, peer_orders = plan_join(config_file, backup, evidence)
-            report = restore_node(
-                config,
-                backup,
-                log_id=None if join else log_id,
-                evidence=evidence,
-                newer_orders=[*orders, *peer_orders],
-                unproved=unproved,
-                all_signatures=all_signatures,
-                progress=progress.show,
-                warn=output.warn,
-            )
-        except CorruptionError as exc:
-            raise Failure(
-                f"verification failed: {backup} is corrupt or incomplete: {exc}; nothing was restored",
-                exit_code=ExitCode.VERIFY_FAILED,
-                remedy="use another copy of this backup, or another backup",
-            ) from exc
+    with closing(output.progress_line()) as progress, _explaining_corruption(backup):
+        if join:
+            log_id, evidence, peer_orders = plan_join(config_file, backup, evidence)
+        report = restore_node(
+            config,
+            backup,
+            log_id=None if join else log_id,
+            evidence=evidence,
+            newer_orders=[*orders, *peer_orders],
+            unproved=unproved,
+            all_signatures=all_signatures,
+            progress=progress.show,
+            warn=output.warn,
+        )
     _require_restored(report, config, backup)
     text = (
         f"{Path(config.data_dir)}: node {config.node} of cluster {report.cluster} has "
@@ -184,6 +234,24 @@ def command(
         text += f"; restore the other nodes with --log-id {log_id:016x}"
     if join:
         text += "; start the node, which will fetch the newer records"
+    order_lines, skipped_count = _orders_summary(
+        report, config, orders, output, invalid_orders=len(invalid_lines), has_orders=bool(order_files or join)
+    )
+    node_fields = {"data_dir": str(Path(config.data_dir)), "node": config.node, "log_id": f"{log_id:016x}"}
+    lines = [text, proof_text(report), *order_lines]
+    output.show_completed("\n".join(lines), node_fields | _fields(report, skipped_count))
+
+
+def _orders_summary(
+    report: VerificationReport,
+    config: Config,
+    orders: Sequence[Order],
+    output: Output,
+    *,
+    invalid_orders: int,
+    has_orders: bool,
+) -> tuple[list[str], int]:
+    """Warn of untrusted orders. Return the result's lines about erasure, and the number of skipped orders."""
     book = report.order_book
     skipped = {order for order in orders if order not in book.trusted}
     if skipped:
@@ -192,25 +260,107 @@ def command(
             f"{config.cluster}, so the content may have returned; correct erasure_keys, start the nodes and run "
             "`replicad-cli erase --orders FILE`, adding `--signing-key KEY --sign-new` for orders from release 0.6"
         )
-    lines = [text, proof_text(report)]
+    lines = []
     if book.pending:
         lines.append(f"applied {count_text(len(book.pending), 'erasure order')} that the backup's log lacks")
-    if not (order_files or join) and (config.erasure_keys or book.known):
+    if not has_orders and (config.erasure_keys or book.known):
         lines.append(_NO_ORDERS)
-    skipped_count = len(skipped) + len(invalid_lines)
+    skipped_count = len(skipped) + invalid_orders
     if skipped_count:
         lines.append(f"skipped {count_text(skipped_count, 'saved order')}, so erased content may have returned")
-    counts = {"newer_orders": len(book.pending), "skipped_orders": skipped_count}
-    output.show_completed("\n".join(lines), _fields(report, config, log_id) | counts)
+    return lines, skipped_count
 
 
-def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:
+def _drill_keys(
+    config_file: Path, policy_files: Sequence[Path], erasure_keys: Sequence[str], *, all_signatures: bool
+) -> tuple[Config | None, str, Keyring]:
+    """Return a drill's config, if it has one, and its cluster name and keys."""
+    policies = [read_policy(file).policy for file in policy_files]
+    config = _drill_config(config_file, policies)
+    cluster = trusted_cluster(policies, config)
+    node_keys = []
+    if all_signatures and not config:  # only on request, because a policy lacks the former keys
+        node_keys = [key.line for policy in policies for key in policy_keys(policy)]
+    return config, cluster, drill_keyring(cluster, config, node_keys=node_keys, erasure_keys=erasure_keys)
+
+
+def _drill_config(file: Path, policies: Sequence[Policy]) -> Config | None:
+    """Load the config. Given policies, the default config is used only if it is readable and for their cluster."""
+    is_default = click.get_current_context().get_parameter_source("config_file") is ParameterSource.DEFAULT
+    if is_default and not os.access(file, os.R_OK):
+        return None
+    config = load_for_tool(file, as_node=False)
+    if is_default and policies and config.cluster != trusted_cluster(policies, None):
+        return None
+    return config
+
+
+def run_drill(
+    drill: Drill,
+    backup: Path,
+    output: Output,
+    *,
+    cluster: str,
+    keyring: Keyring,
+    evidence: Evidence,
+    unproved: bool,
+    all_signatures: bool,
+    orders: Sequence[Order] = (),
+    invalid_orders: int = 0,
+    source_fields: Mapping[str, object] | None = None,
+) -> None:
+    """Restore the backup in the drill's directory, and print the result along with ``source_fields``."""
+    with closing(output.progress_line()) as progress, _explaining_corruption(backup):
+        report = drill.restore(
+            backup,
+            cluster=cluster,
+            keyring=keyring,
+            evidence=evidence,
+            newer_orders=orders,
+            unproved=unproved,
+            all_signatures=all_signatures,
+            progress=progress.show,
+            warn=output.warn,
+        )
+    _require_restored(report, None, backup)
+    skipped = {order for order in orders if order not in report.order_book.trusted}
+    if skipped:
+        output.note(
+            f"skipped {count_text(len(skipped), 'erasure order')} that no known key has signed; pass --erasure-key"
+        )
+    newest_ms = drill.newest_ms(report)
+    took_s = drill.elapsed_s
+    lines = [f"drill passed: restored {records_text(report)} of cluster {cluster} in {took_s:.1f} s"]
+    age_ms = None
+    if newest_ms is not None:
+        age_ms = max(0, time.time_ns() // 1_000_000 - newest_ms)
+        lines.append(f"the newest record is from {time_text(newest_ms)}, {period_text(age_ms / 1000)} ago")
+    fields = _fields(report, len(skipped) + invalid_orders)
+    fields.update(source_fields or {}, newest_ms=newest_ms, age_ms=age_ms, took_s=round(took_s, 3))
+    output.show("\n".join([*lines, proof_text(report)]), fields)
+
+
+@contextmanager
+def _explaining_corruption(backup: Path) -> Iterator[None]:
+    try:
+        yield
+    except CorruptionError as exc:
+        raise Failure(
+            f"verification failed: {backup} is corrupt or incomplete: {exc}; nothing was restored",
+            exit_code=ExitCode.VERIFY_FAILED,
+            remedy="use another copy of this backup, or another backup",
+        ) from exc
+
+
+def _require_restored(report: VerificationReport, config: Config | None, backup: Path) -> None:
     """Raise Failure with a suitable remedy if the backup failed verification."""
     fault = report.fault
     if fault is None:
         return
-    if missing := missing_keys(config, backup):
+    if config and (missing := missing_keys(config, backup)):
         remedy = "; ".join(key.remedy for key in missing)
+    elif fault.unknown_key and not config:
+        remedy = "pass a --config that lists all current and former keys, or use another backup"
     elif fault.check == TRUNCATED:
         remedy = NEWER_CHECKPOINT
     elif fault.check in (UNPROVED, OUTDATED):
@@ -225,16 +375,15 @@ def _require_restored(report: VerificationReport, config: Config, backup: Path) 
     )
 
 
-def _fields(report: VerificationReport, config: Config, log_id: int) -> dict[str, object]:
+def _fields(report: VerificationReport, skipped_orders: int) -> dict[str, object]:
     return {
-        "data_dir": str(Path(config.data_dir)),
         "cluster": report.cluster,
-        "node": config.node,
         "begin": report.begin,
         "size": report.records,
         "commit_size": report.commit_size,
         "last_epoch": report.last_epoch,
         "root": report.root.hex(),
-        "log_id": f"{log_id:016x}",
+        "newer_orders": len(report.order_book.pending),
+        "skipped_orders": skipped_orders,
         **proof_fields(report),
     }

@@ -198,6 +198,18 @@ def policy_text(origin: str, cluster: str, voters: Mapping[str, Sequence[Verifie
     return "".join(f"{line}\n" for line in lines)
 
 
+def with_origin(text: str, origin: str) -> str:
+    """Return a policy with the same keys and quorum, but for another origin. Raises KeyFileError."""
+    for key in parse_policy(text).logs:
+        text = text.replace(key.line, make_verifier(origin, key.public_key).line)
+    return text
+
+
+def policy_keys(policy: Policy) -> list[Verifier]:
+    """Return the policy's witness keys as verifiers, using each witness's node name as the key name."""
+    return [make_verifier(key.name.rpartition("/")[2], key.public_key) for key in policy.witnesses.values()]
+
+
 def parse_policy(policy: str | bytes) -> Policy:
     """Parse a policy. Raises KeyFileError with the number of the offending line."""
     if len(policy) > MAX_TEXT_BYTES:

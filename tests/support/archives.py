@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -46,9 +47,11 @@ from tests.support.erasure import KEY, erase_records
 from tests.support.programs import ROOT
 from tests.support.results import all_posted
 from tests.support.waiting import PATIENCE_S
+from tests.unit.ansible.collection import plugin
 
 ORIGIN = origin_of(CLUSTER, 1, "a" * 16)
 VOTERS = NODES[:3]
+COSIGNED_S = 1_800_000_000
 
 
 def policy_for(origin: str = ORIGIN, generation: int = 1) -> str:
@@ -66,13 +69,13 @@ def _hashes(log: LogBuilder) -> Hashes:
     return lambda level, index: subtree_root(leaves[index << level : (index + 1) << level])
 
 
-def checkpoint_of(log: LogBuilder, origin: str = ORIGIN, cosigners: Sequence[str] = VOTERS) -> Checkpoint:
+def checkpoint_of(
+    log: LogBuilder, origin: str = ORIGIN, cosigners: Sequence[str] = VOTERS, time_s: int = COSIGNED_S
+) -> Checkpoint:
     checkpoint = Checkpoint(origin, log.size, log.tree.root())
     keys = [signer(node, log.generation) for node in cosigners]
     signature = checkpoint.sign(keys[0].verifier.public_key, keys[0].sign)
-    cosignatures = [
-        checkpoint.cosign(cosigner_key(CLUSTER, key.verifier), key.sign, time_s=1_800_000_000) for key in keys
-    ]
+    cosignatures = [checkpoint.cosign(cosigner_key(CLUSTER, key.verifier), key.sign, time_s=time_s) for key in keys]
     return checkpoint.with_signatures([signature, *cosignatures])
 
 
@@ -84,6 +87,7 @@ def write_file(
     *,
     origin: str = ORIGIN,
     cosigners: Sequence[str] = VOTERS,
+    time_s: int = COSIGNED_S,
     group_records: int = parquet.GROUP_RECORDS,
     chunk_bytes: int = parquet.CHUNK_BYTES,
 ) -> ManifestEntry:
@@ -95,7 +99,9 @@ def write_file(
     writer = parquet.FileWriter(content, CLUSTER, group_records=group_records, chunk_bytes=chunk_bytes)
     for batch in batches:
         writer.add(batch)
-    consistency = Consistency(end, consistency_proof(hashes, end, log.size), checkpoint_of(log, origin, cosigners))
+    consistency = Consistency(
+        end, consistency_proof(hashes, end, log.size), checkpoint_of(log, origin, cosigners, time_s)
+    )
     writer.finish(Footer(first, root_at(hashes, end), edge_of(hashes, first), consistency))
     name = FileName(first, directory_of(origin), day_of(batches[0].time_ms))
     (root / name.path).parent.mkdir(parents=True, exist_ok=True)
@@ -179,6 +185,21 @@ def rewrite(path: Path, change: Callable[[list[dict[str, Any]]], object] = list,
 def archive_program(cluster: DevCluster | None, cwd: Path, env: Mapping[str, str] | None = None) -> CommandLine:
     cluster_env = cluster.client_env() if cluster else {}
     return CommandLine({**cluster_env, **(env or {})}, cwd=cwd, module="replicad.archive")
+
+
+def archive_module(directory: Path, action: str, *, check_mode: bool = False, **options: Any) -> dict[str, Any]:
+    """Run the Ansible module as its action plugin does, with ``directory`` as the host's root. Raises ModuleError."""
+    module = plugin("modules.archive")
+    hosts = plugin("module_utils.host")
+    (directory / "run").mkdir(exist_ok=True)
+    options = {name: spec.get("default") for name, spec in module.OPTIONS.items()} | options
+    variables = {"PATH": str(Path(sys.executable).parent), **(options["variables"] or {})}
+    options.update(action=action, variables=json.dumps(variables))
+    while True:
+        try:
+            return dict(module.archive(hosts.Host(root=directory, check_mode=check_mode), **options))
+        except hosts.StillWaiting as waiting:
+            options["resume"] = waiting.state
 
 
 def succeeds_with_note(program: CommandLine, note: str, *arguments: str) -> CommandResult:

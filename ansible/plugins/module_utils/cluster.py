@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import subprocess
 from collections.abc import Callable, Container
 
 from .background import run_in_background
@@ -71,14 +72,7 @@ class Cluster:
             done = run_in_background(self._host, self._waiter, argv, {**env, "REPLICAD_PROGRESS": "always"})
         else:
             done = self._host.run(*argv, env=env)
-        error = [{}, *_objects(done.stderr)][-1]
-        notes = [line["note"] for line in _objects(done.stderr) if "note" in line]
-        result = {"rc": done.returncode, "objects": _objects(done.stdout), "error": error, "notes": notes}
-        if done.returncode not in success_codes:
-            reason = error.get("message") or done.stderr.strip()[-_ERROR_CHARS:] or f"exit code {done.returncode}"
-            text = "; ".join(filter(None, (reason, error.get("remedy"))))
-            raise ModuleError(f"replicad-cli {arguments[0]}: {text}", **result)
-        return result
+        return command_result(done, success_codes)
 
     def status(self) -> Status:
         """Query the cluster and return its Status."""
@@ -139,6 +133,18 @@ class Cluster:
         if not status.has_master:
             raise ModuleError(f"There is no active master. {status}", timed_out=True)
         return status
+
+
+def command_result(done: subprocess.CompletedProcess[str], success_codes: Container[int] = (0,)) -> Json:
+    """Parse the output of a command that ran with ``--output json``. See :meth:`Cluster.call`."""
+    error = [{}, *_objects(done.stderr)][-1]
+    notes = [line["note"] for line in _objects(done.stderr) if "note" in line]
+    result = {"rc": done.returncode, "objects": _objects(done.stdout), "error": error, "notes": notes}
+    if done.returncode not in success_codes:
+        reason = error.get("message") or done.stderr.strip()[-_ERROR_CHARS:] or f"exit code {done.returncode}"
+        text = "; ".join(filter(None, (reason, error.get("remedy"))))
+        raise ModuleError(f"{' '.join(done.args[:2])}: {text}", **result)
+    return result
 
 
 def _catch_up_text(row: StatusRow) -> str:

@@ -28,6 +28,7 @@ from replicad.log.policy import parse_policy
 from tests.support.archives import (
     ArchiverRound,
     WatchedDirectory,
+    archive_module,
     archive_program,
     blank,
     client_of,
@@ -278,6 +279,14 @@ def test_receipt_and_restore_never_return_covered_content(site: Site, tmp_path: 
     for backup in ("whole", "part"):
         assert secret.salt not in (tmp_path / backup).read_bytes()
 
+    source: dict[str, Any] = {
+        "target": str(site.root),
+        "cluster": "dev",
+        "policies": [site.client.policy()],
+        "erasure_keys": [KEY.public],
+    }
+    assert archive_module(tmp_path, "drill", before=secret.offset + 1, **source)["newer_orders"] == 1
+
     # Without a key, nothing is destroyed here, but the backup carries the order to the nodes.
     succeeds_with_note(
         site.program,
@@ -304,6 +313,12 @@ def test_archive_returns_the_orders_that_a_restore_has_lost(site: Site, tmp_path
     site.archive()
 
     stored = site.root / "_erasures" / site.client.status().cluster
+    drill = ("restore", f"{tmp_path}/backup", "--drill", f"--orders={stored}")  # while the node is running
+    for trust in (
+        [f"--config={site.cluster.master.config_file}"],
+        [f"--policy={tmp_path}/policy", f"--erasure-key={KEY.public}"],
+    ):
+        assert cli.objects(*drill, *trust)[0]["newer_orders"] == 1
     site.cluster.kill()
     restore_all_nodes(site.cluster, tmp_path / "backup", f"--orders={stored}")
     assert next(iter(site.client.list(secret.offset))).erased

@@ -13,7 +13,7 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 
 from replicad.client import BadRequest, OffsetExpired, verify_receipt
 from replicad.errors import CommandRejected, TargetError
-from tests.support.archives import ArchiverRound, WatchedDirectory, archive_program, offsets_in
+from tests.support.archives import ArchiverRound, WatchedDirectory, archive_module, archive_program, offsets_in
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.nodes import edit_config, reload
@@ -63,6 +63,8 @@ def test_records_are_not_deleted_until_archived(tmp_path: Path) -> None:
         ran = archiver.run("restore", "archive", "--config", config, "--out=log.backup", "--output=json")
         assert ran.code == 0, ran
         assert (ran.objects[0]["begin"], ran.objects[0]["root"]) == (begin, whole["root"])
+        drill = archive_module(tmp_path, "drill", target=str(tmp_path / "archive"), cluster="dev", policies=[policy])
+        assert (drill["begin"], drill["root"]) == (begin, whole["root"])
         shutil.rmtree(clocks.cluster.master.data_dir)
         assert cli.run("restore", "log.backup", "--config", config, "--yes").code == 0
         clocks.cluster.start()
