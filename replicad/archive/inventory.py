@@ -169,7 +169,7 @@ class Inventory:
         # If the file shares no records with the log, its entry covers an empty range.
         entry = ManifestEntry(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
-        # A restored log may not know that a file which it shares only in part has since been rewritten.
+        # A restored log may not know that a file has since been rewritten.
         is_rewritten = reader.footer.has_erased and any(earlier.end == end for earlier in entries)
         if entries and not (is_whole or is_rewritten):
             raise VerificationError("root", "file was replaced by one with different records")
@@ -178,7 +178,10 @@ class Inventory:
         is_replaceable = (entries or name.directory == self._directory) and name.first >= first_held_offset(
             self._consumer
         )
-        if is_whole and is_replaceable and not self._is_cosigned(reader):
+        # The exception is a file that an earlier history has erased: it keeps that history's checkpoint, and rebuilding
+        # it could bring the content back. Its new manifest entry is archived at once, with a current checkpoint.
+        was_erased_earlier = is_rewritten and name.directory != self._directory
+        if is_whole and is_replaceable and not was_erased_earlier and not self._is_cosigned(reader):
             raise VerificationError("signature", "the file's checkpoint is not signed with the nodes' current keys")
         if end is None and name.directory != self._directory:
             return Examination(FileState.FOREIGN)
