@@ -247,6 +247,14 @@ Examples:
 @_target_options
 @_policy_option
 @click.option(
+    "--former-policy",
+    "former_policy_files",
+    type=FilePath(),
+    multiple=True,
+    metavar="FILE",
+    help="Like --policy, but TARGET need not contain its log. Can be repeated.",
+)
+@click.option(
     "--config",
     "config_file",
     type=FilePath(),
@@ -283,6 +291,7 @@ def verify(
     timeout_s: float,
     erasure_keys: Sequence[str],
     policy_files: Sequence[Path],
+    former_policy_files: Sequence[Path],
     config_file: Path | None,
     all_signatures: bool,
     checkpoint_files: Sequence[Path],
@@ -319,6 +328,7 @@ def verify(
         consumer=consumer,
         from_offset=from_offset,
     )
+    options = replace(options, policies=[*options.policies, *map(fixed_policy, _policies(former_policy_files))])
     with closing(output.progress_line()) as progress:
         result = reading.verify(target, options, progress.show)
     report.show(result, target, options, output)
