@@ -6,7 +6,8 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: add_worker
-    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers, replicad_journals]
+    _replicad_checks_only: true
 
 - name: Check all nodes before making changes
   hosts: replicad
@@ -21,9 +22,11 @@
       vars:
         replicad_change: add
 
-    - name: Create the CA on the controller
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad_pki
+- name: Update the fleet directory
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: add_worker
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers, replicad_journals]
 
 - name: Create the new node's signing key
   hosts: "{{ worker | default('none') }}"
@@ -32,6 +35,10 @@
   gather_subset: [network]
   become: true
   tasks:
+    - name: Create the CA on the controller
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad_pki
+
     - name: Install the packages and create the signing key
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -103,11 +110,13 @@
 - name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
-- name: Add the node to the gateways' settings
-  ansible.builtin.import_playbook: parts/clients.yml
-
-- name: Add the node to the Prometheus targets
-  ansible.builtin.import_playbook: parts/prometheus.yml
+- name: Update everything that connects to the nodes
+  ansible.builtin.import_playbook: parts/dependents.yml
+  vars:
+    _replicad_replaced_hosts: ["{{ worker }}"]
 
 - name: Show the step for the auditor hosts
   ansible.builtin.import_playbook: parts/auditor_step.yml
+
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml

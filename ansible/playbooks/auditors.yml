@@ -43,3 +43,6 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: check_tokens
+
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml

@@ -6,6 +6,7 @@
   vars:
     replicad_playbook: decommission
     replicad_playbook_groups: [replicad_gateways, replicad_archivers]
+    _replicad_checks_only: true
 
 - name: Confirm and remove the nodes
   hosts: "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"

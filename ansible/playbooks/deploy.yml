@@ -4,7 +4,7 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: deploy
-    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers, replicad_journals]
 
 - name: Install the packages and create the signing keys
   hosts: replicad
@@ -56,11 +56,17 @@
 - name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
-- name: Deploy the gateways and the archivers
-  ansible.builtin.import_playbook: parts/clients.yml
-
-- name: Write the Prometheus files
-  ansible.builtin.import_playbook: parts/prometheus.yml
+- name: Update everything that connects to the nodes
+  ansible.builtin.import_playbook: parts/dependents.yml
 
 - name: Show the client connection settings
   ansible.builtin.import_playbook: parts/connect.yml
+
+- name: Show the step for the auditor hosts
+  ansible.builtin.import_playbook: parts/auditor_step.yml
+  vars:
+    replicad_auditor_step: To give the auditor hosts the new addresses, run replicad.cluster.auditors
+  when: replicad_new_hosts | default(false) | bool
+
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml

@@ -9,3 +9,9 @@
 
 - name: Set up the hosts that send their journals
   ansible.builtin.import_playbook: parts/journals.yml
+
+- name: Check that the journals arrive
+  ansible.builtin.import_playbook: parts/check_journals.yml
+
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml

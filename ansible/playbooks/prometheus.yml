@@ -9,3 +9,6 @@
 
 - name: Write the Prometheus files
   ansible.builtin.import_playbook: parts/prometheus.yml
+
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml

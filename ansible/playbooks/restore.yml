@@ -1,17 +1,16 @@
 ---
-# Restore the log from a backup after losing all nodes: ansible-playbook replicad.cluster.restore -e backup=FILE
-# FILE is a path on the controller, and the hosts must not already contain a log. The playbook deploys the cluster like
-# replicad.cluster.deploy, except that every node starts with the restored log. If a run fails, run it again with the
-# same file.
-- name: Confirm the restore, before the preflight check records any new hosts
+# Restore the log after losing all nodes: ansible-playbook replicad.cluster.restore [-e backup=FILE]
+# The source is the archive, unless FILE names a backup on the controller. The playbook deploys the cluster like
+# replicad.cluster.deploy, except that every node starts with the restored log. If a run fails, run it again.
+- name: Confirm the restore
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
   vars_prompt:
     - name: replicad_restore_confirm
       prompt: >-
-        This starts a cluster from a backup. Posts that were acknowledged after the backup are lost. Type the
-        cluster's name to confirm
+        This starts a cluster from the archive or a backup, and any later posts are lost. Make sure that the old hosts
+        stay off, or they will accept posts from clients that still use them. Type the cluster's name to confirm
       private: false
   tasks:
     - name: Check the backup's path and the confirmation
@@ -23,7 +22,18 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: restore
-    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers, replicad_journals]
+    _replicad_checks_only: true
+
+- name: Inspect the archives
+  hosts: "{{ 'replicad_archivers' if 'replicad_archivers' in groups else '!all' }}"
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Inspect the archive
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad
+        tasks_from: inspect_archive
 
 - name: Check all hosts before making changes
   hosts: replicad
@@ -37,9 +47,22 @@
         name: replicad.cluster.replicad
         tasks_from: restore_check
 
-    - name: Create the CA on the controller
+- name: Convert the archive to a backup
+  hosts: "{{ '_replicad_source' if '_replicad_source' in groups else '!all' }}"
+  any_errors_fatal: true
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Convert the archive
       ansible.builtin.import_role:
-        name: replicad.cluster.replicad_pki
+        name: replicad.cluster.replicad
+        tasks_from: convert_archive
+
+- name: Update the fleet directory
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: restore
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers, replicad_journals]
 
 - name: Create the signing keys, and restore the log on every node
   hosts: replicad
@@ -47,6 +70,10 @@
   gather_facts: false
   become: true
   tasks:
+    - name: Create the CA on the controller
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad_pki
+
     - name: Install the packages and create the signing key
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -83,30 +110,10 @@
 - name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
   vars:
-    replicad_test_message: "restored by Ansible: {{ backup | basename }}"
+    replicad_test_message: "restored by Ansible: {{ backup | default('the archive') | basename }}"
 
-- name: Mark the restore as complete
-  hosts: replicad
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
-    - name: Remove the restore marker
-      ansible.builtin.file:
-        path: /etc/replicad/restore.sha256 # replicad_restore_marker
-        state: absent
-
-- name: Deploy the gateways and the archivers
-  ansible.builtin.import_playbook: parts/clients.yml
-
-- name: Write the Prometheus files
-  ansible.builtin.import_playbook: parts/prometheus.yml
-
-- name: Show the client connection settings
-  ansible.builtin.import_playbook: parts/connect.yml
-
-- name: Show the step for the auditor hosts
-  ansible.builtin.import_playbook: parts/auditor_step.yml
+- name: Finish the restore
+  ansible.builtin.import_playbook: parts/after_loss.yml
   vars:
-    replicad_auditor_step: >-
-      The auditor hosts will raise an alarm, because the log has a new ID. See "Update an auditor host" in docs/operate/fleet.md
+    _replicad_has_new_history: true
+    _replicad_replaced_hosts: "{{ replicad_ignore_archives | default([]) | replicad.cluster.host_list }}"

@@ -84,6 +84,9 @@
 - name: Update the CA certificate for Prometheus
   ansible.builtin.import_playbook: parts/prometheus.yml
 
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml
+
 - name: Show the next step
   hosts: replicad[0]
   any_errors_fatal: true

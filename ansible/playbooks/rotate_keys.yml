@@ -5,6 +5,7 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: rotate_keys
+    _replicad_checks_only: true
 
 - name: Check all nodes before making changes
   hosts: replicad
@@ -44,6 +45,16 @@
         name: replicad.cluster.replicad
         tasks_from: check_restart
 
+- name: Update the fleet directory
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: rotate_keys
+
+- name: Begin the rotation
+  hosts: replicad
+  any_errors_fatal: true
+  gather_facts: false
+  tasks:
     - name: Mark the key for replacement
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"

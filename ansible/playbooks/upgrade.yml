@@ -105,6 +105,11 @@
         name: replicad.cluster.replicad
         tasks_from: tls_revoke
 
+    - name: Save the policy
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: save_policy
+
     - name: Read the cluster status
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -114,3 +119,6 @@
       ansible.builtin.debug:
         msg: "{{ replicad_status.nodes | items2dict('node', 'version') }}"
       run_once: true
+
+- name: Report what is left to do
+  ansible.builtin.import_playbook: parts/report.yml

@@ -1,5 +1,5 @@
 ---
-# Revoke unused TLS keys, then post a message with w=all and read it back from every node. Imported by other playbooks.
+# Revoke unused TLS keys, post a message with w=all, read it back from every node, and save the policy.
 - name: Check replication
   hosts: "{{ replicad_node_pattern | default('replicad') }}"
   any_errors_fatal: true
@@ -15,3 +15,8 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: check_replication
+
+    - name: Save the policy
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: save_policy

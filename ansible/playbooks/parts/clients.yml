@@ -1,27 +1,32 @@
 ---
-# Deploy the HTTP gateways, archivers and heartbeats, or update their node lists and certificates.
+# Deploy the HTTP gateways, archivers and heartbeats, or update their node lists and certificates. Requires a later
+# report.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
 - name: Deploy the gateways one at a time
-  # The group is optional, and Ansible warns about patterns with unknown groups.
-  hosts: "{{ replicad_gateway_pattern | default('replicad_gateways') if 'replicad_gateways' in groups else '!all' }}"
-  any_errors_fatal: true
-  serial: 1
+  hosts: "{{ 'replicad_gateways' if 'replicad_gateways' in groups else '!all' }}"
   gather_facts: false
   become: true
-  vars:
-    replicad_has_passed_preflight: true
-  roles:
-    - role: replicad.cluster.replicad_gateway
+  serial: 1
+  tasks:
+    # A wrong variable must not take down one gateway after another.
+    - name: Update the gateway
+      ansible.builtin.include_tasks: tasks/update.yml
+      vars:
+        _replicad_update_name: gateway
+        _replicad_update_role: replicad.cluster.replicad_gateway
+      when: >-
+        groups['replicad_gateways'] | map('extract', hostvars) | selectattr('_replicad_failures', 'defined')
+        | rejectattr('replicad_host.error', 'defined') | length == 0
 
 - name: Deploy the archivers
-  hosts: >-
-    {{ ('replicad_archivers' if 'replicad_archivers' in groups else '!all')
-       ~ (':!_replicad_lost' if '_replicad_lost' in groups else '') }}
+  hosts: "{{ 'replicad_archivers' if 'replicad_archivers' in groups else '!all' }}"
   gather_facts: false
   become: true
-  vars:
-    replicad_has_passed_preflight: true
-  roles:
-    - role: replicad.cluster.replicad_archive
+  tasks:
+    - name: Update the archiver
+      ansible.builtin.include_tasks: tasks/update.yml
+      vars:
+        _replicad_update_name: archiver
+        _replicad_update_role: replicad.cluster.replicad_archive
 
 - name: Deploy the heartbeat timer
   hosts: "{{ 'replicad_reachable' if 'replicad_reachable' in groups else '!all' }}"

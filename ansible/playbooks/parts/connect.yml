@@ -5,6 +5,10 @@
   any_errors_fatal: true
   gather_facts: false
   tasks:
+    - name: Skip a gateway that was not updated
+      ansible.builtin.meta: end_host
+      when: _replicad_failures is defined and _replicad_failures != []
+
     # The controller may be outside the cluster's network, and a host behind NAT may not reach its own public address.
     # An address is wrong only if neither can connect. The replication check has already used the nodes' addresses.
     - name: Connect from the gateway's host if the controller cannot

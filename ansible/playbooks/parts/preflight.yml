@@ -1,6 +1,7 @@
 ---
 # Every playbook imports this one first. replicad_playbook selects the rules in plugins/plugin_utils/preflight.py, and
-# replicad_playbook_groups lists the groups that the playbook changes besides the nodes.
+# replicad_playbook_groups lists the groups that the playbook changes besides the nodes. A playbook with checks of its
+# own sets _replicad_checks_only, and imports this one again once they have passed.
 - name: Run the preflight check
   hosts: >-
     {{ (['replicad', 'replicad_master', 'replicad_workers'] + replicad_playbook_groups | default([]))

@@ -1,9 +1,12 @@
 ---
-# Write the Prometheus files. Imported by other playbooks.
+# Write the Prometheus files. Requires a later report.yml.
 - name: Write the Prometheus files
-  # The group is optional, and Ansible warns about patterns with unknown groups.
-  hosts: "{{ replicad_prometheus_pattern | default('replicad_scrapers') if 'replicad_scrapers' in groups else '!all' }}"
+  hosts: "{{ 'replicad_scrapers' if 'replicad_scrapers' in groups else '!all' }}"
   gather_facts: false
   become: true
-  roles:
-    - role: replicad.cluster.replicad_prometheus
+  tasks:
+    - name: Update the Prometheus configuration
+      ansible.builtin.include_tasks: tasks/update.yml
+      vars:
+        _replicad_update_name: Prometheus configuration
+        _replicad_update_role: replicad.cluster.replicad_prometheus

@@ -12,10 +12,15 @@ from ansible.module_utils.common.validation import check_type_bool, check_type_l
 from ansible.plugins.action import ActionBase
 
 from ..module_utils.shapes import Json, Variables
-from ..plugin_utils.preflight import preflight
+from ..plugin_utils.preflight import POLICIES, preflight
 from ..plugin_utils.site import Settings, Site
 
-OPTIONS = {"playbook": {"type": "str", "required": True}, "hosts": {"type": "dict", "required": True}}
+OPTIONS = {
+    "playbook": {"type": "str", "required": True},
+    "hosts": {"type": "dict", "required": True},
+    "lost": {"type": "list", "elements": "str", "default": []},
+    "checks_only": {"type": "bool", "default": False},
+}
 CONVERTERS = {"bool": check_type_bool, "list": check_type_list, "str": str}  # --extra-vars passes strings
 
 
@@ -35,21 +40,26 @@ class ActionModule(ActionBase):
                 surveys=json.loads(json.dumps(options["hosts"])),  # PyYAML cannot parse Ansible's string types
                 in_run=task_vars["ansible_play_batch"],
                 worker=task_vars.get("worker", ""),
+                lost=options["lost"],
                 read=self._read,
             )
-            outcome = preflight(site, options["playbook"], check_mode=self._task.check_mode)
+            outcome = preflight(site, options["playbook"], check_mode=self._task.check_mode or options["checks_only"])
         except (OSError, ValueError) as error:
             return {**result, "failed": True, "msg": f"Nothing was changed. {error}"}
-        for warning in outcome.warnings:
-            self._display.warning(warning)
+        if not options["checks_only"]:
+            for warning in outcome.warnings:
+                self._display.warning(warning)
         return {
             **result,
-            "changed": outcome.changed,
+            "changed": outcome.changed and not options["checks_only"],
             "new_log": outcome.new_log,
             "revoked": outcome.revoked,
             "erasure_keys": list(outcome.erasure_keys),
             "revoked_tls_keys": list(outcome.revoked_tls_keys),
             "unused_tls_keys": list(outcome.unused_tls_keys),
+            "installs_tokens": bool(POLICIES[options["playbook"]].generates),
+            "lost_hosts": list(outcome.lost_hosts),
+            "recovery": outcome.recovery,
             "unlisted_nodes": site.unlisted_nodes,
         }
 

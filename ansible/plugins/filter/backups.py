@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import re
-import sqlite3
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
-from ..module_utils.data_dir import log_id_of
+from ..module_utils.data_dir import checkpoint_of, log_id_of
 from ..module_utils.shapes import Peer, StatusRow
 
 #: The extra tasks take about as long as catching up on and indexing this many records.
@@ -63,16 +61,8 @@ def old_backups(directory: str, cluster: str, nodes: list[str], keep: int, newes
     named = [(match[1], path) for path in Path(directory).glob("*.backup") if (match := wanted.fullmatch(path.name))]
     log_id = log_id_of(Path(newest))
     backups = [str(path) for _, path in sorted(named, reverse=True) if log_id_of(path) == log_id]
-    last_proved = next(filter(_has_checkpoint, backups), None)
+    last_proved = next((backup for backup in backups if checkpoint_of(Path(backup))), None)
     return [backup for backup in backups[keep:] if backup not in (str(newest), last_proved)] if keep > 0 else []
-
-
-def _has_checkpoint(backup: str) -> bool:
-    try:
-        with closing(sqlite3.connect(f"{Path(backup).resolve().as_uri()}?mode=ro&immutable=1", uri=True)) as connection:
-            return bool(connection.execute("SELECT 1 FROM meta WHERE key = 'checkpoint'").fetchall())
-    except sqlite3.Error:
-        return False
 
 
 class FilterModule:

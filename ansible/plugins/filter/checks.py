@@ -159,7 +159,8 @@ def worker_problems(groups: Groups, worker: str, *, change: str, reachable: list
     if missing := [host for host in hosts if host not in reachable and (change, host) != ("remove", worker)]:
         return [
             f"Cannot reach {listed(missing)} over SSH, but every node needs the new configuration. Start the host. If"
-            f" it is permanently lost, first run replicad.cluster.remove_worker -e worker={missing[0]}"
+            " it is permanently lost, first replace it with replicad.cluster.recover, or run"
+            f" replicad.cluster.remove_worker -e worker={missing[0]}"
         ]
     return []
 
@@ -178,7 +179,7 @@ def membership_problems(
             " replicad.cluster.add_worker or replicad.cluster.remove_worker"
         ]
     if not status.has_master:
-        return [f"There is no active master. {status}. Run replicad.cluster.status for details"]
+        return [f"There is no active master. {status}. If most nodes are lost, run replicad.cluster.recover"]
     if change == "add" and status.behind and not (anyway or node in status.voters):
         return [
             f"Every node must be restarted, so all voters must be in sync. {status}. Repair the node, or remove a lost"
@@ -188,7 +189,7 @@ def membership_problems(
     if change == "remove" and status.of(node) and not status.of(node).get("can_remove"):
         return [
             f"A majority of the voters must be in sync both with and without {node}. {status}. Start the missing nodes."
-            " If they are permanently lost, see docs/operate/failover.md"
+            " If they are permanently lost, run replicad.cluster.recover"
         ]
     return []
 

@@ -47,6 +47,7 @@ class FilterModule:
 
     def filters(self) -> dict[str, Callable[..., object]]:
         return {
+            "journal_name": journal_name,
             "journal_token_file": journal_token_file,
             "journal_principals": journal_principals,
         }

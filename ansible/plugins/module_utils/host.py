@@ -56,6 +56,10 @@ class Host:
         """Return the contents of a file, or "" if it does not exist."""
         return self.path(name).read_text(encoding="utf-8", errors="replace") if self.path(name).exists() else ""
 
+    def has_changed(self, name: str, *, since_s: int) -> bool:
+        """Return whether a file exists and was modified after this Unix time."""
+        return self.path(name).exists() and int(self.path(name).stat().st_mtime) > since_s
+
     def run(self, *argv: str, env: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
         """Run a command and return its CompletedProcess. The exit code is 127 if the program is missing."""
         environment = {**os.environ, "LC_ALL": "C.UTF-8", **(env or {})}
@@ -95,10 +99,10 @@ class Host:
         shown = self.run("dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status} ${Version}\n", *names)
         return {row[0]: (row[1], row[2]) for row in map(str.split, shown.stdout.splitlines()) if len(row) == 3}
 
-    def unit(self) -> Json:
-        """Return the replicad unit's properties and ``started_s``, its process start time (0 if never started)."""
+    def unit(self, name: str = UNIT) -> Json:
+        """Return a unit's properties and ``started_s``, its process start time (0 if never started)."""
         # --timestamp=unix would need systemd 251.
-        lines = self.output("systemctl", "show", f"--property={_PROPERTIES}", UNIT, env={"TZ": "UTC"}).splitlines()
+        lines = self.output("systemctl", "show", f"--property={_PROPERTIES}", name, env={"TZ": "UTC"}).splitlines()
         shown = dict(line.split("=", 1) for line in lines if "=" in line)
         started = re.search(r"[-0-9]{10} [:0-9]{8}", shown.get("ExecMainStartTimestamp", ""))
         return {**shown, "started_s": calendar.timegm(time.strptime(started[0], "%Y-%m-%d %H:%M:%S")) if started else 0}

@@ -28,6 +28,7 @@ class StatusRow(TypedDict, total=False):
     """The fields of `replicad-cli status --output json` that the plugins use. Most are null for an unreachable node."""
 
     node: str
+    address: str
     reachable: bool
     role: str
     state: str
@@ -71,6 +72,25 @@ class Peer(TypedDict, total=False):
     source_addresses: list[str]
 
 
+class LogEnd(TypedDict, total=False):
+    """Where a node's log, a backup or an archive ends."""
+
+    log_id: str
+    size: int
+    last_epoch: int
+    newest_ms: int  # when the master received the last record
+    partial: bool  # whether the node is recovering
+
+
+class Archive(LogEnd, total=False):
+    """The result of the archive module, which describes the fields."""
+
+    problem: str
+    policy: str
+    policy_index: int
+    retired_keys: bool
+
+
 class Survey(TypedDict, total=False):
     """The result of the host_info module, which describes the fields, or the survey module's ``error``."""
 
@@ -92,8 +112,11 @@ class Survey(TypedDict, total=False):
     status_text: str
     has_firewall: bool
     has_heartbeat: bool
+    has_key: bool
     has_log: bool
     log_id: str
+    log_end: LogEnd
+    restore_marker: list[str]
     principals: dict[str, str]
     revoked: list[str]
     clients: dict[str, str]

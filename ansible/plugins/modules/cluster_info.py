@@ -15,9 +15,11 @@ options:
   addresses: {description: The HOST:PORT of the nodes., type: list, elements: str, required: true}
   token: {description: A token that may read the status., type: str, required: true}
   wait_for:
-    description: V(master) waits for an active master or fails. V(voters) allows running voters time to catch up.
+    description:
+      - V(master) waits for an active master or fails. V(health) first allows time for any warnings to clear.
+      - V(voters) allows running voters time to catch up.
     type: str
-    choices: [master, voters]
+    choices: [master, health, voters]
   timeout: {description: Seconds to wait., type: int, default: 120}
 author: replicad maintainers
 """
@@ -35,7 +37,7 @@ error: {description: The error message if no node responded., type: str}
 """
 OPTIONS = {
     **ACCESS,
-    "wait_for": {"type": "str", "choices": ["master", "voters"]},
+    "wait_for": {"type": "str", "choices": ["master", "health", "voters"]},
     "timeout": {"type": "int", "default": 120},
 }
 
@@ -44,6 +46,11 @@ def cluster_info(host: Host, *, addresses: list[str], token: str, wait_for: str 
     cluster = Cluster(host, addresses, token)
     if wait_for == "master":
         status = cluster.wait_for_master(timeout)
+    elif wait_for == "health":
+        status = cluster.wait(
+            "health", lambda status: status.has_master and status.master["verdict"]["condition"] == "ok", timeout
+        )
+        status = cluster.wait_for_master(timeout, status)
     else:
         # This only checks a precondition, and the voter that is catching up may be the one to remove.
         status = cluster.wait(

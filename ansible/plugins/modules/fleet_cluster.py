@@ -3,11 +3,13 @@
 
 DOCUMENTATION = r"""
 module: fleet_cluster
-short_description: Record the current CA bundle and the log ID in the fleet directory
+short_description: Record the current CA bundle, the log ID and the policy in the fleet directory
 description: Updates the cluster.yml that the preflight check has created.
 options:
   directory: {description: The fleet directory., type: str, required: true}
   log_id: {description: The log ID. An empty string lets the next deployment start a new log., type: str}
+  policy: {description: The output of `replicad-cli policy`. Earlier policies are kept., type: str}
+  recovered: {description: Whether a recovery has just been completed., type: bool, default: false}
 author: replicad maintainers
 """
 EXAMPLES = r"""

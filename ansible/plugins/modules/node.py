@@ -27,9 +27,11 @@ options:
   state:
     description:
       - V(restarted) always restarts the node. V(master) only makes it the master.
+      - V(running) is like V(started), but does not wait for the cluster.
+      - V(promoted) promotes the node unless the cluster has an active master.
       - V(restartable) only checks that a restart is safe. V(drained) also switches over if the node is the master.
     type: str
-    choices: [started, restarted, master, restartable, drained]
+    choices: [started, running, restarted, master, promoted, restartable, drained]
     default: started
   majority:
     description:
@@ -44,6 +46,7 @@ options:
     type: list
     elements: str
     default: []
+  accept_data_loss: {description: Whether V(promoted) may proceed without a majority., type: bool, default: false}
   had_master: {description: "Whether to wait for a master, as after a drain step.", type: bool, default: false}
   lead: {description: Whether to make this node the master at the end., type: bool, default: false}
   majority_timeout: {description: Seconds to wait for a majority before a restart., type: int, default: 60}
@@ -73,10 +76,11 @@ OPTIONS = {
     **ACCESS,
     "state": {
         "type": "str",
-        "choices": ["started", "restarted", "master", "restartable", "drained"],
+        "choices": ["started", "running", "restarted", "master", "promoted", "restartable", "drained"],
         "default": "started",
     },
     "majority": {"type": "str", "choices": ["required", "preserved", "preferred", "ignored"], "default": "ignored"},
+    "accept_data_loss": {"type": "bool", "default": False},
     "had_master": {"type": "bool", "default": False},
     "new_cluster": {"type": "list", "elements": "str", "default": []},
     "lead": {"type": "bool", "default": False},
@@ -100,6 +104,7 @@ def node(
     new_cluster: list[str],
     lead: bool,
     resume: Json | None,
+    accept_data_loss: bool = False,
     **timeouts: int,
 ) -> Json:
     if host.check_mode and state not in ("restartable", "drained"):
@@ -113,6 +118,10 @@ def node(
             own.wait_until_restartable(majority)
         elif state == "master":
             status = own.lead(None)
+        elif state == "promoted":
+            status = own.promote(accept_data_loss=accept_data_loss)
+        elif state == "running":
+            own.apply(majority, restart=False)
         elif state == "drained":
             had_master = own.drain(majority)
         else:
@@ -206,8 +215,7 @@ class _Node:
         if not restart and unit["ActiveState"] in (*RUNNING, "activating"):
             applied, reasons = reload(self._host, unit)
             self.actions += ["reloaded"] if applied else []
-            environment = self._host.path(ENVIRONMENT)
-            if environment.exists() and int(environment.stat().st_mtime) > unit["started_s"]:
+            if self._host.has_changed(ENVIRONMENT, since_s=unit["started_s"]):
                 reasons.append(f"{ENVIRONMENT} has changed")
         if reasons:
             had_master = self.drain(majority)
@@ -276,6 +284,31 @@ class _Node:
         if pending := self._waiter.wait("a switchover", switch_over, self._sync_s):
             raise ModuleError(f"{self._name} cannot become the master. {pending.text}", timed_out=True)
         self.actions.append("became the master")
+        return self._cluster.wait_for_master(self._ready_s)
+
+    def promote(self, *, accept_data_loss: bool) -> Status:
+        """Promote this node unless there is an active master, and return the status.
+
+        Without a majority, the promotion ends only when the empty nodes have copied the log.
+        """
+        options = ["--accept-data-loss", "--yes"] if accept_data_loss else []
+
+        def attempt() -> Pending | None:
+            status = self._cluster.status()
+            if status.has_master and not accept_data_loss:
+                return None
+            # With manual failover, a master outlasts its majority, and no other node can be promoted.
+            name = status.master["node"] if status.master.get("state") == "open" else self._name
+            try:
+                self._cluster.call("promote", name, "--timeout", "20s", *options)
+            except ModuleError as error:
+                sizes = {row["node"]: row["size"] for row in status.nodes if row["reachable"]}
+                return Pending(f"{error}. Log sizes: {sizes}", sizes)
+            self.actions.append(f"promoted {name}")
+            return None
+
+        if pending := self._waiter.wait("a promotion", attempt, self._sync_s):
+            raise ModuleError(f"{self._name} cannot be promoted. {pending.text}", timed_out=True)
         return self._cluster.wait_for_master(self._ready_s)
 
     def _not_ready(self, reason: str | Status, **result: object) -> ModuleError:

@@ -20,20 +20,21 @@ ORDERS_FILE = "erasure.orders"
 _ED25519 = b"\x01"
 
 
-def _public_line(typed_key: bytes) -> str:
-    key_id = sha256(b"erasure\n" + typed_key).hexdigest()[:8]
-    return f"erasure+{key_id}+{b64encode(typed_key).decode()}"
+def key_line(name: str, typed_key: bytes) -> str:
+    """Format a public key as NAME+ID+KEY (C2SP signed-note)."""
+    key_id = sha256(f"{name}\n".encode() + typed_key).hexdigest()[:8]
+    return f"{name}+{key_id}+{b64encode(typed_key).decode()}"
 
 
 def is_public_key(line: object) -> bool:
     """Return whether this is a public erasure key whose ID matches its data."""
     match = PUBLIC_KEY.fullmatch(str(line))
-    return match is not None and _public_line(b64decode(match[1])) == line
+    return match is not None and key_line("erasure", b64decode(match[1])) == line
 
 
 def generate(path: Path) -> None:
     """Generate a key file, unless it exists. Its first line is the public key."""
     private = Ed25519PrivateKey.generate()
-    line = _public_line(_ED25519 + private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw))
+    line = key_line("erasure", _ED25519 + private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw))
     pem = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
     fleet.write_file(path, f"{line}\n{pem}", 0o600, replace=False)

@@ -63,8 +63,10 @@ def write_cluster(fleet_dir: str | Path, record: Json, *, check_mode: bool = Fal
     return changed
 
 
-def update_cluster(fleet_dir: str | Path, *, log_id: str | None = None, check_mode: bool = False) -> bool:
-    """Add the current CA bundle, and optionally a log ID, to an existing record. Return whether it changed."""
+def update_cluster(
+    fleet_dir: str | Path, *, log_id: str | None = None, recovered: bool = False, check_mode: bool = False
+) -> bool:
+    """Update an existing record, as modules/fleet_cluster.py describes. Return whether it changed."""
     record = fleet_cluster(fleet_dir)
     if not record:
         return False
@@ -72,7 +74,23 @@ def update_cluster(fleet_dir: str | Path, *, log_id: str | None = None, check_mo
     record["fingerprints"] = sorted({*record["fingerprints"], bundle} - {""})
     if log_id is not None:
         record["log_id"] = log_id
+    if recovered:
+        record.pop("recovery", None)
     return write_cluster(fleet_dir, record, check_mode=check_mode)
+
+
+def policy_files(fleet_dir: str | Path) -> list[Path]:
+    """Return the files with the policies that the cluster has had, oldest first."""
+    return sorted(Path(fleet_dir).glob("policies/[0-9][0-9][0-9][0-9].policy"))
+
+
+def save_policy(fleet_dir: str | Path, policy: str, *, check_mode: bool = False) -> bool:
+    """Save the cluster's current policy, and return whether it is new."""
+    files = policy_files(fleet_dir)
+    if files and sorted(plain_text(files[-1]).split()) == sorted(policy.split()):  # the order of nodes does not matter
+        return False
+    number = int(files[-1].stem) + 1 if files else 1
+    return check_mode or write_file(Path(fleet_dir) / "policies" / f"{number:04}.policy", policy, 0o644, replace=False)
 
 
 def fleet_node(fleet_dir: str | Path, name: str) -> Json:
@@ -123,12 +141,12 @@ def record_event(
     return record != known
 
 
-def create_token(path: Path, *, prefix: str = "rpcd_", check_mode: bool = False) -> bool:
-    """Generate a token file if it does not exist, and return whether it was missing."""
-    if (is_missing := not Path(path).exists()) and not check_mode:
-        token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
-        return write_file(Path(path), f"{prefix}{token}\n", 0o600, replace=False)
-    return is_missing
+def create_token(path: Path, *, prefix: str = "rpcd_", replace: bool = False, check_mode: bool = False) -> bool:
+    """Generate a token file if it is missing or ``replace`` is set, and return whether that was the case."""
+    if Path(path).exists() and not replace:
+        return False
+    token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
+    return check_mode or write_file(Path(path), f"{prefix}{token}\n", 0o600, replace=replace)
 
 
 def create_id_key(path: Path, *, check_mode: bool = False) -> bool:
@@ -171,8 +189,7 @@ def _key(known: Json, public_key: str) -> Json:
     if public_key not in (each["public_key"] for each in (known, *known.get("former_keys", []))):
         raise ValueError(
             "the signing key on this host does not match the recorded public key. Restore /etc/replicad/node.key from a"
-            " backup of the host. If it is lost, run replicad.cluster.remove_worker, then replicad.cluster.add_worker,"
-            " both with -e worker=HOST"
+            " backup of the host. If it is lost, run replicad.cluster.recover -e lost=HOST"
         )
     return known
 
@@ -209,10 +226,17 @@ def _keys_end(known: Json, size: int) -> Json:
     }
 
 
+def _replaced(known: Json, change: Json) -> Json:
+    """Record a new host's ``public_key``, and limit the lost host's keys to offsets below ``size``."""
+    if known["public_key"] == change["public_key"]:
+        return known
+    return _keys_end(_restored(_without(known, "rotating"), change["public_key"]), change["size"])
+
+
 def _joining(known: Json, public_key: str) -> Json:
     """Record the key and the stage in a single write, so that no configuration makes the node a voter too early."""
-    if "left_at" in known and known["public_key"] != public_key:
-        known = _keys_end(_restored(_without(known, "rotating"), public_key), known["left_at"])
+    if "left_at" in known:
+        known = _replaced(known, {"public_key": public_key, "size": known["left_at"]})
     return {"public_key": public_key, "former_keys": known.get("former_keys", []), "stage": "joining"}
 
 
@@ -234,6 +258,7 @@ EVENTS: dict[str, Callable[[Json, Any], Json]] = {
     "new_log": _new_log,
     "restored": _restored,
     "recovered": _recovered,
+    "replaced": _replaced,
     "keys_end": _keys_end,
     "joining": _joining,
     "voting": lambda known, _: _without(known, "stage") if known.get("stage") == "joining" else known,

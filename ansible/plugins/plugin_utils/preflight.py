@@ -10,6 +10,9 @@ master, majority or valid token. Two records make the comparison possible:
 
 A secret is recorded before any node receives it, so an interrupted run never makes the directory look stale.
 
+A playbook with preconditions of its own runs the check twice: first without recording anything, so that any refusal
+leaves the fleet directory unchanged.
+
 A rule rejects only the playbooks that could do the harm it describes. For example, the tokens playbook does not touch
 the log, so a missing log must not delay a revocation.
 """
@@ -23,7 +26,8 @@ from ..filter.checks import listed
 from ..filter.journals import journal_name
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
-from . import erasure_key, fleet
+from ..module_utils.shapes import Json
+from . import erasure_key, fleet, recovery
 from . import site_checks as rules
 from .site import AUDITOR, HEARTBEAT, HEARTBEAT_TOKEN_FILE, Site, is_generated
 from .tls_keys import keys_in_use
@@ -39,6 +43,15 @@ _NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.revoked_hos
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 
 
+def _blank_nodes(site: Site) -> list[str]:
+    return [host for host in site.members if host in site.in_run and host not in site.configs]
+
+
+def _lost_worker(site: Site) -> list[str]:
+    """Return the worker if it is unreachable, or if the inventory already points to its blank replacement."""
+    return [site.worker] if site.worker in site.nodes and site.worker not in site.configs else []
+
+
 @dataclass(frozen=True)
 class Policy:
     """How the check treats one playbook."""
@@ -47,7 +60,8 @@ class Policy:
     warns: tuple[Rule, ...] = ()
     # Which of "operator", "archiver", AUDITOR, HEARTBEAT, "journals" and "id_key" it creates if they are missing.
     generates: tuple[str, ...] = ()
-    replaces_lost_tokens: bool = False
+    # The hosts whose tokens and TLS keys must stop working, in case they come back.
+    lost_hosts: Callable[[Site], list[str]] = lambda _: []
     writes_config: bool = False
     enables_erasure: bool = False
     updates_fleet: bool = True
@@ -55,15 +69,30 @@ class Policy:
 
 POLICIES = {
     "deploy": Policy(
-        (*_ROLLING, rules.changed_nodes),
-        warns=(rules.unsigned_orders,),
+        (*_ROLLING, rules.changed_nodes, rules.blank_nodes),
+        warns=(rules.unsigned_orders, recovery.unfinished_recovery),
         generates=("operator", "archiver", HEARTBEAT, "id_key"),
         writes_config=True,
         enables_erasure=True,
     ),
     "restore": Policy(
-        (*_NODES, rules.unreachable_nodes, rules.surviving_log),
+        (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes),
         generates=("operator", "archiver", HEARTBEAT),
+        lost_hosts=_blank_nodes,
+        writes_config=True,
+    ),
+    "recover": Policy(
+        (
+            *_NODES,
+            rules.wrong_log,
+            recovery.wrong_names,
+            recovery.unusable_hosts,
+            recovery.abandoned_logs,
+            recovery.reused_tls_keys,
+        ),
+        warns=(rules.unsigned_orders, rules.irrevocable_key),
+        generates=("archiver", HEARTBEAT),
+        lost_hosts=lambda site: site.unreplaced,
         writes_config=True,
     ),
     "upgrade": Policy(
@@ -73,10 +102,19 @@ POLICIES = {
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes), writes_config=True),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
-    "add_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.unsigned_orders,), writes_config=True),
-    "remove_worker": Policy((*_NODES, rules.wrong_log), warns=(rules.irrevocable_key,), writes_config=True),
-    # The last step of remove_worker if the host is unreachable.
-    "lost_host": Policy(_TOKENS, generates=("archiver", HEARTBEAT), replaces_lost_tokens=True),
+    "add_worker": Policy(
+        (*_NODES, rules.wrong_log),
+        warns=(rules.unsigned_orders,),
+        generates=("archiver", HEARTBEAT),
+        writes_config=True,
+    ),
+    "remove_worker": Policy(
+        (*_NODES, rules.wrong_log),
+        warns=(rules.irrevocable_key,),
+        generates=("archiver", HEARTBEAT),
+        lost_hosts=_lost_worker,
+        writes_config=True,
+    ),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
     "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "auditors": Policy(
@@ -94,7 +132,11 @@ POLICIES = {
         ),
     ),
     "backup": Policy(warns=(rules.wrong_log,), updates_fleet=False),
-    "status": Policy(warns=(*_TOKENS, *_FLEET, rules.renamed_nodes, rules.wrong_log), updates_fleet=False),
+    "drill": Policy(warns=_FLEET, updates_fleet=False),
+    "status": Policy(
+        warns=(*_TOKENS, *_FLEET, rules.renamed_nodes, rules.wrong_log, recovery.unfinished_recovery),
+        updates_fleet=False,
+    ),
 }
 
 
@@ -109,6 +151,8 @@ class Outcome:
     erasure_keys: Sequence[str] = ()
     revoked_tls_keys: Sequence[str] = ()
     unused_tls_keys: Sequence[str] = ()
+    lost_hosts: Sequence[str] = ()
+    recovery: Json | None = None
 
 
 def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome:
@@ -123,11 +167,9 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     policy = POLICIES[playbook]
     generated = _generated_principals(site, policy)
     # For the wrong cluster or a wrong variable, the other rules would only suggest harmful remedies.
-    problems = (
-        _apply(site, (rules.mixed_fleet_directories, rules.wrong_cluster))
-        or _apply(site, tuple(rule for rule in _VARIABLES if rule in policy.rejects))
-        or _apply(site, policy.rejects)
-    )
+    problems = _apply(site, (rules.mixed_fleet_directories, rules.wrong_cluster))
+    for stage in (_VARIABLES, [recovery.wrong_names], [recovery.unusable_hosts], policy.rejects):
+        problems = problems or _apply(site, (rule for rule in stage if rule in policy.rejects))
     if not problems and rules.stale_tokens in policy.rejects:
         problems = list(rules.missing_tokens(site, generated))
     if problems:
@@ -139,7 +181,7 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         f"Cannot inspect {host}: {survey['error']}" for host, survey in site.surveys.items() if "error" in survey
     ]
     if not policy.updates_fleet:
-        return Outcome(warnings, revoked=[])
+        return Outcome(warnings, revoked=[], erasure_keys=tuple(site.wanted_erasure_keys))
     if rules.changed_id_key in policy.rejects:
         site.text(site.directory / "ca.key")  # a missing vault password must fail now, and not during a renewal
 
@@ -156,6 +198,8 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         changed |= _record(site, policy, log_id, inherited, erasure_keys, check_mode=check_mode)
     revoked_tls_keys: set[str] = set()
     if rules.revoked_hosts in policy.rejects:
+        if not site.worker:  # it keeps its key until it has left, because it may be running and needed for a majority
+            recovery.revoke_tls_keys(site, policy.lost_hosts(site))
         changed |= site.tls_keys.save(check_mode=check_mode)
         revoked_tls_keys = site.tls_keys.revoked
     # Spreading the revocation of a key before its node has a new one could cost the cluster its majority.
@@ -174,6 +218,8 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         erasure_keys=tuple(erasure_keys),
         revoked_tls_keys=tuple(sorted(revoked_tls_keys)),
         unused_tls_keys=tuple(sorted(unused_tls_keys)),
+        lost_hosts=tuple(policy.lost_hosts(site)),
+        recovery=recovery.plan(site) if site.lost else None,
     )
 
 
@@ -199,16 +245,26 @@ def _generated_principals(site: Site, policy: Policy) -> set[str]:
     return names & set(site.token_files)
 
 
+def _lost_principals(site: Site, policy: Policy) -> set[str]:
+    """Return the principals whose tokens were on a lost host."""
+    hosts = set(policy.lost_hosts(site))
+    names = set(map(journal_name, hosts))
+    if hosts.intersection(site.nodes):  # any node may have sent heartbeats, because the inventory's order can change
+        names.add(HEARTBEAT)
+    if hosts.intersection(site.group("archivers")):
+        names.add("archiver")
+    return {name for name, path in site.token_files.items() if name in names and path.exists()}
+
+
 def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check_mode: bool) -> bool:
-    """Create the missing secrets, and return whether there were any."""
+    """Create the missing secrets, replace the lost ones, and return whether there were any."""
     changed = False
-    for name in principals:
-        # Any node may have sent the heartbeats, because the inventory's order can change.
-        is_lost = name == HEARTBEAT or site.worker in site.group("archivers")
-        if policy.replaces_lost_tokens and is_lost and not check_mode:
-            site.token_files[name].unlink(missing_ok=True)
+    lost = _lost_principals(site, policy)
+    for name in principals | lost:
         prefix = "" if name == "archiver" else "rpcd_"  # archiver.secret has always been stored without it
-        changed |= fleet.create_token(site.token_files[name], prefix=prefix, check_mode=check_mode)
+        changed |= fleet.create_token(
+            site.token_files[name], prefix=prefix, replace=name in lost, check_mode=check_mode
+        )
     if policy.generates and HEARTBEAT not in site.token_files and not check_mode:
         # This run revokes the token, so enabling heartbeats again must create a new one.
         (site.directory / HEARTBEAT_TOKEN_FILE).unlink(missing_ok=True)
@@ -276,6 +332,10 @@ def _record(
     }
     if erasure_keys:
         record["erasure_keys"] = erasure_keys
+    if site.lost:
+        record["recovery"] = recovery.record(site)
+    elif site.recovery["lost"]:
+        record["recovery"] = site.recovery
     changed = fleet.write_cluster(site.directory, record, check_mode=check_mode)
     for name, node_record in recovered.items():
         changed |= fleet.record_event(site.directory, name, "recovered", node_record, check_mode=check_mode)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -55,6 +55,7 @@ class Site:
         surveys: The survey result of every node, and of the other hosts in the run.
         in_run: The hosts that the playbook may change.
         worker: The host that is being added or removed, if any.
+        lost: The hosts that the operator has declared lost.
         read: Returns the text of a file, decrypted if necessary.
 
     Raises:
@@ -71,6 +72,7 @@ class Site:
         in_run: list[str],
         read: Callable[[str | Path], str],
         worker: str = "",
+        lost: Sequence[str] = (),
     ) -> None:
         self.settings = settings
         self.groups = groups
@@ -78,6 +80,7 @@ class Site:
         self.surveys = surveys
         self.in_run = in_run
         self.worker = worker
+        self.lost = list(lost)
         self._read = read
         self.directory = Path(settings.fleet_dir)
         self.record = fleet.fleet_cluster(self.directory)
@@ -115,8 +118,26 @@ class Site:
 
     @cached_property
     def configured(self) -> dict[str, Survey]:
-        """The surveys of the members that have been deployed, except for a node that is joining or leaving."""
-        return {host: survey for host, survey in self.members.items() if host in self.configs and host != self.worker}
+        """The surveys of the members that have been deployed, except for nodes that are joining, leaving or lost."""
+        excluded = (self.worker, *self.unreplaced)
+        return {host: survey for host, survey in self.members.items() if host in self.configs and host not in excluded}
+
+    @cached_property
+    def recovery(self) -> Json:
+        """The unfinished recovery: the ``lost`` hosts with their old public keys, and whether it accepted data loss."""
+        return dict(self.record.get("recovery", {"lost": {}, "data_loss": False}))
+
+    @cached_property
+    def unreplaced(self) -> list[str]:
+        """The lost hosts, except for those that an interrupted recovery has already configured with a new key."""
+        return [host for host in self.lost if not self._is_replaced(host)]
+
+    def _is_replaced(self, host: str) -> bool:
+        if host not in self.configs or host not in self.recovery["lost"]:
+            return False
+        key = self.nodes[host]["public_key"]
+        is_configured = any(entry.get("public_key") == key for entry in self.configs[host]["nodes"])
+        return is_configured and key != self.recovery["lost"][host]
 
     @cached_property
     def log_ids(self) -> set[str]:

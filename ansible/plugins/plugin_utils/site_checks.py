@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
-from ..filter.nodes import parse_config
+from ..filter.nodes import parse_config, unreachable
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
 from ..module_utils.erasures import OLD_FILE
@@ -54,13 +54,17 @@ def wrong_cluster(site: Site) -> Iterator[str]:
         )
 
 
-def _other_hosts(site: Site) -> Iterator[str]:
-    """Empty hosts have no keys to compare, and cloned ones have the same keys, so the addresses must match too."""
-    known = {
+def _recorded_addresses(site: Site) -> set[str]:
+    return {
         address
-        for name, address in site.record["addresses"].items()
+        for name, address in site.record.get("addresses", {}).items()
         if site.node_records.get(name, {}).get("stage") != "left"
     }
+
+
+def _other_hosts(site: Site) -> Iterator[str]:
+    """Empty hosts have no keys to compare, and cloned ones have the same keys, so the addresses must match too."""
+    known = _recorded_addresses(site)
     if not any(node["address"] in known for node in site.nodes.values()):
         yield (
             f"The fleet directory {site.directory} belongs to the cluster on {listed(known)}. {SEPARATE}. If that"
@@ -158,18 +162,19 @@ def revoked_hosts(site: Site) -> Iterator[str]:
 
 
 def irrevocable_key(site: Site) -> Iterator[str]:
-    """A removed host's key can be revoked only if it is known, and no other node needs it."""
-    node = site.nodes.get(site.worker)
-    if node is None or node["stage"] == "left":
-        return
-    keys = site.tls_keys.of(node["name"])
-    if not keys:
-        yield (
-            f"The TLS key of {site.worker} is not recorded in {site.directory}, so it cannot be revoked. If the old"
-            " host could come back, replace the CA with replicad.cluster.rotate_certs before you reuse its name"
-        )
-    elif keys & site.tls_keys.of_others(node["name"]):
-        yield f"The TLS key of {site.worker} stays valid until you give new keys to the other nodes that use it"
+    """A removed or lost host's key can be revoked only if it is known, and no other node needs it."""
+    for host in (site.worker, *site.lost):
+        node = site.nodes.get(host)
+        if node is None or node["stage"] == "left" or host in site.recovery["lost"]:
+            continue
+        keys = site.tls_keys.of(node["name"])
+        if not keys:
+            yield (
+                f"The TLS key of {host} is not recorded in {site.directory}, so it cannot be revoked. If the old"
+                " host could come back, replace the CA with replicad.cluster.rotate_certs"
+            )
+        elif keys & site.tls_keys.of_others(node["name"]):
+            yield f"The TLS key of {host} stays valid until you give new keys to the other nodes that use it"
 
 
 def newer_node_records(site: Site) -> dict[str, Json]:
@@ -331,6 +336,18 @@ def surviving_log(site: Site) -> Iterator[str]:
         )
 
 
+def running_old_nodes(site: Site) -> Iterator[str]:
+    """A restore to new hosts takes over the senders and the archive, so the old cluster must be gone."""
+    current = {node["address"] for node in site.nodes.values()}
+    old = sorted(_recorded_addresses(site) - current)
+    if not site.settings.new_log and (running := set(old) - set(unreachable(old))):
+        yield (
+            f"A node still answers at {listed(running)}. If it has its log, put its address back in the inventory and"
+            " run replicad.cluster.recover. To rehearse a restore, run replicad.cluster.drill. To abandon the node,"
+            " shut it down or add -e replicad_new_log=true"
+        )
+
+
 def renamed_nodes(site: Site) -> Iterator[str]:
     """A node's name is part of its signatures, and by default it follows the host's name in the inventory."""
     for host in site.members:
@@ -365,6 +382,17 @@ def changed_nodes(site: Site) -> Iterator[str]:
             return
     if not (site.configured or site.log_ids or site.group("master")):
         yield "A new cluster needs one host in the replicad_master group, whose node starts the log"
+
+
+def blank_nodes(site: Site) -> Iterator[str]:
+    """A node whose host has been replaced needs new keys, and the old ones must be revoked."""
+    hosts = [host for host, survey in site.members.items() if host in site.in_run and not survey["has_key"]]
+    lost = [host for host in hosts if site.nodes[host]["public_key"] and host not in site.configs]
+    if lost and site.log_ids:
+        yield (
+            f"{listed(lost)} is blank. Check its address. If its old host is lost, run replicad.cluster.recover"
+            f" -e lost={','.join(lost)}"
+        )
 
 
 def removed_nodes(site: Site) -> Iterator[str]:

@@ -160,7 +160,7 @@ def test_lost_hosts_tokens_are_replaced(cluster: Cluster, archiver: str, replace
     site.worker = "n2"
     before = site.wanted_principals()
 
-    outcome = plugin("plugin_utils.preflight").preflight(site, "lost_host")
+    outcome = plugin("plugin_utils.preflight").preflight(site, "remove_worker")
 
     assert {before[key] for key in outcome.revoked} == replaced
     assert sorted(site.wanted_principals().values()) == sorted(before.values())

@@ -43,20 +43,20 @@ def token_hash(token: str) -> str:
 
 
 class Cluster:
-    """Two nodes, n1 and n2, whose root directories are below ``root``."""
+    """Nodes whose root directories are below ``root``."""
 
-    def __init__(self, root: Path, fleet_dir: Path) -> None:
+    def __init__(self, root: Path, fleet_dir: Path, names: Sequence[str] = ("n1", "n2")) -> None:
         self.root = root
         self.fleet = fleet_dir
-        self.hosts = {name: Played(root / name) for name in ("n1", "n2")}
-        self.groups = {"replicad": ["n1", "n2"], "replicad_master": ["n1"], "replicad_workers": ["n2"]}
+        self.hosts = {name: Played(root / name) for name in names}
+        self.groups = {"replicad": list(names), "replicad_master": ["n1"], "replicad_workers": list(names[1:])}
         self.hostvars = {
-            name: {"ansible_host": f"{name}.{root.name}", "inventory_dir": str(root)} for name in ("n1", "n2", "web")
+            name: {"ansible_host": f"{name}.{root.name}", "inventory_dir": str(root)} for name in (*names, "web")
         }
         self.down: set[str] = set()
         self.data_dir = "/srv/log"
 
-    def site(self, *, limit: list[str] | None = None, **settings: Any) -> Any:
+    def site(self, *, limit: list[str] | None = None, lost: Sequence[str] = (), **settings: Any) -> Any:
         host_info = plugin("modules.host_info").host_info
         surveys = {name: host_info(host, data_dir=self.data_dir, archive_dir="") for name, host in self.hosts.items()}
         surveys |= {name: {"error": "no route"} for name in self.down}
@@ -67,6 +67,7 @@ class Cluster:
             hostvars=self.hostvars,
             surveys=surveys,
             in_run=limit or list(self.hostvars),
+            lost=lost,
             read=Path.read_text,
         )
 
@@ -128,6 +129,7 @@ class Cluster:
         self.install_ca("a")
         for name in self.hosts:
             fleet.record_event(self.fleet, name, "new_log", secrets.token_hex(8))
+            self.hosts[name].path("/etc/replicad/node.key").touch()
         self.install_config()
         assert self.check("deploy").new_log  # as after an interruption
         fleet.update_cluster(self.fleet, log_id=self.start_log())
@@ -159,7 +161,7 @@ def test_every_playbook_starts_with_the_preflight_check() -> None:
 def test_healthy_cluster_passes_without_changes(cluster: Cluster) -> None:
     cluster.groups["replicad_auditors"] = ["web"]
     cluster.install_tokens("auditors")
-    for playbook in preflight.POLICIES:
+    for playbook in preflight.POLICIES.keys() - {"recover"}:
         assert cluster.check(playbook) == preflight.Outcome(warnings=[], revoked=[])
 
 

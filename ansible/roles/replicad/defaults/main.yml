@@ -97,6 +97,12 @@ replicad_backup_space: /var/tmp
 replicad_backup_keep: 0
 replicad_restore_policy: ""
 replicad_restore_unproved: false
+replicad_restore_all_signatures: false
+replicad_restore_before: 0
+
+# Recovery.
+replicad_accept_data_loss: ""
+replicad_ignore_archives: []
 
 # Seeding.
 replicad_seed: auto

@@ -414,8 +414,8 @@ argument_specs:
         default: 0
       replicad_restore_policy:
         description: >-
-          A policy file on the controller that replicad.cluster.restore verifies the backup against. By default, it uses
-          the policy that replicad.cluster.backup saved, or else the nodes' current keys.
+          A policy file on the controller that replicad.cluster.restore verifies the backup or the archive against. By
+          default, it uses the policies in the fleet directory.
         type: str
         default: ""
       replicad_restore_unproved:
@@ -424,6 +424,25 @@ argument_specs:
           nodes will cosign these records.
         type: bool
         default: false
+      replicad_restore_all_signatures:
+        description: Make replicad.cluster.restore and replicad.cluster.drill check every batch signature instead of a sample.
+        type: bool
+        default: false
+      replicad_restore_before:
+        description: Restore only the archive files that start below this offset. 0 selects all files.
+        type: int
+        default: 0
+      replicad_accept_data_loss:
+        description: Set this to the cluster's name, with -e, to let replicad.cluster.recover continue without a majority.
+        type: str
+        default: ""
+      replicad_ignore_archives:
+        description: >-
+          Archiver hosts whose archives replicad.cluster.recover and replicad.cluster.restore disregard, even if they
+          contain newer records. Pass it with -e.
+        type: list
+        elements: str
+        default: []
       replicad_decommission_purge:
         description: >-
           Set this to the cluster's name to make replicad.cluster.decommission also delete every node's log, keys and

@@ -1,6 +1,6 @@
 ---
 # Write the node's configuration and firewall rules. Requires preflight.yml. If prepare.yml has run on the host, the CA
-# bundle and tokens are written as well.
+# bundle is written as well.
 - name: Check that all public keys are known
   ansible.builtin.assert:
     that: ansible_check_mode or replicad_peers_unknown == []
@@ -12,7 +12,7 @@
 - name: Write the configuration
   replicad.cluster.configure:
     ca: "{{ replicad_ca if replicad_key is defined else omit }}"
-    tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_key is defined else omit }}"
+    tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_preflight.installs_tokens else omit }}"
     timestamp_ca: >-
       {{ lookup('ansible.builtin.file', replicad_timestamp_ca_file | expanduser | realpath, rstrip=false)
          if replicad_timestamp_urls else omit }}

@@ -15,7 +15,7 @@
 - name: Check that the packages can be installed
   ansible.builtin.import_tasks: check_packages.yml
   when:
-    - replicad_playbook | default('deploy') in ['deploy', 'upgrade', 'restore', 'add_worker']
+    - replicad_playbook | default('deploy') in ['deploy', 'upgrade', 'recover', 'restore', 'add_worker']
     - "'error' not in replicad_host"
 
 # Excluded nodes may hold the only copy of the log, or the only evidence of a revocation.
@@ -35,6 +35,8 @@
     hosts: >-
       {{ dict((ansible_play_batch + replicad_other_hosts)
               | zip(ansible_play_batch | map('extract', hostvars, 'replicad_host') + replicad_other_surveys.results)) }}
+    lost: "{{ lost | default([]) | replicad.cluster.host_list if replicad_playbook | default('') == 'recover' else [] }}"
+    checks_only: "{{ _replicad_checks_only | default(false) }}"
   run_once: true
   register: replicad_preflight
 

@@ -15,7 +15,9 @@
     directory: "{{ replicad_fleet_dir }}"
     node: "{{ replicad_node }}"
     event: "{{ replicad_key_event | default('new_log' if replicad_preflight.new_log else 'key') }}"
-    value: "{{ replicad_key.public_key }}"
+    value: >-
+      {{ {'public_key': replicad_key.public_key, 'size': _replicad_keys_end} if replicad_key_event | default('') == 'replaced'
+         else replicad_key.public_key }}
   when: replicad_key.public_key != ''
 
 - name: Record the source addresses

@@ -1,4 +1,12 @@
 ---
+- name: Identify the backup that was made from the archive
+  ansible.builtin.include_tasks: restore_checksum.yml
+  when: "'_replicad_source' in groups"
+
+- name: Move an outdated log aside
+  ansible.builtin.include_tasks: set_aside.yml
+  when: inventory_hostname not in _replicad_restore.restored and not ansible_check_mode
+
 - name: Install a certificate
   ansible.builtin.import_tasks: tls.yml
 
@@ -9,13 +17,8 @@
   ansible.builtin.include_tasks: remove_temp_copies.yml
 
 - name: Restore the log
-  when: not replicad_host.has_log and not ansible_check_mode
+  when: inventory_hostname not in _replicad_restore.restored and not ansible_check_mode
   block:
-    - name: Stop the node
-      ansible.builtin.systemd_service:
-        name: replicad.service
-        state: stopped
-
     # An interrupted run leaves replicad-cli running, with the log ID that is in the marker.
     - name: Check that no earlier run is still copying
       ansible.builtin.import_tasks: check_no_copy.yml
@@ -42,6 +45,14 @@
       loop_control:
         loop_var: replicad_kind
 
+    # The nodes verify the backup themselves, so not even the archiver's host can forge it.
+    - name: Copy the policy from the fleet directory
+      ansible.builtin.copy:
+        content: "{{ _replicad_policy_files | replicad.cluster.policy_for(replicad_restore_path) }}"
+        dest: "{{ replicad_restore_temp_dir.path }}/policy"
+        mode: "0600"
+      when: backup is not defined
+
     - name: Copy the saved erasure orders
       ansible.builtin.copy:
         src: "{{ replicad_orders_file }}"
@@ -63,8 +74,9 @@
         arguments: >-
           {{ ['restore', '--yes', '--log-id', replicad_restore_log_id, replicad_directory ~ '/backup']
              + (['--checkpoint', replicad_directory ~ '/checkpoint'] if 'checkpoint' in replicad_restore_evidence else [])
-             + (['--policy', replicad_directory ~ '/policy'] if 'policy' in replicad_restore_evidence else [])
+             + (['--policy', replicad_directory ~ '/policy'] if 'policy' in replicad_restore_evidence or backup is not defined else [])
              + (['--orders', replicad_directory ~ '/erasure.orders'] if replicad_orders_file is exists else [])
+             + (['--all-signatures'] if replicad_restore_all_signatures | bool else [])
              + (['--unproved'] if replicad_restore_unproved | bool else []) }}
         background: true
       vars:
@@ -74,6 +86,7 @@
     - name: Report the erasure orders, including any that were skipped
       ansible.builtin.debug:
         msg: |
+          Restored {{ replicad_restore_result.objects[0].size }} records.
           {% if replicad_orders_file is not exists %}
           There are no saved erasure orders in {{ replicad_orders_file }}, so any erasure after the backup is undone.
           {% else %}

@@ -1,48 +1,32 @@
 ---
-# Requires preflight.yml.
-- name: Read the restore marker from an earlier run
-  ansible.builtin.slurp:
-    src: "{{ replicad_restore_marker }}"
-  register: replicad_restore_marked
-  failed_when: false
+# Requires preflight.yml and inspect_archive.yml.
+- name: Identify the backup
+  ansible.builtin.import_tasks: restore_checksum.yml
 
-- name: Compute the checksum of the backup
-  ansible.builtin.stat:
-    path: "{{ replicad_restore_path }}"
-    checksum_algorithm: sha256
-  register: replicad_restore_file
-  delegate_to: localhost
-  become: false
-  run_once: true
-  vars:
-    ansible_python_interpreter: "{{ ansible_playbook_python }}"
-    ansible_become: false # an inventory variable would override the keyword
-
-- name: Store the checksum and log ID from an earlier restore
+- name: Compare the backup, the archives and the nodes
   ansible.builtin.set_fact:
-    replicad_restored: "{{ replicad_restore_marked.content | default('') | b64decode | split if replicad_host.has_log else [] }}"
+    _replicad_restore: >-
+      {{ dict(ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'replicad_host')))
+         | replicad.cluster.restore_plan(_replicad_archives, file=replicad_restore_path, checksum=replicad_restore_checksum,
+                                         from_archive=backup is not defined, policies=_replicad_policy_files) }}
+  run_once: true
 
-- name: Check that no existing log would be overwritten
+- name: Check that no records would be abandoned
   ansible.builtin.assert:
-    that: not replicad_host.has_log or replicad_restored[:-1] == [replicad_restore_checksum]
+    that: _replicad_restore.problems == []
     quiet: true
-    fail_msg: >-
-      Nothing was changed: {{ inventory_hostname }} already has a log in {{ replicad_data_dir }}. If only one node lost
-      its log, run replicad.cluster.deploy so that it copies the log from the others. To abandon this log, stop
-      replicad.service on the host and move the directory away
+    fail_msg: "Nothing was changed. {{ _replicad_restore.problems | join('\n') }}"
+  run_once: true
 
 # Nodes with different log IDs never replicate from each other.
 - name: Choose one log ID for all nodes
   ansible.builtin.set_fact:
-    replicad_restore_log_id: >-
-      {{ ansible_play_hosts | map('extract', hostvars, 'replicad_restored') | select | map('last') | first
-         | default('%016x' | format((2 ** 63) | random(start=1))) }}
+    replicad_restore_log_id: "{{ _replicad_restore.log_id or '%016x' | format((2 ** 63) | random(start=1)) }}"
   run_once: true
 
-- name: Check that earlier runs used this log ID
-  ansible.builtin.assert:
-    that: replicad_restored[1:] in [[], [replicad_restore_log_id]]
-    quiet: true
-    fail_msg: >-
-      Nothing was changed: separate --limit runs left {{ inventory_hostname }} with a different log ID from other hosts. Stop
-      replicad.service on all hosts, move {{ replicad_data_dir }} away, and restore all hosts in one run
+- name: Choose the archive to convert
+  ansible.builtin.add_host:
+    name: "{{ _replicad_restore.archiver }}"
+    groups: _replicad_source
+  changed_when: false
+  when: _replicad_restore.archiver != '' and not ansible_check_mode

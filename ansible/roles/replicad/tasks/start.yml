@@ -6,7 +6,7 @@
         name: "{{ replicad_node }}"
         addresses: "{{ replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
-        state: "{{ 'restarted' if replicad_restarts | default(false) else 'started' }}"
+        state: "{{ 'restarted' if replicad_restarts | default(false) else _replicad_start_state | default('started') }}"
         majority: "{{ replicad_majority if replicad_is_rolling | default(false) else replicad_deploy_majority }}"
         had_master: "{{ replicad_needs_master | default(false) or replicad_drained.had_master | default(false) }}"
         new_cluster: "{{ replicad_peers | map(attribute='name') if replicad_begins_log | default(false) else [] }}"

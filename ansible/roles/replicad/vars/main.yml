@@ -129,7 +129,8 @@ replicad_node_info: "{{ replicad_fleet_dir | replicad.cluster.fleet_node(replica
 
 # Resolve command-line paths against the current directory. Modules would resolve them relative to the playbook.
 replicad_backup_path: "{{ replicad_backup_dir | expanduser | realpath }}"
-replicad_restore_path: "{{ backup | expanduser | realpath }}"
+replicad_restore_path: >-
+  {{ backup | default(replicad_backup_path ~ '/' ~ replicad_cluster ~ '-archive.restore') | expanduser | realpath }}
 
 # The result of replicad-cli backup, the file on the host, and the file on the controller.
 replicad_backup_info: "{{ replicad_backup_result.objects | first }}"
@@ -143,13 +144,23 @@ replicad_checkpoint_kinds: [checkpoint, policy]
 
 # Marker file on the host for a restore in progress. It contains the backup's checksum and the new log ID.
 replicad_restore_marker: /etc/replicad/restore.sha256
-replicad_restore_kept: "{{ replicad_checkpoint_dir }}/{{ backup | basename }}"
+replicad_restore_kept: "{{ replicad_checkpoint_dir }}/{{ replicad_restore_path | basename }}"
 # The files that the backup is verified against, by the name of their replicad-cli option.
 replicad_restore_evidence: >-
   {{ ({'checkpoint': replicad_restore_kept ~ '.checkpoint', 'policy': replicad_restore_kept ~ '.policy'}
       if (replicad_restore_kept ~ '.checkpoint') is file else {})
      | combine({'policy': replicad_restore_policy | expanduser | realpath} if replicad_restore_policy else {}) }}
-replicad_restore_checksum: "{{ replicad_restore_file.stat.checksum }}"
+replicad_restore_checksum: "{{ replicad_restore_file.stat.checksum | default('') }}"
+
+# The policies that may verify an archive, and the result of tasks/inspect_archive.yml by host.
+_replicad_policy_files: >-
+  {{ (replicad_fleet_dir | replicad.cluster.saved_policies if backup is defined or not replicad_restore_policy else [])
+     or [replicad_restore_policy] | select | map('expanduser') | map('realpath') }}
+_replicad_ignored_archives: "{{ replicad_ignore_archives | replicad.cluster.host_list }}"
+_replicad_archivers: "{{ groups['replicad_archivers'] | default([]) | reject('in', _replicad_ignored_archives) }}"
+_replicad_archives: >-
+  {{ dict(_replicad_archivers | zip(_replicad_archivers | map('extract', hostvars)
+          | map(attribute='_replicad_archive', default={'problem': 'its host is unreachable or not in this run'}))) }}
 
 # The directory in which the node replicad_seed_sender keeps a temporary copy of its log.
 replicad_seed_space: "{{ hostvars[replicad_seed_sender.host].replicad_backup_space | default(replicad_backup_space) }}"

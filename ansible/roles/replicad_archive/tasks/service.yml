@@ -20,6 +20,16 @@
     dest: "{{ replicad_archive_dir }}/"
     mode: "0644"
 
+- name: Copy the policies that the weekly check needs for earlier histories
+  ansible.builtin.copy:
+    src: "{{ replicad_archive_file }}"
+    dest: "{{ replicad_archive_dir }}/policies/"
+    mode: "0644"
+    directory_mode: "0755"
+  loop: "{{ replicad_fleet_dir | replicad.cluster.former_policies }}"
+  loop_control:
+    loop_var: replicad_archive_file
+
 - name: Write the settings
   ansible.builtin.template:
     src: environment.j2
@@ -54,8 +64,18 @@
     addresses: "{{ replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     success_codes: [0, 6]
-  delegate_to: "{{ inventory_hostname if replicad_archive_is_node else replicad_peers[0].host }}"
+  delegate_to: "{{ _replicad_archive_admin_host }}"
   changed_when: replicad_archive_settings is changed
+
+- name: Let the archiver continue after a loss
+  ansible.builtin.include_tasks: resume.yml
+  when: _replicad_archive_follows_loss
+
+- name: Look for a restart that an interrupted run has missed
+  replicad.cluster.service_info:
+    name: replicad-archive.service
+    files: ["{{ replicad_archive_dir }}/environment"]
+  register: _replicad_archive_service
 
 # The service signals readiness once it has gained access to both the cluster and the target.
 - name: Start or restart the archiver
@@ -63,13 +83,23 @@
     name: replicad-archive.service
     daemon_reload: true
     enabled: true
-    state: "{{ 'restarted' if replicad_archive_settings is changed or replicad_archive_units is changed else 'started' }}"
+    state: >-
+      {{ 'restarted' if replicad_archive_settings is changed or replicad_archive_units is changed
+         or _replicad_archive_service.outdated or _replicad_has_new_history | default(false) else 'started' }}
 
 - name: Start the timer
   ansible.builtin.systemd_service:
     name: replicad-archive-verify.timer
     enabled: true
     state: started
+
+# The check first archives a file that the new policy verifies. It can take hours, and has its own alert.
+- name: Start verifying the archive after a recovery
+  ansible.builtin.systemd_service:
+    name: replicad-archive-verify.service
+    state: restarted
+    no_block: true
+  when: _replicad_has_new_history is defined
 
 # An unreachable repository must not stop a restore. The alert or the receiver reports what is then missing.
 - name: Install the packages that monitor the verification

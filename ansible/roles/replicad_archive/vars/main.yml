@@ -14,3 +14,7 @@ replicad_archive_drop_ins:
     [Timer]
     OnCalendar=
     OnCalendar={{ replicad_archive_verify_on }}
+# The operator token is used only on nodes.
+_replicad_archive_admin_host: "{{ inventory_hostname if replicad_archive_is_node else replicad_peers[0].host }}"
+_replicad_archive_is_replaced: "{{ inventory_hostname in _replicad_replaced_hosts | default([]) }}"
+_replicad_archive_follows_loss: "{{ _replicad_archive_is_replaced or _replicad_has_new_history | default(false) }}"

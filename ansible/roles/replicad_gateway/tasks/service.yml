@@ -33,12 +33,18 @@
     mode: "0644"
   register: replicad_gateway_settings
 
+- name: Look for a restart that an interrupted run has missed
+  replicad.cluster.service_info:
+    name: replicad-gateway.service
+    files: [/etc/default/replicad-gateway]
+  register: _replicad_gateway_service
+
 # Always reload: an interrupted run may have written certificates without loading them.
 - name: Start, restart or reload the gateway
   ansible.builtin.systemd_service:
     name: replicad-gateway.service
     enabled: true
-    state: "{{ 'restarted' if replicad_gateway_settings is changed else 'reloaded' }}"
+    state: "{{ 'restarted' if replicad_gateway_settings is changed or _replicad_gateway_service.outdated else 'reloaded' }}"
   register: replicad_gateway_unit
   changed_when: >-
     replicad_gateway_settings is changed or replicad_gateway_unit.status.ActiveState != 'active'

@@ -20,3 +20,9 @@ argument_specs:
           Path on the controller to the CA certificate used to verify replicad_journal_url. Defaults to the cluster CA. If
           empty, the public CAs that the host trusts are used.
         type: str
+      replicad_journal_resend:
+        description: >-
+          Upload the entire journal again, to recover entries that the cluster has lost. This also brings back erased
+          entries that are no longer in the log. Pass it with -e, and never set it in the inventory.
+        type: bool
+        default: false

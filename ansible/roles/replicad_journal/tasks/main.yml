@@ -81,6 +81,25 @@
   diff: false
   register: replicad_journal_settings
 
+- name: Forget the upload position
+  when: replicad_journal_resend | bool
+  block:
+    - name: Stop the service
+      ansible.builtin.systemd_service:
+        name: systemd-journal-upload.service
+        state: stopped
+
+    - name: Delete the service's state
+      ansible.builtin.file:
+        path: /var/lib/systemd/journal-upload/state
+        state: absent
+
+- name: Look for a restart that an interrupted run has missed
+  replicad.cluster.service_info:
+    name: systemd-journal-upload.service
+    files: ["{{ replicad_journal_dir }}/replicad.conf"]
+  register: _replicad_journal_service
+
 - name: Start or restart the service
   ansible.builtin.systemd_service:
     name: systemd-journal-upload.service
@@ -88,5 +107,11 @@
     enabled: true
     state: >-
       {{ 'restarted' if [replicad_journal_trust, replicad_journal_unit, replicad_journal_settings] | select('changed')
-         else 'started' }}
+         or _replicad_journal_service.outdated else 'started' }}
   when: not (ansible_check_mode and _replicad_journal_packages != [])
+
+- name: Group the hosts whose journals should arrive
+  ansible.builtin.group_by:
+    key: _replicad_senders
+  changed_when: false
+  when: not ansible_check_mode

@@ -4,7 +4,9 @@
 replicad_journal_cluster: "{{ hostvars[groups['replicad'] | first] }}"
 replicad_journal_fleet_dir: >-
   {{ replicad_journal_cluster.replicad_fleet_dir | default(replicad_journal_cluster.inventory_dir ~ '/fleet') }}
-replicad_journal_gateways: "{{ groups | replicad.cluster.gateways(hostvars) }}"
+replicad_journal_gateways: >-
+  {{ {'replicad_gateways': groups['replicad_gateways'] | default([]) | reject('in', groups['_replicad_lost'] | default([]))}
+     | replicad.cluster.gateways(hostvars) }}
 replicad_journal_token_file: "{{ inventory_hostname | replicad.cluster.journal_token_file(replicad_journal_fleet_dir) }}"
 # Check mode does not create a token for a new host.
 replicad_journal_token: >-

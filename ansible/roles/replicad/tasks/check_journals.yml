@@ -1,0 +1,54 @@
+---
+# The uploader's errors are suppressed because they contain its token, so only a test line shows that it works.
+- name: Check the journals from a node
+  vars:
+    _replicad_checker: >-
+      {{ groups['replicad_reachable'] | default([]) | select('in', ansible_play_hosts) | reject('eq', worker | default('')) | first | default('') }}
+  when: _replicad_checker != ''
+  block:
+    - name: Read the size of the log
+      replicad.cluster.cluster_info:
+        addresses: "{{ replicad_addresses }}"
+        token: "{{ replicad_operator_token }}"
+      register: _replicad_probe_status
+      when: inventory_hostname == _replicad_checker
+
+    - name: Choose a word for the test line
+      ansible.builtin.set_fact:
+        _replicad_probe: probe{{ (2 ** 63) | random }}
+      run_once: true
+
+    - name: Write the test line
+      ansible.builtin.command:
+        argv: [systemd-cat, --identifier=replicad-ansible, --priority=notice, echo, "upload test {{ _replicad_probe }}"]
+      changed_when: false
+      failed_when: false # the next task reports the host
+      ignore_unreachable: true
+      when: "'_replicad_senders' in group_names"
+
+    - name: Wait until the lines are in the log
+      replicad.cluster.check_journals:
+        addresses: "{{ replicad_addresses }}"
+        token: "{{ replicad_operator_token }}"
+        authors: "{{ dict(groups['_replicad_senders'] | zip(groups['_replicad_senders'] | map('replicad.cluster.journal_name'))) }}"
+        word: "{{ _replicad_probe }}"
+        offset: "{{ _replicad_probe_status.master.commit_size | default(0) }}"
+      register: _replicad_arrivals
+      failed_when: false
+      when: inventory_hostname == _replicad_checker
+
+    - name: Remember the journals that have not arrived
+      ansible.builtin.set_fact:
+        _replicad_warnings: "{{ _replicad_warnings | default([]) + ([_replicad_behind] if _replicad_arrivals.behind | default([]) else []) }}"
+        _replicad_failures: >-
+          {{ _replicad_failures | default([])
+             + (['The journals could not be checked: ' ~ _replicad_arrivals.msg] if 'silent' not in _replicad_arrivals
+                else [_replicad_silent] if _replicad_arrivals.silent else []) }}
+      vars:
+        _replicad_behind: >-
+          Lines from {{ _replicad_arrivals.behind | default([]) | join(', ') }} are arriving, but the upload has not caught
+          up with the test line yet
+        _replicad_silent: >-
+          No journal arrives from {{ _replicad_arrivals.silent | default([]) | join(', ') }}, although the gateway accepts
+          the token. Check systemctl status systemd-journal-upload there, and journalctl -u replicad-gateway
+      when: inventory_hostname == _replicad_checker

@@ -1,0 +1,45 @@
+---
+- name: Check that there is something to restore
+  ansible.builtin.assert:
+    that: backup is defined or 'replicad_archivers' in group_names
+    quiet: true
+    fail_msg: The inventory has no archiver. Pass a backup file on the controller with -e backup=FILE
+
+- name: Check the files
+  ansible.builtin.import_tasks: restore_files.yml
+
+- name: Restore the archive
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad_archive
+    tasks_from: read
+  vars:
+    _replicad_archive_action: drill
+  when: backup is not defined and not ansible_check_mode
+
+- name: Restore the backup with the controller's replicad-cli
+  replicad.cluster.cli:
+    arguments: >-
+      {{ ['restore', '--drill', replicad_restore_path]
+         + replicad_restore_evidence.items() | map('join', '=') | map('regex_replace', '^', '--')
+         + (['--orders', replicad_orders_file] if replicad_orders_file is exists else [])
+         + replicad_preflight.erasure_keys | map('regex_replace', '^', '--erasure-key=')
+         + (['--all-signatures'] if replicad_restore_all_signatures | bool else [])
+         + (['--unproved'] if replicad_restore_unproved | bool else []) }}
+    read_only: true
+    success_codes: [0]
+  register: _replicad_backup_drill
+  when: backup is defined and not ansible_check_mode
+  delegate_to: localhost
+  become: false
+  vars:
+    ansible_python_interpreter: "{{ ansible_playbook_python }}"
+    ansible_become: false # an inventory variable would override the keyword
+
+- name: Show the result
+  ansible.builtin.debug:
+    msg: >-
+      Restored and verified {{ _replicad_drill | replicad.cluster.describe_end }} in {{ _replicad_drill.took_s | round(1) }}
+      seconds. The newest record is {{ '%dh %dm' | format(_replicad_drill.age_ms // 3600000, _replicad_drill.age_ms // 60000 % 60) }} old
+  vars:
+    _replicad_drill: "{{ _replicad_backup_drill.objects[0] if backup is defined else _replicad_archive }}"
+  when: not ansible_check_mode
