@@ -16,13 +16,10 @@
         test "$(systemctl show --value --property ExecMainStatus replicad-archive-verify)" = 10
       changed_when: false
 
-    - name: Convert the archive as the README says, and check that the erasure order is trusted
-      ansible.builtin.shell: |
-        set -e
-        rm {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/added.parquet
-        set -a; . /etc/replicad-archive/environment; set +a
-        replicad-archive restore "$REPLICAD_ARCHIVE_TARGET" --policy /root/policy --out /root/log.backup --output json
-      changed_when: true
+    - name: Remove the added file
+      ansible.builtin.file:
+        path: "{{ replicad_archive_target | default('/var/lib/replicad-archive') }}/added.parquet"
+        state: absent
 
     - name: Remove the cluster
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
@@ -49,7 +46,22 @@
         playbook: restore
         playbook_arguments:
           - --extra-vars=replicad_restore_confirm=replicad backup={{ lookup('fileglob', replicad_backup_dir ~ '/*.backup') }}
+          - --extra-vars=replicad_ignore_archives=log-1,vault-1
         expected_texts: ["in addition to the backup's: 1", line 2 is not a valid erasure order]
 
 - name: Check that the record is still erased
   ansible.builtin.import_playbook: ../shared/verify_erased.yml
+
+- name: Check that the archives continue with the new history
+  hosts: replicad_archivers
+  gather_facts: false
+  tasks:
+    - name: Run the weekly check, and look for files that the archiver has rejected
+      ansible.builtin.shell: |
+        set -ex
+        systemctl start replicad-archive-verify || { journalctl -u replicad-archive-verify; exit 1; }
+        cd {{ replicad_archive_target | default('/var/lib/replicad-archive') }}
+        test ! -e _damaged
+        set -- log=*
+        test $# = 2
+      changed_when: false

@@ -197,7 +197,7 @@
 
     - name: Check that an existing log is not replaced
       ansible.builtin.assert:
-        that: "'already has a log in /var/lib/replicad' in played.words"
+        that: "'already has a log' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 

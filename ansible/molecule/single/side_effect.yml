@@ -18,7 +18,6 @@
         commands: |
           date +%s.%3N >since
           ansible-playbook replicad.cluster.rotate_keys
-          replicad-cli policy >log.policy
 
     - name: Restart the node and post
       ansible.builtin.include_tasks: tasks/run.yml
