@@ -30,6 +30,9 @@ class Console(Protocol):
         If printing fails, the error message tells the user that the change itself succeeded.
         """
 
+    def warn(self, text: str) -> None:
+        """Print a warning to standard error."""
+
     def note(self, text: str) -> None:
         """Print an informational message."""
 

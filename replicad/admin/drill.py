@@ -22,8 +22,7 @@ from replicad.security.order_files import order_book_of
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.draft import check_free_space
 from replicad.storage.evidence import Evidence
-from replicad.storage.restore import NewLog, check_source, restore
-from replicad.storage.sqlite import database, offline
+from replicad.storage.restore import NewLog, check_source, last_time_ms, restore
 from replicad.storage.verify import VerificationReport
 
 _NODE = "drill"
@@ -74,9 +73,8 @@ class Drill:
         )
 
     def newest_ms(self, report: VerificationReport) -> int | None:
-        """Open the restored log as a node would, and return the time of its last record, if it has one."""
-        with offline.editing_log(database.database_path(self._data_dir), cluster=report.cluster, node=_NODE) as log:
-            return log.last_head().time_ms if report.batches else None
+        """Return the time of the restored log's last record, if it has one."""
+        return last_time_ms(self._data_dir, cluster=report.cluster, node=_NODE) if report.batches else None
 
 
 def drill_keyring(
