@@ -43,7 +43,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
-from replicad.cli.restore import drill_option, run_drill
+from replicad.cli.restore import drill_option, node_keys_option, run_drill
 from replicad.cli.verify_period import period_check, period_options
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
@@ -417,13 +417,7 @@ Examples:
 @click.option(
     "--newest", is_flag=True, help="Choose the history of the newest --policy that has one. List policies oldest first."
 )
-@click.option(
-    "--node-key",
-    "node_keys",
-    multiple=True,
-    metavar="PUBLIC_KEY",
-    help="A key that may have signed batches, in case TARGET/_keys lacks it. Can be repeated.",
-)
+@node_keys_option
 @click.option(
     "--checkpoint",
     "checkpoint_files",

@@ -68,6 +68,13 @@ drill_option = click.option(
     is_flag=True,
     help="Rehearse: restore into a scratch directory in TMPDIR (default: /var/tmp), verify the result and delete it.",
 )
+node_keys_option = click.option(
+    "--node-key",
+    "node_keys",
+    multiple=True,
+    metavar="PUBLIC_KEY",
+    help="A current or former key that may have signed batches, if there is no config. Can be repeated.",
+)
 
 
 def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
@@ -140,6 +147,7 @@ Examples:
     metavar="PUBLIC_KEY",
     help="With --drill, apply the orders that this key has signed, as if it were in the config. Can be repeated.",
 )
+@node_keys_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 @click.pass_obj
@@ -151,6 +159,7 @@ def command(
     log_id: int | None,
     join: bool,
     drill: bool,
+    node_keys: Sequence[str],
     erasure_keys: Sequence[str],
     policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
@@ -177,8 +186,8 @@ def command(
         raise click.UsageError("--join keeps the cluster's log ID and needs its proof; omit --log-id and --unproved")
     if drill and (join or log_id is not None):
         raise click.UsageError("--drill does not restore a node; omit --join and --log-id")
-    if erasure_keys and not drill:
-        raise click.UsageError("--erasure-key requires --drill; add the key to erasure_keys in the config instead")
+    if (erasure_keys or node_keys) and not drill:
+        raise click.UsageError("--erasure-key and --node-key require --drill; add the keys to the config instead")
     output = Output(session)
     invalid_lines: list[str] = []
     orders = [order for file in order_files for order in read_orders(file, invalid_lines.append)]
@@ -186,7 +195,7 @@ def command(
         output.warn(warning)
     if drill:
         drill_config, cluster, keyring = _drill_keys(
-            config_file, policy_files, erasure_keys, all_signatures=all_signatures
+            config_file, policy_files, node_keys=node_keys, erasure_keys=erasure_keys, all_signatures=all_signatures
         )
         with drilling() as rehearsal:
             run_drill(
@@ -272,15 +281,19 @@ def _orders_summary(
 
 
 def _drill_keys(
-    config_file: Path, policy_files: Sequence[Path], erasure_keys: Sequence[str], *, all_signatures: bool
+    config_file: Path,
+    policy_files: Sequence[Path],
+    *,
+    node_keys: Sequence[str],
+    erasure_keys: Sequence[str],
+    all_signatures: bool,
 ) -> tuple[Config | None, str, Keyring]:
     """Return a drill's config, if it has one, and its cluster name and keys."""
     policies = [read_policy(file).policy for file in policy_files]
     config = _drill_config(config_file, policies)
     cluster = trusted_cluster(policies, config)
-    node_keys = []
-    if all_signatures and not config:  # only on request, because a policy lacks the former keys
-        node_keys = [key.line for policy in policies for key in policy_keys(policy)]
+    if (all_signatures or node_keys) and not config:  # only on request, because a policy lacks the former keys
+        node_keys = [*node_keys, *(key.line for policy in policies for key in policy_keys(policy))]
     return config, cluster, drill_keyring(cluster, config, node_keys=node_keys, erasure_keys=erasure_keys)
 
 

@@ -304,7 +304,7 @@
 
     - name: Rehearse a restore of the archive and of the backup
       ansible.builtin.include_tasks: tasks/unchanged.yml
-      loop: [replicad_restore_all_signatures=true, "backup={{ lookup('ansible.builtin.fileglob', replicad_backup_dir ~ '/*.backup') }}"]
+      loop: [replicad_restore_all_signatures=true, "replicad_restore_all_signatures=true backup={{ lookup('ansible.builtin.fileglob', replicad_backup_dir ~ '/*.backup') }}"]
       loop_control:
         loop_var: options
       vars:

@@ -21,8 +21,10 @@
     arguments: >-
       {{ ['restore', '--drill', replicad_restore_path]
          + replicad_restore_evidence.items() | map('join', '=') | map('regex_replace', '^', '--')
+         + ([] if replicad_restore_evidence else _replicad_policy_files[-1:] | map('regex_replace', '^', '--policy='))
          + (['--orders', replicad_orders_file] if replicad_orders_file is exists else [])
          + replicad_preflight.erasure_keys | map('regex_replace', '^', '--erasure-key=')
+         + replicad_fleet_dir | replicad.cluster.public_keys | map('regex_replace', '^', '--node-key=')
          + (['--all-signatures'] if replicad_restore_all_signatures | bool else [])
          + (['--unproved'] if replicad_restore_unproved | bool else []) }}
     read_only: true

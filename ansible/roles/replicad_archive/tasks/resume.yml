@@ -11,8 +11,8 @@
 - name: Reset the consumer
   vars:
     _replicad_archive_is_gone: "{{ _replicad_archive_traces.matched | default(1) == 0 }}"
-    _replicad_archive_position: >-
-      {{ (_replicad_archive_consumers.objects | selectattr('name', 'eq', replicad_archive_consumer) | first).position }}
+    _replicad_archive_state: "{{ _replicad_archive_consumers.objects | selectattr('name', 'eq', replicad_archive_consumer) | first }}"
+    _replicad_archive_position: "{{ [_replicad_archive_state.position, _replicad_archive_state.begin] | max }}"
   module_defaults:
     replicad.cluster.cli:
       addresses: "{{ replicad_addresses }}"
