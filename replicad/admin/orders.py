@@ -103,12 +103,22 @@ async def carry_out(
 ) -> Outcome:
     """Submit orders and wait up to ``wait_s`` until all responding nodes have finished them.
 
-    Without orders, this waits for the erasures that are already committed. Raises ServiceError if no node accepts the
-    orders; after that, failures only delay the result.
+    Without orders, this waits for the erasures that are already committed. Raises ServiceError if the orders are
+    rejected, or CommandRejected if some may have been stored; after that, failures only delay the result.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + wait_s
-    await submit_orders(client, orders)
+    try:
+        await submit_orders(client, orders)
+    except ServiceError as exc:
+        # A response may have been lost, and several orders may need several requests.
+        if exc.exit_code != ExitCode.TRY_AGAIN and len(orders) == 1:
+            raise
+        raise CommandRejected(
+            f"The erasure was not confirmed, but may still be carried out: {exc}",
+            remedy="check `replicad-cli status`, and run this command again",
+            exit_code=ExitCode.UNKNOWN_OUTCOME,
+        ) from exc
     numbers_by_node: dict[str, list[int]] = {}  # for the nodes that have committed all orders
     outcome = Outcome([], {"the cluster": "no node responds"}, [], [], {})
     while True:

@@ -74,9 +74,10 @@ JSON output: the records as in `list`, then a summary with records,
   read_records (matching but not selected), caveats, complete (false if
   matches may remain), orders (their numbers), pending_nodes,
   pending_archives and copies.
-Exit code 0: all nodes that respond have finished; 7: they have not finished
-  within --wait, and it is safe to run the command again; 3: a node does not
-  trust the key, and nothing was erased.""",
+Exit code 0: all nodes that respond have finished; 8: the erasure is
+  committed, but not finished within --wait; 9: it may still be committed;
+  3: a node does not trust the key, and nothing was erased. After 8 or 9, it
+  is safe to run the command again.""",
         """\
 Examples:
   # Erase all records that contain an address
@@ -376,11 +377,12 @@ def _report(output: Output, plan: _Plan, outcome: Outcome) -> None:
         "copies": outcome.copies,
     }
     if outcome.unfinished:
-        state = "committed" if outcome.numbers or not plan.orders else "submitted but not committed yet"
+        is_committed = bool(outcome.numbers) or not plan.orders
+        state = "committed" if is_committed else "submitted but not committed yet"
         reasons = "; ".join(f"{node}: {why}" for node, why in outcome.unfinished.items())
         raise Failure(
             f"The erasure is {state}, and has not finished: {escape_text(reasons)}",
-            exit_code=ExitCode.TRY_AGAIN,
+            exit_code=ExitCode.CONCERN_TIMEOUT if is_committed else ExitCode.UNKNOWN_OUTCOME,
             remedy="the nodes continue on their own; follow them with `replicad-cli status`, or run this command again",
             facts=fields,
         )

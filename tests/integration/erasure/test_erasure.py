@@ -6,17 +6,23 @@ import os
 import re
 import secrets
 import shutil
+import socket
+import sqlite3
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from replicad.client import BadRequest, Client, Record, Unavailable, verify_receipt
+from replicad.admin.orders import carry_out
+from replicad.client import AsyncClient, BadRequest, Client, Record, Unavailable, verify_receipt
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
+from replicad.errors import CommandRejected, ExitCode
+from replicad.log.erasure import make_order
 from replicad.log.receipt import parse_receipt
 from tests.support.commandline import CommandLine, CommandResult
 from tests.support.erasure import (
@@ -186,6 +192,29 @@ def test_order_is_applied_on_the_running_nodes_while_one_is_down(shared: DevClus
     shared.start(stopped.name)
     wait_finished(shared)
     assert_erased(shared, canary)
+
+
+def test_unfinished_erasure_is_never_reported_as_not_applied(shared: DevCluster, cli: CommandLine) -> None:
+    canary = post_canary(shared)
+    resubmit = ("erase", "--orders=erasure.orders", "--yes", "--wait=1ms")
+    count = status_of(shared.layout, shared.master).erasures
+    with closing(sqlite3.connect(shared.master.data_dir / "log.db")) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM state").fetchall()  # keeps the node from emptying its write-ahead log
+        assert erase(cli, canary.word, "--wait=1ms").code in (ExitCode.UNKNOWN_OUTCOME, ExitCode.CONCERN_TIMEOUT)
+        eventually_true(lambda: status_of(shared.layout, shared.master).erasures > count, what="it is committed")
+        assert cli.run(*resubmit).code == ExitCode.CONCERN_TIMEOUT
+    wait_finished(shared)
+    assert cli.run(*resubmit).code == 0
+
+
+async def test_outcome_is_unknown_if_the_submission_gets_no_response() -> None:
+    order = KEY.sign(make_order([(1, 1)], by="test", reason="case 17"), "dev")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}", token=TOKEN, timeout_s=0.1) as client:
+            with pytest.raises(CommandRejected) as raised:
+                await carry_out(client, [order], wait_s=0, progress=lambda _: None)
+    assert raised.value.exit_code == ExitCode.UNKNOWN_OUTCOME
 
 
 def test_interrupted_erase_can_be_repeated_and_never_disturbs_clients(

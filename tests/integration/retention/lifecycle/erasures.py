@@ -74,7 +74,8 @@ class Erasures:
 
     def _erase(self, history: History, record_ids: list[str], *options: object) -> None:
         ran = cli("erase", *options, "--yes", "--wait=1ms")
-        require(ran.code in (ExitCode.OK, ExitCode.TRY_AGAIN), "I", f"the order is rejected: {ran}")
+        accepted = (ExitCode.OK, ExitCode.CONCERN_TIMEOUT, ExitCode.UNKNOWN_OUTCOME)
+        require(ran.code in accepted, "I", f"the order is rejected: {ran}")
         for record_id in record_ids:
             history.holders[record_id] = {node.name for node in self._cluster.running}
         if ran.code == ExitCode.OK:
