@@ -93,7 +93,7 @@ def check_erased(records: Records, keyring: Keyring) -> None:
 
 
 def _check_erasure_records(batch: Batch, ids: list[str], records: Records, keyring: Keyring) -> None:
-    """Reject erasure records whose orders are not trusted.
+    """Reject erasure records whose orders are neither trusted nor expected.
 
     Merely ignoring them would let a compromised master commit one. It would then be cosigned, so offline verifiers
     would accept the erasure.
@@ -108,7 +108,7 @@ def _check_erasure_records(batch: Batch, ids: list[str], records: Records, keyri
             order = order_in_record(record.payload, record.headers)
         except ValueError as exc:
             raise PeerError("malformed", f"the erasure order at offset {record.offset} is invalid: {exc}") from exc
-        if not keyring.order_book().trusts(order):
+        if not keyring.order_book().accepts_record_of(order):
             text = f"the erasure order at offset {record.offset} is not signed by a key in this node's erasure_keys"
             raise PeerError("erased", text)
 

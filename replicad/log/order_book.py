@@ -128,9 +128,18 @@ class OrderBook:
             return self
         return OrderBook(self.keys, [*self.orders, *accepted], legacy=self.legacy, logged=logged)
 
-    def trusts(self, order: Order) -> bool:
-        """Return whether an order is trusted, either by its own signatures or by ones that this book has for it."""
-        return order in self.trusted or bool(self.keys.valid_signatures(order))
+    def adding(self, orders: Iterable[Order]) -> OrderBook:
+        """Return a book that also has these orders, whether or not they are signed. This does not make them trusted."""
+        return OrderBook(self.keys, [*self.orders, *orders], legacy=self.legacy, logged=self.committed.chain)
+
+    def accepts_record_of(self, order: Order) -> bool:
+        """Return whether a node may replicate an order's erasure record.
+
+        An order that awaits its commit in this book qualifies even if its key has since been removed, because the
+        master relies on that when it appends the record, which it cannot take back.
+        """
+        is_awaited = order in self.known and order not in self.committed
+        return is_awaited or order in self.trusted or bool(self.keys.valid_signatures(order))
 
     @property
     def is_worth_storing(self) -> bool:

@@ -3,18 +3,28 @@
 Orders reach the book from clients, from the log and from peers, which are polled. Replication itself carries an order
 only in its erasure record. A node that is behind receives erased records before that, so it rejects them until it has
 polled a peer for the order, and the master then sends them again.
+
+A key can be removed at any moment, and a node that rejects an erasure record stops replicating. Therefore:
+
+1. The master appends the record only after a majority of the voters has stored the order.
+2. A node accepts the record of an order that it has stored, even if it no longer trusts the key.
+3. A node that missed the order stores it once it sees that a majority has, which no single node can fake.
+
+None of this erases anything: for that, a node still needs a signature by one of its current keys.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import compress
 
 from replicad.config.model import Config
 from replicad.core.effects import State
+from replicad.core.worker import Worker
 from replicad.errors import (
     BadRequest,
     CorruptionError,
@@ -36,7 +46,7 @@ from replicad.storage.store import ErasableStore
 CHECK_S = 0.25
 POLL_S = 5.0  # between polls of a peer
 BEHIND_POLL_S = 0.5  # the same, while this node may be waiting for an order
-CONFIRM_S = 3.0  # a node that takes longer to report its keys is treated as down
+CONFIRM_S = 3.0  # a node that takes longer to report its orders or keys is treated as down
 
 
 class OrderKeeper:
@@ -58,6 +68,7 @@ class OrderKeeper:
         self._saved: Sequence[bytes] | None = None
         self._searched_size = 0  # the commit size up to which the book has the log's orders
         self._peer_digests: dict[str, str] = {}  # the peers' books as of the last merge
+        self._peer_orders: dict[str, set[Order]] = {}  # the orders in those books that were not committed here
         self.logged = store.order_book.committed.chain
         self.obstacle = ""
 
@@ -65,6 +76,19 @@ class OrderKeeper:
     def _peers(self) -> list[str]:
         config = self._node.config
         return [node.name for node in config.nodes if node.name != config.node]
+
+    @property
+    def is_replication_stopped(self) -> bool:
+        """Whether this node has rejected the master's next batch because of an erasure."""
+        machine = self._node.runtime.machine
+        return isinstance(machine, Worker) and machine.rejects_erasure
+
+    def _is_majority(self, names: Collection[str]) -> bool:
+        voters = sum(node.voter for node in self._node.config.nodes if node.name in names)
+        return voters >= self._node.runtime.machine.settings.commit_quorum
+
+    def _peers_with(self, order: Order) -> set[str]:
+        return {name for name, orders in self._peer_orders.items() if order in orders}
 
     async def run(self) -> None:
         await run_together(self._follow_log(), *map(self._follow_peer, self._peers))
@@ -110,6 +134,8 @@ class OrderKeeper:
             try:
                 await self._use_config()
                 await self._read_committed()
+                if self.is_replication_stopped:
+                    await self._store_orders_of_majority()
                 self.obstacle = await self._commit_pending()
             except CorruptionError as exc:
                 self._node.runtime.report_corruption(exc)
@@ -161,22 +187,36 @@ class OrderKeeper:
         polled_at = -POLL_S
         while True:
             is_due = not self._node.runtime.is_in_sync or name not in self._peer_digests
-            if self._node.config.erasure_keys and (is_due or loop.time() >= polled_at + POLL_S):
+            needs_orders = self._node.config.erasure_keys or self.is_replication_stopped
+            if needs_orders and (is_due or loop.time() >= polled_at + POLL_S):
                 polled_at = loop.time()
                 await self._poll(name)
             await asyncio.sleep(BEHIND_POLL_S)
 
-    async def _poll(self, name: str) -> None:
-        """Merge a peer's orders into the book. A failure is ignored, because the next poll retries."""
+    async def _poll(self, name: str, *, timeout_s: float | None = None) -> bool:
+        """Merge a peer's orders into the book, and return whether that succeeded. If not, the next poll retries."""
         config = self._node.config
         client = RepairClient(config, tls=self._node.tls)
-        known_digests = [self._store.order_book.digest, self._peer_digests.setdefault(name, "")]
-        with suppress(ServiceError, PeerError, CorruptionError, DiskFullError):
-            digest, orders = await client.orders(name, known_digests=known_digests)
+        own_book = self._store.order_book
+        known_digests = [own_book.digest, self._peer_digests.setdefault(name, "")]
+        try:
+            digest, orders = await asyncio.wait_for(client.orders(name, known_digests=known_digests), timeout_s)
             if orders:
                 await self._update(lambda book: book.including(orders))
-            if name in self._peer_digests and config is self._config:  # otherwise the keys or the log have changed
-                self._peer_digests[name] = digest
+        except (ServiceError, PeerError, CorruptionError, DiskFullError, TimeoutError):
+            return False
+        if digest == own_book.digest:
+            self._peer_orders[name] = set(own_book.orders).difference(own_book.committed)
+        elif digest not in known_digests:
+            self._peer_orders[name] = set(orders).difference(own_book.committed)
+        if name in self._peer_digests and config is self._config:  # otherwise the keys or the log have changed
+            self._peer_digests[name] = digest
+        return True
+
+    async def _store_orders_of_majority(self) -> None:
+        missing = set[Order]().union(*self._peer_orders.values()).difference(self._store.order_book.orders)
+        if orders := [order for order in missing if self._is_majority(self._peers_with(order))]:
+            await self._update(lambda book: book.adding(orders))
 
     # --- the master ---------------------------------------------------------------------------------------------------
 
@@ -188,19 +228,25 @@ class OrderKeeper:
         if master is None or master.state is not State.OPEN:
             return "waiting for the master to commit it"
         config = self._node.config
-        responses = await asyncio.gather(*map(self._keys_of, self._peers))
-        keys_by_node = {name: keys for name, keys in zip(self._peers, responses, strict=True) if keys}
-        voters = sum(node.voter for node in config.nodes if node.name in keys_by_node or node.name == config.node)
-        if voters < master.settings.commit_quorum:
+        # The poll also reveals whether a pending order was committed and has expired. The keys are fetched afterward,
+        # so that they do not become outdated while we wait for a node that is down.
+        polls = await asyncio.gather(*(self._poll(name, timeout_s=CONFIRM_S) for name in self._peers))
+        peers = list(compress(self._peers, polls))
+        responses = await asyncio.gather(*map(self._keys_of, peers))
+        keys_by_node = {name: keys for name, keys in zip(peers, responses, strict=True) if keys}
+        if not self._is_majority({config.node, *keys_by_node}):
             return "too few nodes respond"
         book = self._store.order_book
         number = book.committed.chain.length
         obstacle = ""
         for order in book.pending:
-            # A node that rejects the record stops replicating, which would cost the cluster its fault tolerance.
+            # A node without the key would keep the content, and could not apply any later order either.
             if names := [name for name, keys in keys_by_node.items() if not keys.valid_signatures(order)]:
                 obstacle = f"its key is not in the erasure_keys of {', '.join(names)}"
                 continue
+            if not self._is_majority({config.node, *self._peers_with(order).intersection(keys_by_node)}):
+                obstacle = "waiting for a majority to store the order"
+                break  # later orders must not overtake it
             if config is not self._node.config or config is not self._config:  # a reload may have removed the key
                 break
             number += 1
@@ -212,8 +258,6 @@ class OrderKeeper:
         """Return a peer's erasure keys, or None if it does not respond or has another log."""
         with suppress(ServiceError, PeerError, KeyFileError, TimeoutError):
             async with asyncio.timeout(CONFIRM_S):
-                if self._store.order_book.committed.start.length:
-                    await self._poll(name)  # it may know that a pending order was committed and has expired
                 status = await self._node.peer_status(name)
             if status.node == name:
                 return ErasureKeys(self._node.config.cluster, status.erasure_keys)

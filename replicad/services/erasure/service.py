@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 
 from replicad.core.health import Problem, Reason
-from replicad.core.worker import Worker
 from replicad.errors import CorruptionError, DiskFullError, ServiceError
 from replicad.log.erasure import Order
 from replicad.log.parsing import parse_request
@@ -128,8 +127,7 @@ class ErasureService(Service):
             yield Problem(Reason.ERASURE_COPIES.value, text, remedy)
 
     def _untrusted_text(self) -> str:
-        machine = self._node.runtime.machine
-        if isinstance(machine, Worker) and machine.rejects_erasure:
+        if self._keeper.is_replication_stopped:
             return "replication has stopped at an erasure that no key in erasure_keys has signed"
         book = self._store.order_book
         # Other uncommitted orders, such as one that a stolen key has signed, have had no effect and never will.

@@ -286,7 +286,7 @@ def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: 
         post_canary(shared)
     assert {node.name: events(node).count("damaged") for node in shared.nodes} == logged
 
-    # The master holds an order back, because a node that rejected it would stop replicating.
+    # The master holds an order back, because one node would not apply it.
     kept = post_canary(shared)
     *updated, outdated = shared.nodes
     reconfigure(shared, updated, erasure_keys=[KEY.public], erasures_file=None)

@@ -31,8 +31,27 @@ ENABLED = PATIENT | {"erasure_keys": [KEY.public]}
 COMPROMISED_NODE = """
 import runpy
 from replicad.log.order_book import ErasureKeys
+from replicad.services.erasure.orders import OrderKeeper
 
+OrderKeeper._is_majority = lambda self, names: True
 ErasureKeys.valid_signatures = lambda self, order: order.signatures or ("00000000:",)
+runpy.run_module("replicad", run_name="__main__")
+"""
+
+# A node that holds back an erasure record, after all of its checks, until the test deletes a file.
+PAUSING_NODE = """
+import asyncio, pathlib, runpy
+from replicad.services.context import NodeContext
+
+async def append_later(self, messages, author, append=NodeContext.append_committed):
+    if messages.ids[0].startswith("replicad:erasure:"):
+        paused = pathlib.Path(self.config.data_dir, "paused")
+        paused.touch()
+        while paused.exists():
+            await asyncio.sleep(0.02)
+    await append(self, messages, author)
+
+NodeContext.append_committed = append_later
 runpy.run_module("replicad", run_name="__main__")
 """
 
@@ -149,6 +168,37 @@ def test_forged_order_is_never_committed(tmp_path: Path, forgery: str) -> None:
             erase_records(cluster, [canary])
             assert [record.payload for record in client.list()] == [b"", b"evidence"]
         assert all(b"evidence" in stored_bytes(node.data_dir) for node in cluster.nodes)
+
+
+def test_key_removed_during_an_order_stops_no_node_and_erases_nothing(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings=ENABLED | {"failover": "manual"}) as cluster, client_of(cluster) as client:
+        master, worker, absent = cluster.nodes
+        canary = client.get(client.post("canary", write_concern="all").id)
+        order = KEY.sign(order_for([canary]), client.status().cluster)
+        cluster.kill(master.name, absent.name)
+        DevCluster(cluster.layout, command=[sys.executable, "-c", PAUSING_NODE]).start(master.name)
+        submit(cluster, master, order)
+        paused = master.data_dir / "paused"
+        eventually_true(paused.exists, what="the master is about to append the erasure record")
+        reconfigure(cluster, erasure_keys=[])
+        eventually_true(
+            lambda: "erasure_pending" not in repr(status_of(cluster.layout, worker)),
+            what="the worker no longer trusts the order",
+        )
+        paused.unlink()
+        eventually_true(lambda: status_of(cluster.layout, worker).erasures == 1, what="the worker has the record")
+
+        cluster.start(absent.name)  # it has never seen the order
+        client.post("every node replicates", write_concern="all")
+        eventually_true(
+            lambda: all("order 1 is not signed" in repr(status_of(cluster.layout, node)) for node in cluster.nodes),
+            what="every node declines to apply the order",
+        )
+        assert client.get(canary.id).payload == b"canary"
+
+        reconfigure(cluster, erasure_keys=[KEY.public])
+        wait_finished(cluster, 1)
+        assert client.get(canary.id).erased
 
 
 def test_record_blanked_by_the_master_is_never_acknowledged(tmp_path: Path) -> None:

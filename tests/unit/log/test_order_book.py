@@ -132,6 +132,14 @@ def test_stolen_key_can_be_removed_once_its_orders_are_signed_again() -> None:
     assert list(OrderBook(KEYS, book.orders, logged=chain).erasable) == orders  # removing a key loses nothing
 
 
+def test_stored_order_is_replicated_but_not_obeyed_without_its_key() -> None:
+    [stored, unknown], _ = history(1, 2)
+    book = OrderBook().adding([stored])
+    assert (book.accepts_record_of(stored), book.accepts_record_of(unknown)) == (True, False)
+    assert (book.pending, list(book.trusted)) == ([], [])
+    assert list(book.including([], logged=Orders([stored]).chain).erasable) == []
+
+
 def test_forged_signatures_cannot_displace_a_valid_one() -> None:
     [order], chain = history(1)
     key_id, _, _ = order.signatures[0].partition(":")

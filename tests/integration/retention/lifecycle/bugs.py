@@ -29,7 +29,7 @@ def _nothing(*_: object, **__: object) -> None:
     pass
 
 
-async def _nothing_async(*_: object) -> None:
+async def _nothing_async(*_: object, **__: object) -> None:
     pass
 
 
