@@ -5,6 +5,10 @@
 3. The sender copies its log as for a backup, and streams the copy without verifying it.
 4. The receiver treats that copy as ``restore --join`` treats a backup, so the sender cannot forge records. The splits
    are checked against the log and the erasure orders when the node starts.
+
+A node that started with an empty disk already has the beginning of the log. It can be seeded while it is recovering, so
+that no majority counts on it, provided that the cluster's checkpoint covers its records. Its log is replaced atomically
+at the very end, and it keeps its promise, rollback counters, erasure orders and other files.
 """
 
 from __future__ import annotations
@@ -21,23 +25,26 @@ from replicad.admin.peers import cluster_checkpoint, peer_config
 from replicad.admin.restore import plan_join
 from replicad.admin.seed_link import SeedLink, open_link
 from replicad.config.model import Config
-from replicad.errors import CommandRejected, CorruptionError, DiskFullError, ExitCode
+from replicad.errors import CommandRejected, CorruptionError, DiskFullError, ExitCode, OffsetExpired
 from replicad.files import exists
+from replicad.log.checkpoint import is_of_log
 from replicad.node.missing_keys import missing_keys
 from replicad.progress import Progress, ReportProgress
 from replicad.security.keyring import keyring_of
 from replicad.services.search.index.catalog import DRAFT_NAME
 from replicad.services.search.index.indexer import EVICT_BELOW_BYTES
 from replicad.services.search.index.splits import SPLIT_NAME, delete, disk_bytes
-from replicad.storage.backup import log_bytes, open_unverified_copy
+from replicad.storage.backup import log_bytes, open_unverified_copy, remove_abandoned_copies
 from replicad.storage.draft import INDEX_ENTRY, INDEX_NAME
 from replicad.storage.errors import translated
 from replicad.storage.lock import as_owner_of
-from replicad.storage.restore import install, restoring
+from replicad.storage.restore import NodeState, install, recovering_state, restoring
 from replicad.storage.verify import VerificationReport
 
 _LOG = "log"
-_MAX_SPLIT_FILES = 10_000  # a split has a few dozen; empty files would otherwise exhaust the inodes
+# Empty files would exhaust the inodes, so the room also limits the number of files. A split has a few dozen.
+_ROOM_PER_FILE = 16 << 10  # ext4's default ratio of bytes to inodes
+_MIN_FILES = 1000
 
 
 class Seeded(NamedTuple):
@@ -65,6 +72,9 @@ def send_seed(config_file: Path, target: str, *, temp_dir: Path, timeout_s: floa
     """Send the local node's data to ``target``, and return the number of splits. Raises ReplicadError."""
     config = peer_config(config_file)
     data_dir = Path(config.data_dir)
+    remove_abandoned_copies(temp_dir)  # first, because the new copy may need their space
+    with suppress(OSError), as_owner_of(data_dir):
+        remove_abandoned_copies(temp_dir)
     progress(Progress(f"waiting for {target}"))
     # Connect first, so that the receiver notices any failure at once.
     with closing(open_link(config, target, listen=False, timeout_s=timeout_s)) as link, translated(f"copy {data_dir}"):
@@ -118,19 +128,22 @@ def receive_seed(
     progress: ReportProgress,
     warn: Callable[[str], None],
 ) -> Seeded:
-    """Fill the local node's empty data directory from ``source``. Raises ReplicadError, and then keeps nothing."""
+    """Seed the local node from ``source``. Raises ReplicadError, and then keeps nothing that it has received."""
     config = peer_config(config_file)
     data_dir = Path(config.data_dir)
-    with restoring(data_dir) as draft, ExitStack() as on_failure:
+    with restoring(data_dir, may_have_log=True) as draft, ExitStack() as on_failure:
+        replaced = recovering_state(data_dir, cluster=config.cluster, node=config.node)
+        _check_in_cluster(config, replaced)
         progress(Progress(f"waiting for {source}"))
         with closing(open_link(config, source, listen=True, timeout_s=timeout_s)) as link:
             _delete_splits(data_dir)
             on_failure.callback(_delete_splits, data_dir)
             with translated(f"write to {data_dir}"), as_owner_of(data_dir):
-                splits = _receive_files(link, config, draft, with_index=with_index, progress=progress)
+                room_bytes = _offer_room(link, config, with_index=with_index)
+                splits = read_files(link, draft, room_bytes=room_bytes, progress=progress)
         try:
             report = _verify_and_install(
-                config_file, draft, all_signatures=all_signatures, progress=progress, warn=warn
+                config_file, draft, replaced, all_signatures=all_signatures, progress=progress, warn=warn
             )
         except CorruptionError as exc:
             remedies = [key.remedy for key in missing_keys(config, draft)]
@@ -143,41 +156,83 @@ def receive_seed(
     return Seeded(report, splits)
 
 
-def _receive_files(link: SeedLink, config: Config, draft: Path, *, with_index: bool, progress: ReportProgress) -> int:
-    """Store the splits in the index and the log in ``draft``, and return the number of splits."""
+def _check_in_cluster(config: Config, replaced: NodeState | None) -> None:
+    """Raise CommandRejected unless a majority has cosigned all of the node's records.
+
+    A node is also recovering after a rollback, and may then have the last copy of records that the cluster has lost.
+    """
+    if replaced is None or not replaced.state.size:
+        return
+    with suppress(OffsetExpired):
+        current = cluster_checkpoint(config, old_size=replaced.state.size, patient=True)
+        if is_of_log(current.checkpoint, replaced.state.membership.log_id) and current.covers(replaced.root):
+            return
+    raise CommandRejected(
+        f"{config.node} was not seeded, because it has records that the cluster's log does not have",
+        remedy=f"start the node and check `replicad-cli status`, or move the files in {config.data_dir} elsewhere",
+        exit_code=ExitCode.CONFIG,
+    )
+
+
+def _offer_room(link: SeedLink, config: Config, *, with_index: bool) -> int:
+    """Respond to the sender's announcement with the number of bytes that its splits may take, and return that."""
     cluster, size_bytes = link.receive_header()
     if cluster != config.cluster:
         raise link.failure(f"it belongs to cluster {cluster}")
-    index = draft.with_name(INDEX_NAME)
-    room_bytes = _room_after_log(draft.parent, size_bytes)
-    if exists(index) and index.stat().st_dev != draft.parent.stat().st_dev:
+    data_dir = Path(config.data_dir)
+    index = data_dir / INDEX_NAME
+    room_bytes = _room_after_log(data_dir, size_bytes)
+    if exists(index) and index.stat().st_dev != data_dir.stat().st_dev:
         room_bytes = shutil.disk_usage(index).free
     room_bytes = max(0, room_bytes - _reserve_bytes(config)) if with_index else 0
     link.send_header("room", room_bytes)
+    return room_bytes
 
+
+def read_files(link: SeedLink, draft: Path, *, room_bytes: int, progress: ReportProgress) -> int:
+    """Store the log in ``draft`` and up to ``room_bytes`` of splits in the index, and return the number of splits.
+
+    Raises CommandRejected, DiskFullError or OSError.
+    """
+    index = draft.with_name(INDEX_NAME)
     splits = 0
+    files_left = _MIN_FILES + room_bytes // _ROOM_PER_FILE
     transfer = _Transfer("receiving the search index", 0, progress)
     while True:
         name, number = link.receive_header()
         if name == _LOG:
             break
-        if not (room_bytes and SPLIT_NAME.fullmatch(name) and number <= _MAX_SPLIT_FILES):
+        if not (room_bytes and SPLIT_NAME.fullmatch(name)) or exists(index / name):
             raise link.failure(f"it sent {name}, which was not requested")
+        files_left -= 1 + number
+        if files_left < 0:
+            raise link.failure("its search index has more files than there is room for")
         index.mkdir(0o700, exist_ok=True)
         unfinished = index / DRAFT_NAME  # the node deletes this directory when it starts
         unfinished.mkdir(0o700)
         for _ in range(number):
             file_name, size_bytes = link.receive_header()
+            if exists(unfinished / file_name):  # including "." and ".."
+                raise link.failure(f"it sent {file_name}, which already exists")
+            if transfer.done_bytes + size_bytes > room_bytes:
+                raise link.failure(f"its search index exceeds the {room_bytes >> 20} MiB that there is room for")
             link.receive_content(unfinished / file_name, size_bytes, transfer.advance)
         unfinished.rename(index / name)
         splits += 1
+    _room_after_log(draft.parent, number)  # it may be larger than announced
     link.receive_content(draft, number, _Transfer("receiving the log", number, progress).advance)
     link.send_header("received", number)
     return splits
 
 
 def _verify_and_install(
-    config_file: Path, draft: Path, *, all_signatures: bool, progress: ReportProgress, warn: Callable[[str], None]
+    config_file: Path,
+    draft: Path,
+    replaced: NodeState | None,
+    *,
+    all_signatures: bool,
+    progress: ReportProgress,
+    warn: Callable[[str], None],
 ) -> VerificationReport:
     config = peer_config(config_file)  # keys may have been added during the transfer
     plan = plan_join(config_file, draft, gather_evidence(config, (), ()), patient=True)
@@ -189,6 +244,7 @@ def _verify_and_install(
         keyring=keyring_of(config),
         evidence=plan.evidence,
         newer_orders=plan.orders,
+        replaced=replaced,
         all_signatures=all_signatures,
         progress=progress,
         warn=warn,

@@ -41,11 +41,7 @@ _KEEPALIVE_S = 30  # the connection is idle while the sender copies its log
 class SeedLink:
     """An authenticated connection. Network errors raise CommandRejected, and file errors raise OSError."""
 
-    def __init__(self, connection: ssl.SSLSocket, peer: str) -> None:
-        connection.settimeout(None)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_S)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE_S)
+    def __init__(self, connection: socket.socket, peer: str) -> None:
         self._connection = connection
         self._input = connection.makefile("rb")
         self._peer = peer
@@ -173,4 +169,8 @@ def _authenticate(connection: ssl.SSLSocket, *, peer: str, config: Config) -> Se
     if connection.selected_alpn_protocol() != PROTOCOL:
         connection.close()
         raise ConnectionError("its daemon is running")
+    connection.settimeout(None)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_S)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE_S)
     return SeedLink(connection, peer)

@@ -28,10 +28,11 @@ from replicad.text.human import count_text
         """\
 JSON fields: splits; with --from, also begin, size and root.
 Exit code 7: the transfer failed; 10: the log failed verification; 3: the
-  data directory is in use or not empty; 11: disk error or full disk.""",
+  data directory is in use, or has data that must not be replaced; 11: disk
+  error or full disk.""",
         """\
 Examples:
-  # On the new node, node-4, before you start it
+  # On the new node, node-4, while it is stopped
   replicad-cli seed --from node-2
 
   # On node-2, at the same time
@@ -50,7 +51,7 @@ Examples:
 @click.option(
     "--temp-dir",
     type=FilePath(),
-    default="/var/tmp",  # noqa: S108 - the copy is in a private directory whose owner is checked
+    default="/var/tmp",  # noqa: S108 - the copy is in a private directory with a random name
     show_default=True,
     metavar="DIR",
     help="With --to, a directory that has room for a temporary copy of the log.",
@@ -75,7 +76,7 @@ def command(
     as the daemon user. The data goes directly to the new node's mutual TLS port.
 
     The new node verifies every record against a checkpoint from the cluster. Once started, it fetches the newer
-    records, and does not vote until it has them.
+    records, and does not vote until it has them. A node that has begun to catch up can be seeded too, once stopped.
     """
     output = Output(session)
     with closing(output.progress_line()) as progress:

@@ -11,9 +11,10 @@ under load. Running it in a single transaction would make the write-ahead log gr
 from __future__ import annotations
 
 import os
+import secrets
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -45,6 +46,7 @@ POLL_S = 0.05
 ATTEMPTS = 4
 RETRY_S = 0.5
 
+_SEED_COPY = "replicad-seed-{}.unfinished"  # with a random part, so that no other user can create it first
 _COPIED_BY_HAND = "the node's log was replaced by a backup, so it cannot vote until it has caught up with a master"
 
 
@@ -147,6 +149,13 @@ def back_up(
     )
 
 
+def remove_abandoned_copies(temp_dir: Path) -> None:
+    """Delete what this user's killed calls of :func:`open_unverified_copy` have left, because no erasure reaches it."""
+    for directory in temp_dir.glob(_SEED_COPY.format("*")):
+        with suppress(DataDirectoryError, OSError), draft_directory(directory):  # unless it is foreign or in use
+            pass
+
+
 def log_bytes(data_dir: Path, *, temp_dir: Path, reserve_bytes: int) -> int:
     """Return the size of the log. Raises DiskFullError unless ``temp_dir`` has room for a copy."""
     path = database.existing_database(data_dir)
@@ -168,7 +177,7 @@ def open_unverified_copy(
     path = database.existing_database(data_dir)
     with open_log(data_dir) as reader:
         node = reader.node_name(cluster)
-        with draft_directory(temp_dir / f"replicad-seed-{cluster}-{node}.unfinished") as draft:
+        with draft_directory(temp_dir / _SEED_COPY.format(secrets.token_hex(16))) as draft:
             checkpoint = _copy_log(
                 reader, path, draft, cluster=cluster, keyring=keyring, get_checkpoint=get_checkpoint, progress=progress
             )

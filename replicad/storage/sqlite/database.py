@@ -166,6 +166,11 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
             f"{path} is a symbolic link, which is not supported; to relocate the log, move the whole data directory "
             "and update data_dir"
         )
+    if path.name == DATABASE_NAME:
+        # No erasure would ever reach the copy that an interrupted restore or seed has left.
+        with contextlib.suppress(OSError):
+            for name in RESTORING_NAMES:
+                path.with_name(name).unlink(missing_ok=True)
     if not exists(path):
         _create_file(path, cluster=cluster, node=node)
     if not path.stat().st_size:
@@ -340,9 +345,7 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
     """
     draft = path.with_name(f"{path.name}.unfinished")
     try:
-        # No erasure would ever reach the copy that an interrupted restore has left.
-        for name in (draft.name, *RESTORING_NAMES):
-            path.with_name(name).unlink(missing_ok=True)
+        draft.unlink(missing_ok=True)
         os.close(os.open(draft, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
     except OSError as exc:
         raise DataDirectoryError(f"{path} cannot be created: {exc.strerror}") from exc

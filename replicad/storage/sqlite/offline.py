@@ -10,11 +10,28 @@ from typing import NamedTuple
 
 from replicad.log.batch import Batch
 from replicad.log.erasure import Order
+from replicad.log.state import Stamps
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import heads_from, last_batch_offset, log_end
 from replicad.storage.sqlite.orders import stored_orders, write_orders
-from replicad.storage.sqlite.state import StoredState, intact_state, stored_state, write_state
+from replicad.storage.sqlite.state import (
+    StoredState,
+    intact_state,
+    stored_stamps,
+    stored_state,
+    write_stamps,
+    write_state,
+)
+
+
+class NodeState(NamedTuple):
+    """What a node stores besides its records, and the Merkle root of those."""
+
+    state: StoredState
+    stamps: Stamps
+    orders: list[Order]
+    root: bytes
 
 
 class OfflineLog:
@@ -26,6 +43,15 @@ class OfflineLog:
     def state(self) -> StoredState:
         """Return the node's state. Raises PromiseLostError if it is corrupt."""
         return intact_state(self._connection)
+
+    def node_state(self) -> NodeState:
+        """Raises PromiseLostError if the state is corrupt."""
+        connection = self._connection
+        return NodeState(self.state(), stored_stamps(connection), stored_orders(connection), log_end(connection).root)
+
+    def set_stamps(self, stamps: Stamps) -> None:
+        """Replace the rollback counters."""
+        write_stamps(self._connection, stamps)
 
     def last_head(self) -> Batch:
         """Return the last batch without its body. The log must not be empty."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from tests.fuzz.registry import Target
-from tests.fuzz.targets import core, disk, proofs, sources, text, wire, x509
+from tests.fuzz.targets import core, disk, proofs, seeding, sources, text, wire, x509
 
 TARGETS: dict[str, Target] = {
-    target.name: target for module in (wire, core, text, disk, x509, proofs, sources) for target in module.TARGETS
+    target.name: target
+    for module in (wire, core, text, disk, x509, proofs, sources, seeding)
+    for target in module.TARGETS
 }
 
 #: Functions that are named like parsers but need no target, because their input is produced or validated elsewhere.

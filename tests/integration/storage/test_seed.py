@@ -6,8 +6,8 @@ import json
 import shutil
 import socket
 import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,9 +19,15 @@ from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import CommandRejected, ExitCode
+from replicad.log.erasure import make_order
+from replicad.log.state import Membership, Stamps
+from replicad.storage.draft import draft_directory
+from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.offline import OfflineLog, editing_log
 from tests.support.commandline import CommandLine
-from tests.support.erasure import erase_records, wait_finished
-from tests.support.nodes import running_cluster
+from tests.support.erasure import OTHER_KEY, erase_records, wait_finished
+from tests.support.nodes import running_cluster, verify_node
+from tests.support.storage_log import LogMaker
 from tests.support.stored_blocks import edit_record, stored_bytes
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -61,14 +67,14 @@ def receiving(node: DevNode, *options: str) -> Iterator[subprocess.Popen[bytes]]
         yield receiver
 
 
-def seed(cluster: DevCluster, temp_dir: Path, *options: str) -> int:
-    """Seed the third node from the second, and return the number of splits."""
+def seed(cluster: DevCluster, temp_dir: Path, *options: str, others: Iterable[Path] = ()) -> int:
+    """Seed the third node from the second, and return the number of splits. ``others`` stay in ``temp_dir``."""
     _, peer, node = cluster.nodes
     with receiving(node, *options) as receiver:
         CLI.succeeds("seed", "--to=node-3", f"--config={peer.config_file}", f"--temp-dir={temp_dir}")
         out, err = receiver.communicate()
     assert (receiver.returncode, err) == (0, b"")
-    assert list(temp_dir.iterdir()) == []
+    assert set(temp_dir.iterdir()) == set(others)
     return int(json.loads(out)["splits"])
 
 
@@ -136,6 +142,103 @@ def test_invalid_stream_leaves_nothing(shared: DevCluster, wiped: DevNode, heade
                 link.send_header(*header)
         assert receiver.wait() == ExitCode.TRY_AGAIN
     assert files_of(wiped) == ["lock"]
+
+
+@pytest.mark.parametrize(
+    ("headers", "exit_code"),
+    [
+        ([(SPLIT, 1), ("terms", 10**17)], ExitCode.TRY_AGAIN),
+        ([(SPLIT, 10**17)], ExitCode.TRY_AGAIN),
+        ([("log", 10**17)], ExitCode.STORAGE),
+    ],
+    ids=["split-bytes", "split-files", "log"],
+)
+def test_what_exceeds_the_room_is_rejected_before_it_arrives(
+    shared: DevCluster, wiped: DevNode, headers: list[tuple[str, int]], exit_code: ExitCode
+) -> None:
+    with receiving(wiped) as receiver, scripted_sender(shared) as link:
+        for header in headers:
+            link.send_header(*header)
+        assert receiver.wait(PATIENCE_S) == exit_code
+    assert files_of(wiped) == ["lock"]
+
+
+def test_sender_removes_abandoned_copies_and_ignores_planted_ones(
+    shared: DevCluster, wiped: DevNode, tmp_path: Path
+) -> None:
+    abandoned, in_use, planted = (tmp_path / f"replicad-seed-{name}.unfinished" for name in ("0a", "0b", "dev-node-2"))
+    elsewhere = tmp_path / "elsewhere"
+    for directory in (abandoned, elsewhere):
+        directory.mkdir()
+        (directory / "log.db").touch()
+    planted.symlink_to(elsewhere)
+    with draft_directory(in_use):
+        seed(shared, tmp_path, others={in_use, planted, elsewhere})
+    assert (elsewhere / "log.db").exists()
+
+
+def stored_log(node: DevNode) -> AbstractContextManager[OfflineLog]:
+    return editing_log(node.data_dir / "log.db", cluster="dev", node=node.name)
+
+
+def test_node_that_has_booted_is_seeded_until_it_has_recovered(
+    shared: DevCluster, wiped: DevNode, tmp_path: Path
+) -> None:
+    peer = shared.nodes[1]
+    shared.stop(peer.name)  # without a majority, the node cannot finish recovering
+    shared.start(wiped.name)
+    eventually_true(lambda: status_of(shared.layout, wiped).epoch, what="it has made a promise")
+    shared.kill(wiped.name)
+    shared.start(peer.name)
+    cli = CommandLine.of(shared)
+    cli.succeeds("post", "the node lacks this")
+    assert seed(shared, tmp_path) > 0
+
+    leftover = wiped.data_dir / "log.db.restoring"
+    leftover.touch()
+    shared.start(wiped.name)
+    cli.succeeds("post", "-w", "all", "the node counts again")
+    assert not leftover.exists()
+    shared.stop(wiped.name)
+    verify_node(shared, wiped)
+    CLI.fails(ExitCode.CONFIG, "seed", "--from=node-2", f"--config={wiped.config_file}")
+
+
+def test_recovering_node_keeps_its_state_whether_or_not_seeding_succeeds(
+    shared: DevCluster, wiped: DevNode, tmp_path: Path
+) -> None:
+    seed(shared, tmp_path)
+    order = OTHER_KEY.sign(make_order([(1, 1)], by="test", reason="case 17"), "dev")
+    with stored_log(wiped) as log:
+        log.set_state(log.state()._replace(promised_epoch=999, promised_to="node-2"))
+        log.set_stamps(Stamps(heard={"node-1": 7}))
+        log.set_orders([order])
+        before = log.node_state()
+    with receiving(wiped) as receiver:
+        with scripted_sender(shared) as link:
+            link.send_header("log", 1000)
+        assert receiver.wait() == ExitCode.TRY_AGAIN
+    assert files_of(wiped) == ["lock", "log.db"]
+
+    CommandLine.of(shared).succeeds("post", "the node lacks this")
+    seed(shared, tmp_path)
+    with stored_log(wiped) as log:
+        state, stamps, orders, _ = log.node_state()
+    assert state.size > before.state.size
+    assert (state.promised_epoch, state.promised_to, state.membership.partial) == (999, "node-2", True)
+    assert (stamps, orders[-1]) == (before.stamps, order)
+
+
+@pytest.mark.parametrize("records", [3, 2 * RECORDS], ids=["forked", "longer"])
+def test_records_that_the_cluster_lacks_are_never_replaced(shared: DevCluster, wiped: DevNode, records: int) -> None:
+    with closing(SqliteStore(wiped.data_dir, cluster="dev", node=wiped.name)) as store:
+        store.set_promise(1, "node-1")
+        store.append(LogMaker().appends(records), commit_size=0)
+    log_id = int(status_of(shared.layout, shared.master).log_id, 16)
+    with stored_log(wiped) as log:
+        log.set_state(log.state()._replace(membership=Membership(log_id, partial=True)))
+    error = CLI.fails(ExitCode.CONFIG, "seed", "--from=node-2", f"--config={wiped.config_file}")
+    assert "the cluster's log does not have" in error["message"]
 
 
 def test_forged_log_is_discarded_with_its_splits(shared: DevCluster, wiped: DevNode, tmp_path: Path) -> None:
