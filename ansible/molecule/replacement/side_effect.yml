@@ -24,7 +24,7 @@
 
     - name: Leave a copy behind, as a power failure during seeding would
       ansible.builtin.file:
-        path: /var/tmp/replicad-seed-replicad-{{ inventory_hostname }}.unfinished
+        path: /var/tmp/replicad-seed-0123456789abcdef.unfinished
         state: directory
         mode: "0700"
 
@@ -56,6 +56,19 @@
 
     - name: Lose the disk again
       ansible.builtin.include_tasks: tasks/wipe.yml
+
+    # Otherwise, it would catch up on this small log before the playbook reaches it. Seeding does not run in the unit.
+    - name: Boot the empty node, and cut it off from its peers until its next start
+      ansible.builtin.shell: |
+        set -e
+        mkdir -p /run/systemd/system/replicad.service.d
+        printf '[Service]\nPrivateNetwork=yes\n' >/run/systemd/system/replicad.service.d/isolated.conf
+        systemctl daemon-reload
+        systemctl start --no-block replicad
+        timeout 120 sh -c 'until test -e /var/lib/replicad/log.db; do sleep 1; done'
+        rm /run/systemd/system/replicad.service.d/isolated.conf
+        systemctl daemon-reload
+      changed_when: true
 
     - name: Seed only the log
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml

@@ -29,8 +29,13 @@ def backup_source(peers: list[Peer], hosts: list[str], rows: list[StatusRow], no
     return order[0] if order else {}
 
 
-def seed_source(peers: list[Peer], rows: list[StatusRow], mode: str, unreachable: list[str]) -> Peer:
-    """Return the node from which to seed an empty one, or {} if it should simply catch up.
+def _is_halfway(size: int, peer: StatusRow) -> bool:
+    """Return whether a node has too much of a peer's log to start over, for example because it was just seeded."""
+    return 2 * size > peer["begin"] + peer["size"]
+
+
+def seed_source(peers: list[Peer], rows: list[StatusRow], mode: str, unreachable: list[str], size: int) -> Peer:
+    """Return the node from which to seed one whose log has this ``size``, or {} if it should simply catch up.
 
     ``mode`` is the value of replicad_seed, and ``unreachable`` lists the hosts that Ansible cannot connect to.
     """
@@ -41,7 +46,8 @@ def seed_source(peers: list[Peer], rows: list[StatusRow], mode: str, unreachable
         if row["reachable"]
         and row["in_sync"]
         and "damaged" not in row["problems"]
-        and row["size"] - row["begin"] >= min_records
+        and row["size"] - max(size, row["begin"]) >= min_records
+        and not _is_halfway(size, row)
     }
     hosts = [peer["host"] for peer in peers if peer["name"] in suitable and peer["host"] not in unreachable]
     return backup_source(peers, hosts, rows)

@@ -44,6 +44,15 @@ def log_end_of(database: Path) -> LogEnd:
     return LogEnd(log_id=log_id, size=size, last_epoch=epoch, newest_ms=time_ms, partial=bool(partial))
 
 
+def recovering_size(database: Path) -> int | None:
+    """Return the size of a recovering node's log, 0 if there is no log, and None for any other or unreadable log."""
+    try:
+        rows = _query(database, "SELECT CASE WHEN partial AND NOT bootstrap THEN size END FROM state")
+    except sqlite3.Error:
+        return None
+    return rows[0][0] if rows else 0
+
+
 def checkpoint_of(backup: Path) -> str:
     """Return a backup's checkpoint without verifying it, or "" if it has none or is unreadable."""
     try:

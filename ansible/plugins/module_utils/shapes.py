@@ -114,6 +114,7 @@ class Survey(TypedDict, total=False):
     has_heartbeat: bool
     has_key: bool
     has_log: bool
+    recovering_size: int | None
     log_id: str
     log_end: LogEnd
     restore_marker: list[str]

@@ -7,7 +7,7 @@ import re
 import shutil
 
 from ..module_utils import credentials, tls
-from ..module_utils.data_dir import data_dir_of, log_end_of, log_id_of
+from ..module_utils.data_dir import data_dir_of, log_end_of, log_id_of, recovering_size
 from ..module_utils.erasures import OLD_ARCHIVER_FILE, OLD_NODE_FILE, erasure_keys_in
 from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
@@ -51,6 +51,7 @@ has_firewall: {description: Whether replicad-firewall.service is installed., typ
 has_heartbeat: {description: Whether the playbooks have set up heartbeats on the host., type: bool}
 has_key: {description: Whether the node has a signing key., type: bool}
 has_log: {description: Whether the data directory contains a log., type: bool}
+recovering_size: {description: "The log's size if the node is empty or recovering, and otherwise null.", type: int}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
 log_end: {description: The log's size and last epoch; empty if it has no readable records., type: dict}
 restore_marker: {description: The backup's checksum and the new log ID during a restore., type: list}
@@ -100,6 +101,7 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "has_heartbeat": "Written by Ansible" in host.text("/etc/replicad-heartbeat/environment"),
         "has_key": host.path("/etc/replicad/node.key").exists(),
         "has_log": (directory / "log.db").exists(),
+        "recovering_size": recovering_size(directory / "log.db"),
         "log_id": log_id_of(configured_dir / "log.db") or log_id_of(directory / "log.db"),
         "log_end": log_end_of(directory / "log.db"),
         "restore_marker": host.text("/etc/replicad/restore.sha256").split(),

@@ -50,7 +50,24 @@ def test_only_a_healthy_node_with_a_large_log_seeds_another(
     healthy = {"in_sync": True, "problems": [], "begin": 0}
     first, second, stopped = rows(log_1=10**6, log_2=10**6, log_3=None)
     status = [first | healthy, second | healthy | worker, stopped]
-    assert FILTERS["seed_source"](PEERS, status, mode, unreachable).get("name") == chosen
+    assert FILTERS["seed_source"](PEERS, status, mode, unreachable, 0).get("name") == chosen
+
+
+@pytest.mark.parametrize(
+    ("mode", "begin", "size", "is_seeded"),
+    [
+        ("auto", 0, 400_000, True),
+        ("always", 0, 600_000, False),
+        ("auto", 500_000, 600_000, True),
+        ("auto", 940_000, 960_000, False),
+        ("always", 940_000, 960_000, True),
+    ],
+)
+def test_node_that_is_catching_up_is_seeded_only_if_it_lacks_most_of_the_log(
+    mode: str, begin: int, size: int, is_seeded: bool
+) -> None:
+    status = [row | {"in_sync": True, "problems": [], "begin": begin} for row in rows(log_1=10**6)]
+    assert bool(FILTERS["seed_source"](PEERS, status, mode, [], size)) == is_seeded
 
 
 @pytest.mark.parametrize(

@@ -224,6 +224,20 @@ def test_corrupt_files_do_not_block_a_repair(cluster: Cluster) -> None:
     assert not cluster.check("deploy").new_log
 
 
+def test_only_an_empty_or_recovering_node_is_a_candidate_for_seeding(tmp_path: Path) -> None:
+    recovering_size = plugin("module_utils.data_dir").recovering_size
+    database = tmp_path / "data/log.db"
+    assert recovering_size(database) == 0
+    mark_new_cluster(database.parent, cluster="c", node="n1")
+    assert recovering_size(database) is None
+    for change, size in (("bootstrap = 0, size = 7", 7), ("partial = 0", None)):
+        with closing(sqlite3.connect(database, isolation_level=None)) as connection:
+            connection.execute(f"UPDATE state SET {change}")  # noqa: S608
+        assert recovering_size(database) == size
+    database.write_text("garbage")
+    assert recovering_size(database) is None
+
+
 def test_log_id_is_read_from_the_wal_of_a_crashed_node_without_changing_it(tmp_path: Path) -> None:
     mark_new_cluster(tmp_path / "live", cluster="c", node="n1")
     with closing(sqlite3.connect(tmp_path / "live/log.db", isolation_level=None)) as connection:

@@ -397,7 +397,7 @@ argument_specs:
         default: /var/tmp
       replicad_seed:
         description: >-
-          Whether a node without a log receives a copy from a peer before it starts. With auto, logs of at least 50,000
+          Whether a new or wiped node receives a copy of the log from a peer. With auto, logs of at least 50,000
           records are copied, and the node catches up normally if that fails. With always, a failure stops the run.
         type: str
         choices: [auto, always, never]

@@ -2,7 +2,11 @@
 # Fail if replicad-cli from an interrupted run is still filling the data directory, or has done so since inspect.yml.
 - name: Check for an earlier restore
   ansible.builtin.command:
-    argv: [sh, -c, 'test ! -e "$0/lock" || flock --nonblock "$0/lock" test ! -e "$0/log.db"', "{{ replicad_data_dir }}"]
+    argv:
+      - sh
+      - -c
+      - test ! -e "$0/lock" || flock --nonblock "$0/lock" {{ 'true' if _replicad_may_have_log is defined else 'test ! -e "$0/log.db"' }}
+      - "{{ replicad_data_dir }}"
   register: replicad_restore_earlier
   changed_when: false
   failed_when: false

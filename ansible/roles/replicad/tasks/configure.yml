@@ -37,7 +37,7 @@
 - name: Remove the copy of the log that a crash during seeding has left
   ansible.builtin.import_tasks: remove_seed_copy.yml
   vars:
-    replicad_seed_sender: {host: "{{ inventory_hostname }}", name: "{{ replicad_node }}"}
+    replicad_seed_sender: {host: "{{ inventory_hostname }}"}
 
 - name: Set up or remove the firewall
   ansible.builtin.include_tasks: firewall_{{ 'on' if replicad_firewall | bool else 'off' }}.yml

@@ -18,7 +18,8 @@
 - name: Seed an empty node from a peer
   ansible.builtin.include_tasks: seed.yml
   when:
-    - not replicad_host.has_log and replicad_host.unit != 'active'
+    - replicad_host.recovering_size is not none
+    - replicad_host.has_log or replicad_host.unit != 'active' # otherwise, it is running on other files
     - not replicad_preflight.new_log and not ansible_check_mode
     - replicad_seed != 'never'
     - replicad_restore_log_id is not defined # restore.yml has filled the data directory since it was inspected

@@ -1,5 +1,5 @@
 ---
-# Requires replicad_seed_source from seed.yml.
+# Requires replicad_seed_source and _replicad_seed_target from seed.yml.
 - name: Copy the log and the search index
   vars:
     replicad_seed_sender: "{{ replicad_seed_source }}"
@@ -8,6 +8,11 @@
       Seeding failed. On {{ replicad_seed_source.name }}: {{ replicad_seed_sent.msg | default('no error') }}.
       On {{ replicad_node }}: {{ replicad_seed_received.msg | default('no error') }}.
   block:
+    - name: Stop the node, which does not count toward a majority yet
+      ansible.builtin.systemd_service:
+        name: replicad
+        state: stopped
+
     - name: Create the data directory, which systemd does only when the node starts
       ansible.builtin.file:
         path: "{{ replicad_data_dir }}"
@@ -51,6 +56,12 @@
       ansible.builtin.import_tasks: remove_seed_copy.yml
       ignore_unreachable: true
 
+    - name: Start the node again if it was running
+      ansible.builtin.systemd_service:
+        name: replicad
+        state: started
+      when: replicad_seed == 'always' and _replicad_seed_target.unit == 'active'
+
     - name: Stop if seeding is required
       ansible.builtin.fail:
         msg: "{{ replicad_seed_failure }} Fix the problem, then run the same playbook again"
@@ -60,4 +71,4 @@
       ansible.builtin.debug:
         msg: >-
           WARNING: {{ replicad_seed_failure }} The node will copy the log from the master instead, which is slower. To try
-          again, stop the node, empty {{ replicad_data_dir }}, and run the same playbook
+          again, run the same playbook before it has copied half of the log
