@@ -170,7 +170,10 @@ def membership_problems(
 ) -> list[str]:
     """Check that the cluster is ready for a membership ``change``. ``info`` is the cluster_info module's result."""
     if not configured:
-        return ["No cluster is configured on the other hosts. Run replicad.cluster.deploy first"]
+        return [
+            "No cluster is configured on one of the other hosts. Run replicad.cluster.deploy first, or"
+            " replicad.cluster.recover if it replaces a lost host"
+        ]
     status = Status(info["nodes"], info["error"])
     # Only one node may change at a time, so that an interrupted run can be finished.
     if others := (set(configured) ^ {peer["name"] for peer in peers}) - {node}:
