@@ -8,12 +8,10 @@
     replicad_playbook_groups: [replicad_gateways, replicad_archivers]
     _replicad_checks_only: true
 
-- name: Confirm and remove the nodes
-  hosts: "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
+- name: Confirm
+  hosts: &hosts "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
   any_errors_fatal: true
-  serial: 1
   gather_facts: false
-  become: true
   vars_prompt:
     - name: replicad_decommission_confirm
       prompt: This stops every node of the cluster and removes its packages. Type the cluster's name to confirm
@@ -29,6 +27,19 @@
       vars:
         replicad_decommission_cluster: "{{ replicad_cluster | default('replicad') }}"
 
+- name: Update the fleet directory
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: decommission
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers]
+
+- name: Remove the nodes
+  hosts: *hosts
+  any_errors_fatal: true
+  serial: 1
+  gather_facts: false
+  become: true
+  tasks:
     - name: Remove the archiver from this host
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_archive

@@ -304,7 +304,9 @@
 
     - name: Rehearse a restore of the archive and of the backup
       ansible.builtin.include_tasks: tasks/unchanged.yml
-      loop: [replicad_restore_all_signatures=true, "replicad_restore_all_signatures=true backup={{ lookup('ansible.builtin.fileglob', replicad_backup_dir ~ '/*.backup') }}"]
+      loop:
+        - replicad_restore_all_signatures=true
+        - replicad_restore_all_signatures=true backup={{ lookup('ansible.builtin.fileglob', replicad_backup_dir ~ '/*.backup') }}
       loop_control:
         loop_var: options
       vars:
@@ -355,7 +357,9 @@
       ansible.builtin.include_tasks: tasks/unchanged.yml
       vars:
         playbook: restore
-        options: replicad_restore_confirm=prod replicad_new_hosts=true backup={{ lookup('ansible.builtin.fileglob', replicad_backup_dir ~ '/*.backup') }}
+        options: >-
+          replicad_restore_confirm=prod replicad_new_hosts=true
+          backup={{ lookup('ansible.builtin.fileglob', replicad_backup_dir ~ '/*.backup') }}
         expected_texts: [The archive of ops is newer]
 
     - name: Interrupt the playbook at several steps

@@ -1,7 +1,8 @@
 ---
 # Show the warnings and failures that the other parts have collected.
 - name: Report what is left to do
-  hosts: all
+  hosts: >-
+    {{ hostvars | default({}) | dict2items | selectattr('value.replicad_host', 'defined') | map(attribute='key') or 'all' }}
   any_errors_fatal: true
   gather_facts: false
   vars:

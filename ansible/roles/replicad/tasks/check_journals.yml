@@ -3,7 +3,8 @@
 - name: Check the journals from a node
   vars:
     _replicad_checker: >-
-      {{ groups['replicad_reachable'] | default([]) | select('in', ansible_play_hosts) | reject('eq', worker | default('')) | first | default('') }}
+      {{ groups['replicad_reachable'] | default([]) | select('in', ansible_play_hosts)
+         | reject('eq', worker | default('')) | first | default('') }}
   when: _replicad_checker != ''
   block:
     - name: Read the size of the log
@@ -39,7 +40,8 @@
 
     - name: Remember the journals that have not arrived
       ansible.builtin.set_fact:
-        _replicad_warnings: "{{ _replicad_warnings | default([]) + ([_replicad_behind] if _replicad_arrivals.behind | default([]) else []) }}"
+        _replicad_warnings: >-
+          {{ _replicad_warnings | default([]) + ([_replicad_behind] if _replicad_arrivals.behind | default([]) else []) }}
         _replicad_failures: >-
           {{ _replicad_failures | default([])
              + (['The journals could not be checked: ' ~ _replicad_arrivals.msg] if 'silent' not in _replicad_arrivals

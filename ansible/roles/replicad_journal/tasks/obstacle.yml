@@ -14,4 +14,4 @@
       {{ _replicad_warnings | default([])
          + ['The journal of %s may not arrive, because %s. Run replicad.cluster.journals when possible'
             | format(inventory_hostname, _replicad_journal_obstacle)] }}
-  when: _replicad_journal_obstacle != ''
+  when: _replicad_journal_obstacle != '' and replicad_journal_token_file is exists
