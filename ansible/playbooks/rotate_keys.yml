@@ -50,10 +50,11 @@
   vars:
     replicad_playbook: rotate_keys
 
-- name: Begin the rotation
+- name: Create the new keys, and add their public keys to all configurations
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
+  become: true
   tasks:
     - name: Mark the key for replacement
       replicad.cluster.fleet_node:
@@ -62,12 +63,6 @@
         event: rotating
       when: replicad_restart_needed
 
-- name: Create the new keys, and add their public keys to all configurations
-  hosts: replicad
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
     - name: Create this node's new key
       ansible.builtin.include_role:
         name: replicad.cluster.replicad

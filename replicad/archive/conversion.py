@@ -63,5 +63,10 @@ class Conversion:
     def _fields(self, last: ArchiveFile) -> dict[str, object]:
         fields = report.end_fields(last)
         if self.series:
-            fields |= self.series.accepting(last.consistency.checkpoint)._asdict()
+            accepting = self.series.accepting(last.consistency.checkpoint)
+            if accepting.retired_keys:
+                self.output.warn(
+                    "only keys that the newest policy lacks verify the archive; newer files may be missing"
+                )
+            fields |= accepting._asdict()
         return fields

@@ -11,7 +11,7 @@ from pathlib import Path
 from ..module_utils.data_dir import checkpoint_of, log_end_of
 from ..module_utils.shapes import Archive, Json, LogEnd, StatusRow, Survey
 from ..plugin_utils.erasure_key import key_line
-from ..plugin_utils.fleet import fleet_nodes, key_limits, plain_text, policy_files
+from ..plugin_utils.fleet import fleet_cluster, fleet_nodes, key_limits, plain_text, policy_files
 from .checks import listed
 
 FENCE = (
@@ -148,6 +148,19 @@ def restore_plan(
     return {"problems": problems, "archiver": archiver, "restored": restored, "log_id": min(log_ids, default="")}
 
 
+def backup_problems(end: LogEnd, name: str, *, backup_dir: str, fleet_dir: str) -> list[str]:
+    """Return a problem if a backup of the current log is newer than ``end``, the end of the copy with this name."""
+    log_id = fleet_cluster(fleet_dir).get("log_id")
+    ends = {str(file): log_end_of(file) for file in Path(backup_dir).glob("*.backup")}
+    newest = _newest({file: backup for file, backup in ends.items() if backup.get("log_id") == log_id})
+    if not newest or not _is_newer(ends[newest], than=end):
+        return []
+    return [
+        f"A backup is newer: it has {describe_end(ends[newest])}, but {name} has {describe_end(end)}. To keep them all,"
+        f" run replicad.cluster.restore -e backup={newest}. To abandon them, move that file elsewhere"
+    ]
+
+
 def _is_newer(end: LogEnd, *, than: LogEnd) -> bool:
     if not end.get("size") or not than.get("size"):
         return bool(end.get("size"))
@@ -156,11 +169,12 @@ def _is_newer(end: LogEnd, *, than: LogEnd) -> bool:
     return (end["last_epoch"], end["size"]) > (than["last_epoch"], than["size"])
 
 
-def _newest(archives: Mapping[str, Archive]) -> str:
+def _newest(ends: Mapping[str, LogEnd]) -> str:
+    """Return the name of the most recent copy, or "" if none has records."""
     newest = ""
-    for host, archive in archives.items():
-        if not archive["problem"] and _is_newer(archive, than=archives.get(newest, {})):
-            newest = host
+    for name, end in ends.items():
+        if _is_newer(end, than=ends.get(newest, {})):
+            newest = name
     return newest
 
 
@@ -217,5 +231,6 @@ class FilterModule:
             describe_end,
             recovery_problems,
             restore_plan,
+            backup_problems,
         )
         return {function.__name__: function for function in filters}

@@ -196,3 +196,14 @@ def test_interrupted_restore_continues_with_its_file_although_the_archive_has_gr
     file = write_log(tmp_path / "backup", size=10)
     plan = restore_plan([host(end(10), "sum ab"), host()], {"vault": end(12)}, file, from_archive=True)
     assert plan == {"problems": [], "archiver": "", "restored": ["n1"], "log_id": "ab"}
+
+
+def test_newer_backup_of_the_same_log_is_not_abandoned(cluster: Cluster, tmp_path: Path) -> None:
+    for size in (11, 12):
+        write_log(tmp_path / "draft", size=size).rename(tmp_path / f"{size}.backup")
+    directories = {"backup_dir": tmp_path, "fleet_dir": cluster.fleet}
+    [problem] = filters.backup_problems(end(10), "the archive", **directories)
+    assert f"backup={tmp_path}/12.backup" in problem
+    assert not filters.backup_problems(end(12), "the archive", **directories)
+    fleet.update_cluster(cluster.fleet, log_id="another")
+    assert not filters.backup_problems(end(10), "the archive", **directories)

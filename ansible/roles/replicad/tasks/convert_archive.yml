@@ -31,6 +31,10 @@
         _replicad_archive_action: convert
         _replicad_archive_out: "{{ _replicad_convert_dir.path }}/backup"
 
+    - name: Remember any problems with the archive
+      ansible.builtin.set_fact:
+        _replicad_warnings: "{{ _replicad_archive.notes }}"
+
     - name: Fetch the backup
       replicad.cluster.transfer:
         direction: download

@@ -45,3 +45,19 @@
   vars:
     _replicad_drill: "{{ _replicad_backup_drill.objects[0] if backup is defined else _replicad_archive }}"
   when: not ansible_check_mode
+
+- name: Show the warnings
+  ansible.builtin.debug:
+    msg: "{{ _replicad_notes }}"
+  vars:
+    _replicad_notes: "{{ (_replicad_backup_drill if backup is defined else _replicad_archive).notes }}"
+  when: not ansible_check_mode and _replicad_notes != []
+
+- name: Check that restore would accept the archive's keys
+  ansible.builtin.assert:
+    that: not _replicad_archive.retired_keys
+    quiet: true
+    fail_msg: >-
+      Only keys that have since been replaced verify the archive, so its newest files are missing or not written yet. Run
+      systemctl start replicad-archive-verify on {{ inventory_hostname }}, and repeat the drill
+  when: backup is not defined and not ansible_check_mode

@@ -13,9 +13,14 @@
 
 - name: Check that no records would be abandoned
   ansible.builtin.assert:
-    that: _replicad_restore.problems == []
+    that: _replicad_problems == []
     quiet: true
-    fail_msg: "Nothing was changed. {{ _replicad_restore.problems | join('\n') }}"
+    fail_msg: "Nothing was changed. {{ _replicad_problems | join('\n') }}"
+  vars:
+    _replicad_problems: >-
+      {{ _replicad_restore.problems
+         + ([] if not _replicad_restore.archiver else _replicad_archives[_replicad_restore.archiver] | replicad.cluster.backup_problems(
+              'the archive', backup_dir=replicad_backup_path, fleet_dir=replicad_fleet_dir)) }}
   run_once: true
 
 # Nodes with different log IDs never replicate from each other.
