@@ -18,7 +18,7 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: inspect_archive
-      when: not replicad_preflight.recovery.has_majority
+      when: not replicad_preflight.recovery.has_majority or 'replicad-archive' in replicad_host.versions | default({})
 
 - name: Check the survivors before making changes
   hosts: replicad

@@ -339,6 +339,26 @@
       delay: 2
       changed_when: false
 
+    - name: Hide the newest archive file
+      ansible.builtin.shell: |
+        set -e -- $(ls -t /var/lib/replicad-archive/log=*/*/*.parquet)
+        mv "$1" /root/hidden
+        echo "$1"
+      delegate_to: ops
+      register: hidden
+      changed_when: true
+
+    - name: Check that the drill notices
+      ansible.builtin.include_tasks: tasks/unchanged.yml
+      vars:
+        playbook: drill
+        expected_texts: [so files are missing]
+
+    - name: Put the file back
+      ansible.builtin.command: mv /root/hidden {{ hidden.stdout }}
+      delegate_to: ops
+      changed_when: true
+
     - name: Lose all hosts
       ansible.builtin.command:
         argv: "{{ lab_ctl + ['power-off', lab_dir, 'new-2', 'new-3', 'log-3'] }}"

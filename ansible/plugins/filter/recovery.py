@@ -11,7 +11,7 @@ from pathlib import Path
 from ..module_utils.data_dir import checkpoint_of, log_end_of
 from ..module_utils.shapes import Archive, Json, LogEnd, StatusRow, Survey
 from ..plugin_utils.erasure_key import key_line
-from ..plugin_utils.fleet import fleet_cluster, fleet_nodes, key_limits, plain_text, policy_files
+from ..plugin_utils.fleet import fleet_nodes, key_limits, plain_text, policy_files
 from .checks import listed
 
 FENCE = (
@@ -91,9 +91,9 @@ def recovery_problems(
             for row in alive
         ]
     if plan["has_majority"]:
-        return []
+        return list(_rollback_problems(archives, rows))
     best = plan["best"]
-    problems = list(_archive_problems(archives, best, ends[best]))
+    problems = list(_archive_problems(archives, f"the node on {best}", ends[best]))
     if consent != cluster:
         copies = [f"{host} has {describe_end(end)}" for host, end in ends.items()]
         problems.append(
@@ -148,16 +148,23 @@ def restore_plan(
     return {"problems": problems, "archiver": archiver, "restored": restored, "log_id": min(log_ids, default="")}
 
 
-def backup_problems(end: LogEnd, name: str, *, backup_dir: str, fleet_dir: str) -> list[str]:
-    """Return a problem if a backup of the current log is newer than ``end``, the end of the copy with this name."""
-    log_id = fleet_cluster(fleet_dir).get("log_id")
-    ends = {str(file): log_end_of(file) for file in Path(backup_dir).glob("*.backup")}
-    newest = _newest({file: backup for file, backup in ends.items() if backup.get("log_id") == log_id})
-    if not newest or not _is_newer(ends[newest], than=end):
+def backup_problems(end: LogEnd, name: str, fleet_dir: str) -> list[str]:
+    """Return a problem if a backup of the current history extends past ``end``, the end of the copy with this name.
+
+    The saved checkpoints reveal this even if the backups are stored elsewhere.
+    """
+    policies = policy_files(fleet_dir)
+    sizes = {}
+    for file in Path(fleet_dir).glob("checkpoints/*.checkpoint"):
+        checkpoint = re.match(r"(\S+)\n([0-9]+)\n", file.read_text(errors="replace"))
+        if checkpoint and policies and f"log {checkpoint[1]}+" in plain_text(policies[-1]):
+            sizes[int(checkpoint[2])] = file.stem
+    size = max(sizes, default=0)
+    if size <= end.get("size", 0):
         return []
     return [
-        f"A backup is newer: it has {describe_end(ends[newest])}, but {name} has {describe_end(end)}. To keep them all,"
-        f" run replicad.cluster.restore -e backup={newest}. To abandon them, move that file elsewhere"
+        f"The backup {sizes[size]} is newer: it has {size:,} records, but {name} has {describe_end(end)}. To keep them"
+        " all, run replicad.cluster.restore -e backup=FILE. To abandon them, add -e replicad_ignore_backups=true"
     ]
 
 
@@ -195,11 +202,24 @@ def _archive_problems(archives: Mapping[str, Archive], name: str, end: LogEnd) -
             )
 
 
+def _rollback_problems(archives: Mapping[str, Archive], rows: Sequence[StatusRow]) -> Iterator[str]:
+    """A majority lacks archived records only if it was reverted. The status must be read after the archives."""
+    for host, archive in archives.items():
+        sizes = [row["size"] for row in rows if row["reachable"] and row["log_id"] == archive.get("log_id")]
+        if sizes and archive["size"] > max(sizes):
+            yield (
+                f"The archive of {host} has {describe_end(archive)}, but no survivor has more than {max(sizes):,}, so"
+                " they may have been reverted to snapshots. To keep the records, stop the survivors, move their data"
+                " directories away and run replicad.cluster.restore. To abandon them, add"
+                f" -e replicad_ignore_archives={host}"
+            )
+
+
 def _source_problems(archives: Mapping[str, Archive], archiver: str, policies: Sequence[str]) -> Iterator[str]:
     yield from _archive_problems(archives, archiver, archives.get(archiver, {}))
-    if not archiver:
+    if not archiver and not any(archive["problem"] for archive in archives.values()):
         yield "There is no archive with records to restore. Check the replicad_archivers group, or pass -e backup=FILE"
-    elif archives[archiver]["retired_keys"]:
+    elif archiver and archives[archiver]["retired_keys"]:
         yield (
             f"The archive of {archiver} was signed with keys that have since been replaced. Unless they were stolen,"
             f" add -e replicad_restore_policy={policies[archives[archiver]['policy_index']]}"

@@ -338,11 +338,11 @@ def surviving_log(site: Site) -> Iterator[str]:
 
 def running_old_nodes(site: Site) -> Iterator[str]:
     """A restore to new hosts takes over the senders and the archive, so the old cluster must be gone."""
-    current = {node["address"] for node in site.nodes.values()}
-    old = sorted(_recorded_addresses(site) - current)
+    inspected = {node["address"] for host, node in site.nodes.items() if host in site.reached}
+    old = sorted(_recorded_addresses(site) - inspected)
     if not site.settings.new_log and (running := set(old) - set(unreachable(old))):
         yield (
-            f"A node still answers at {listed(running)}. If it has its log, put its address back in the inventory and"
+            f"A node still answers at {listed(running)}. If it has its log, make it reachable through the inventory and"
             " run replicad.cluster.recover. To rehearse a restore, run replicad.cluster.drill. To abandon the node,"
             " shut it down or add -e replicad_new_log=true"
         )

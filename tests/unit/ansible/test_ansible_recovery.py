@@ -126,6 +126,10 @@ def test_restore_is_rejected_while_an_old_node_answers(cluster: Cluster) -> None
         record["addresses"]["n1"] = f"127.0.0.1:{server.getsockname()[1]}"
         fleet.write_cluster(cluster.fleet, record)
         cluster.rejects("restore", "still answers")
+        cluster.hostvars["n1"] |= {"ansible_host": "127.0.0.1", "replicad_port": server.getsockname()[1]}
+        cluster.down = {"n1"}
+        cluster.rejects("restore", "still answers", limit=["n2"])
+    cluster.down = set()
     cluster.check("restore")
 
 
@@ -198,12 +202,18 @@ def test_interrupted_restore_continues_with_its_file_although_the_archive_has_gr
     assert plan == {"problems": [], "archiver": "", "restored": ["n1"], "log_id": "ab"}
 
 
-def test_newer_backup_of_the_same_log_is_not_abandoned(cluster: Cluster, tmp_path: Path) -> None:
-    for size in (11, 12):
-        write_log(tmp_path / "draft", size=size).rename(tmp_path / f"{size}.backup")
-    directories = {"backup_dir": tmp_path, "fleet_dir": cluster.fleet}
-    [problem] = filters.backup_problems(end(10), "the archive", **directories)
-    assert f"backup={tmp_path}/12.backup" in problem
-    assert not filters.backup_problems(end(12), "the archive", **directories)
-    fleet.update_cluster(cluster.fleet, log_id="another")
-    assert not filters.backup_problems(end(10), "the archive", **directories)
+def test_newer_backup_of_the_current_history_is_not_abandoned(tmp_path: Path) -> None:
+    fleet.save_policy(tmp_path, "log current+1+key\n")
+    (tmp_path / "checkpoints").mkdir()
+    for origin, size in (("current", 11), ("current", 12), ("abandoned", 99)):
+        (tmp_path / f"checkpoints/{size}.backup.checkpoint").write_text(f"{origin}\n{size}\nroot\n")
+    [problem] = filters.backup_problems(end(10), "the archive", tmp_path)
+    assert "12.backup is newer" in problem
+    assert not filters.backup_problems(end(12), "the archive", tmp_path)
+
+
+@pytest.mark.parametrize(("archive", "count"), [(end(10), 0), ({"problem": "no route"}, 0), (end(11), 1)])
+def test_majority_is_stopped_only_by_proof_of_a_rollback(archive: Any, count: int) -> None:
+    plan = {"newly_lost": [], "has_majority": True}
+    rows = [end(size, node=f"n{size}", reachable=True) for size in (9, 10)]
+    assert len(filters.recovery_problems(plan, {}, rows, archives={"vault": archive}, consent="", cluster="c")) == count

@@ -103,6 +103,7 @@ replicad_restore_before: 0
 # Recovery.
 replicad_accept_data_loss: ""
 replicad_ignore_archives: []
+replicad_ignore_backups: false
 
 # Seeding.
 replicad_seed: auto

@@ -443,6 +443,10 @@ argument_specs:
         type: list
         elements: str
         default: []
+      replicad_ignore_backups:
+        description: Let the same playbooks continue although a backup is newer than the survivors or the archive.
+        type: bool
+        default: false
       replicad_decommission_purge:
         description: >-
           Set this to the cluster's name to make replicad.cluster.decommission also delete every node's log, keys and

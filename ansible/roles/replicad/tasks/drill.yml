@@ -8,6 +8,16 @@
 - name: Check the files
   ansible.builtin.import_tasks: restore_files.yml
 
+# The archive alone cannot show that its newest files are missing.
+- name: Ask a node how much has been archived
+  replicad.cluster.cluster_info:
+    addresses: "{{ replicad_addresses }}"
+    token: "{{ replicad_operator_token }}"
+  delegate_to: "{{ groups['replicad_reachable'] | default([inventory_hostname]) | first }}"
+  register: _replicad_drill_status
+  failed_when: false
+  when: backup is not defined and 'replicad_reachable' in groups and not replicad_restore_before | int
+
 - name: Restore the archive
   ansible.builtin.include_role:
     name: replicad.cluster.replicad_archive
@@ -36,6 +46,19 @@
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     ansible_become: false # an inventory variable would override the keyword
+
+- name: Check that the archive is complete
+  ansible.builtin.assert:
+    that: _replicad_archive.size >= _replicad_positions | max | default(0)
+    success_msg: "{{ 'The archive is complete' if _replicad_positions else 'No master has confirmed that the archive is complete' }}"
+    fail_msg: >-
+      The archive ends at offset {{ _replicad_archive.size }}, but the archiver has stored {{ _replicad_positions | join }}
+      records, so files are missing. Find out who deleted them, and restart replicad-archive to rebuild them
+  vars:
+    _replicad_positions: >-
+      {{ _replicad_drill_status.master.consumers | default([], true)
+         | selectattr('name', 'eq', replicad_archive_consumer | default('archive')) | map(attribute='position') }}
+  when: backup is not defined and not ansible_check_mode
 
 - name: Show the result
   ansible.builtin.debug:

@@ -9,8 +9,8 @@
     _replicad_problems: >-
       {{ _replicad_plan | replicad.cluster.recovery_problems(_replicad_ends, replicad_status.nodes,
            archives=_replicad_archives, consent=replicad_accept_data_loss, cluster=replicad_cluster)
-         + ([] if _replicad_plan.has_majority else _replicad_ends[_replicad_plan.best] | replicad.cluster.backup_problems(
-              _replicad_plan.best, backup_dir=replicad_backup_path, fleet_dir=replicad_fleet_dir)) }}
+         + ([] if _replicad_plan.has_majority or replicad_ignore_backups | bool
+            else _replicad_ends[_replicad_plan.best] | replicad.cluster.backup_problems(_replicad_plan.best, replicad_fleet_dir)) }}
   block:
     - name: Ask the survivors for the status of all nodes
       replicad.cluster.cluster_info:

@@ -19,8 +19,8 @@
   vars:
     _replicad_problems: >-
       {{ _replicad_restore.problems
-         + ([] if not _replicad_restore.archiver else _replicad_archives[_replicad_restore.archiver] | replicad.cluster.backup_problems(
-              'the archive', backup_dir=replicad_backup_path, fleet_dir=replicad_fleet_dir)) }}
+         + ([] if not _replicad_restore.archiver or replicad_ignore_backups | bool
+            else _replicad_archives[_replicad_restore.archiver] | replicad.cluster.backup_problems('the archive', replicad_fleet_dir)) }}
   run_once: true
 
 # Nodes with different log IDs never replicate from each other.

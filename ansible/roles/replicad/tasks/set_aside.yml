@@ -8,6 +8,9 @@
     enabled: false
   when: replicad_host.has_unit
 
+- name: Inspect the stopped node
+  ansible.builtin.import_tasks: inspect.yml
+
 - name: Move the old data aside
   ansible.builtin.command:
     argv:
@@ -18,8 +21,14 @@
         mkdir -p "$aside"
         find "$0/" -mindepth 1 -maxdepth 1 ! -name 'log.db.replaced-*' ! -name lost+found -exec mv -t "$aside" {} +
         sync "$0"
-        echo "$aside"
+        # A node that has started with a new disk leaves nothing worth keeping.
+        if [ -z "$1$(find "$aside" -type f | grep -Ev "Z/(log[.]db(-wal|-shm)?|lock|known-keys|index/.*)$")" ]; then
+          rm -r "$aside"
+        else
+          echo "$aside"
+        fi
       - "{{ replicad_data_dir }}"
+      - "{{ replicad_host.log_id }}"
   register: _replicad_aside
   changed_when: true
   when: replicad_host.has_log
@@ -29,4 +38,4 @@
     _replicad_warnings: >-
       {{ _replicad_warnings | default([])
          + ['The old log of %s is in %s. Delete it once you no longer need it' | format(inventory_hostname, _replicad_aside.stdout)] }}
-  when: replicad_host.has_log
+  when: replicad_host.has_log and _replicad_aside.stdout != ''
