@@ -326,8 +326,8 @@
       ansible.builtin.shell: |
         set -ex
         systemctl stop replicad-archive
-        echo lost"line" >/root/line
-        logger --file /root/line
+        logger lostline
+        logger "the uploader repeats its last entry when it reconnects"
       delegate_to: ops
       changed_when: true
 
