@@ -31,6 +31,7 @@
         test "$(openssl x509 -noout -enddate -in tls.crt)" = "$(openssl x509 -noout -enddate -in ca.crt)"
         openssl x509 -checkend $((824 * 86400)) -in ../replicad-gateway/tls.crt
         test "$(grep -c '^- sha256:' /etc/replicad.yaml)" = 3
+      delegate_to: log-3
       changed_when: false
 
     - name: Lose a host
@@ -45,6 +46,17 @@
         playbook_inventories: "{{ fleet_inventories }}"
         playbook_arguments: [--extra-vars=worker=log-3]
 
+    - name: Check that the journal arrives through the new host's gateway
+      ansible.builtin.shell: logger moved && replicad-cli list --author journal-log-2 moved
+      environment:
+        AUTH_TOKEN: "{{ lab_token }}"
+      delegate_to: log-2
+      register: arrived
+      until: "'moved' in arrived.stdout"
+      retries: 30
+      delay: 1
+      changed_when: false
+
     - name: Lose the list again
       ansible.builtin.file:
         path: "{{ keys_file }}"
@@ -56,7 +68,7 @@
       vars:
         playbook: deploy
         playbook_inventories: "{{ fleet_inventories }}"
-        expected_texts: [(the gateway on log-1)]
+        expected_texts: [(the gateway on log-3)]
 
     - name: Check that the list was rebuilt
       ansible.builtin.assert:

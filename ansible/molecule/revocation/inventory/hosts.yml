@@ -21,7 +21,10 @@ all:
             log-3:
     replicad_gateways:
       hosts:
-        log-1:
+        log-3:
+    replicad_journals:
+      hosts:
+        log-2:
     replicad_archivers:
       hosts:
         log-3:
