@@ -17,7 +17,6 @@ from typing import Any
 import click
 
 from replicad import __version__
-from replicad.admin.drill import drill_keyring, drilling
 from replicad.admin.evidence import config_policy, fixed_policy
 from replicad.admin.period import report as period_report
 from replicad.admin.proof_files import read_checkpoint, read_policy
@@ -35,7 +34,9 @@ from replicad.cli.options import (
     Session,
     all_signatures_option,
     common_options,
+    drill_option,
     epilog,
+    node_keys_option,
     offset,
     output_option,
     period,
@@ -43,7 +44,6 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
-from replicad.cli.restore import drill_option, node_keys_option, run_drill
 from replicad.cli.verify_period import period_check, period_options
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
@@ -467,8 +467,10 @@ def restore(
         raise click.UsageError("--dry-run requires --newest.")
     target = _open_target(url, timeout_s)
     output = Output(session)
+    from replicad.admin.drill import drill_keyring, drilling
     from replicad.archive.conversion import Conversion
     from replicad.archive.newest import PolicySeries
+    from replicad.cli.restore import run_drill
     from replicad.storage.backup import check_missing
 
     config = load_for_tool(config_file, as_node=False) if config_file else None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -21,8 +21,10 @@ from replicad.log.checkpoint import cluster_of
 from replicad.log.order_book import parse_erasure_key
 from replicad.log.policy import OUTDATED, Policy
 from replicad.storage.evidence import TRUNCATED, Evidence
-from replicad.storage.verify import VerificationReport
 from replicad.text.human import cosigners_fields, cosigners_text, count_text, second_text
+
+if TYPE_CHECKING:  # replicad-archive must start without the storage libraries
+    from replicad.storage.verify import VerificationReport
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 

@@ -392,3 +392,17 @@ all_signatures_option = click.option(
     help="Check every batch signature instead of a sample, which is much slower if events were posted singly. Changed "
     "records are detected either way.",
 )
+
+
+drill_option = click.option(
+    "--drill",
+    is_flag=True,
+    help="Rehearse: restore into a scratch directory in TMPDIR (default: /var/tmp), verify the result and delete it.",
+)
+node_keys_option = click.option(
+    "--node-key",
+    "node_keys",
+    multiple=True,
+    metavar="PUBLIC_KEY",
+    help="A current or former key that may have signed batches, if there is no config. Can be repeated.",
+)

@@ -31,7 +31,16 @@ from replicad.cli.evidence import (
     records_text,
     trusted_cluster,
 )
-from replicad.cli.options import FilePath, Session, all_signatures_option, config_option, epilog, output_option
+from replicad.cli.options import (
+    FilePath,
+    Session,
+    all_signatures_option,
+    config_option,
+    drill_option,
+    epilog,
+    node_keys_option,
+    output_option,
+)
 from replicad.cli.output import Output, confirm
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
@@ -60,20 +69,6 @@ _NO_ORDERS = (
 _HOW_TO_PROVE = (
     "pass the --policy in effect when the backup was made, or a --checkpoint that covers it; if you are sure that the "
     "file has not been modified, pass --unproved"
-)
-
-
-drill_option = click.option(
-    "--drill",
-    is_flag=True,
-    help="Rehearse: restore into a scratch directory in TMPDIR (default: /var/tmp), verify the result and delete it.",
-)
-node_keys_option = click.option(
-    "--node-key",
-    "node_keys",
-    multiple=True,
-    metavar="PUBLIC_KEY",
-    help="A current or former key that may have signed batches, if there is no config. Can be repeated.",
 )
 
 

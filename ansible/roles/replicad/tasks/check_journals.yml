@@ -16,7 +16,7 @@
 
     - name: Choose a word for the test line
       ansible.builtin.set_fact:
-        _replicad_probe: probe{{ (2 ** 63) | random }}
+        _replicad_probe: probe{{ (2**63) | random }}
       run_once: true
 
     - name: Write the test line

@@ -26,7 +26,7 @@
 # Nodes with different log IDs never replicate from each other.
 - name: Choose one log ID for all nodes
   ansible.builtin.set_fact:
-    replicad_restore_log_id: "{{ _replicad_restore.log_id or '%016x' | format((2 ** 63) | random(start=1)) }}"
+    replicad_restore_log_id: "{{ _replicad_restore.log_id or '%016x' | format((2**63) | random(start=1)) }}"
   run_once: true
 
 - name: Choose the archive to convert

@@ -1,7 +1,7 @@
 ---
 # Run the archive module's _replicad_archive_action, and register the result as _replicad_archive. Requires the replicad
 # role's variables. It trusts only the controller, because the host may be new.
-- name: Read the archive
+- name: Read the archive # noqa: var-naming[no-role-prefix]
   replicad.cluster.archive:
     action: "{{ _replicad_archive_action }}"
     target: "{{ replicad_archive_target }}"

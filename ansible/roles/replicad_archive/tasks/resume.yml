@@ -36,7 +36,7 @@
           - --to={{ 'start' if _replicad_archive_is_gone else _replicad_archive_position }}
       delegate_to: "{{ _replicad_archive_admin_host }}"
 
-    - name: Remember that the old archive is missing
+    - name: Remember that the old archive is missing # noqa: var-naming[no-role-prefix]
       ansible.builtin.set_fact:
         _replicad_warnings: "{{ _replicad_warnings | default([]) + [_replicad_archive_warning] }}"
       vars:

@@ -8,7 +8,7 @@
          else 'there is no gateway' if not replicad_journal_url
          else '' }}
 
-- name: Remember the skipped host
+- name: Remember the skipped host # noqa: var-naming[no-role-prefix]
   ansible.builtin.set_fact:
     _replicad_warnings: >-
       {{ _replicad_warnings | default([])
