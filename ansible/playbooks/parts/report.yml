@@ -11,7 +11,7 @@
     _replicad_all_failures: >-
       {{ groups['all'] | map('extract', hostvars) | map(attribute='_replicad_failures', default=[]) | flatten | unique }}
   tasks:
-    - name: Show the warnings
+    - name: Show what needs attention
       ansible.builtin.debug:
         msg: "{{ _replicad_all_warnings | map('regex_replace', '^', 'WARNING - ') }}"
       run_once: true
