@@ -41,8 +41,8 @@ class Tuning:
     ping_interval_s: float = 5.0
     #: A connection is closed when it exceeds this many strikes.
     ping_strikes: int = 5
-    #: Concurrent requests per unauthenticated method. Each may buffer one maximum-size message, 11 MiB by default.
-    anonymous_calls: int = 16
+    #: Concurrent requests per unauthenticated method. A burst of health checks is accepted in large batches.
+    anonymous_calls: int = 512
     #: Maximum backoff between attempts to connect to a peer.
     reconnect_max_s: float = 5.0
 

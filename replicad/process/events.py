@@ -298,6 +298,10 @@ EVENTS: dict[str, EventKind] = {
     "wrong_cosignature": EventKind(
         "a60c12568ff840e78485371e191b98c8", "A node cosigned a different log or used an unknown key.", repeats=True
     ),
+    "untested_grpcio": EventKind(
+        "29baefe4fd7841fca64e771bac8a33a2",
+        "The installed grpcio release is not supported, so the node is slower and does not stop floods of requests.",
+    ),
     "no_file_descriptors": EventKind(
         "cda3b37fb9ab42458c772ad21ee35b9c",
         "The process has run out of file descriptors and cannot accept new connections.",

@@ -17,6 +17,18 @@ def memory_limit_bytes(root: Path = Path("/")) -> int:
     return min(limits)
 
 
+def rss_bytes() -> int:
+    """Return this process's resident set size in bytes.
+
+    Return 0 if /proc/self/statm cannot be read, for example because the process has run out of file descriptors.
+    """
+    try:
+        resident_pages = Path("/proc/self/statm").read_text().split()[1]
+    except OSError:
+        return 0
+    return int(resident_pages) * os.sysconf("SC_PAGE_SIZE")
+
+
 def cpu_limit(root: Path = Path("/")) -> float:
     """Return the number of CPUs that this process may run on, or the lowest quota of its cgroups if that is less."""
     limits: list[float] = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]

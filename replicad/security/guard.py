@@ -81,7 +81,7 @@ class Guard:
         self._clock = clock
         self._failures: OrderedDict[str, _Failures] = OrderedDict()  # by address, least recent first
         self._waiting: Counter[str] = Counter()  # currently delayed responses, by address
-        self.trusted: OrderedDict[str, str] = OrderedDict()  # the principal last seen on each connection
+        self.trusted: OrderedDict[str, None] = OrderedDict()  # connections, least recently used first
         self.rejected: Counter[str] = Counter()  # totals since startup, by reason
 
     def check(self, peer: str) -> None:
@@ -102,9 +102,9 @@ class Guard:
         failures = self._failures.get(host_of(peer))
         return failures is not None and self._clock() - failures.latest_at <= FORGET_S
 
-    def succeeded(self, peer: str, principal: str = "") -> None:
+    def succeeded(self, peer: str) -> None:
         """Record that this connection has presented a valid token."""
-        self.trusted[peer] = principal
+        self.trusted[peer] = None
         self.trusted.move_to_end(peer)
         if len(self.trusted) > TRUSTED:
             self.trusted.popitem(last=False)

@@ -8,7 +8,6 @@ from grpc_health.v1 import health_pb2
 from replicad.config.role import Role
 from replicad.log.parsing import parse_request
 from replicad.log.v1 import body_pb2
-from replicad.net.listening import max_connections
 from replicad.process.metric import Metric, Values
 from replicad.security.roles import REASONS
 from replicad.services.context import NodeContext
@@ -16,7 +15,6 @@ from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import Gate
-from replicad.transport.listeners import cluster_ports, host_and_port
 from replicad.transport.reflection import Reflection
 from replicad.transport.sockets import Sockets
 from replicad.v1 import log_pb2 as public_pb2
@@ -29,7 +27,7 @@ _REFLECTED = (public_pb2, timestamp_pb2, body_pb2, log_pb2, control_pb2, replica
 class CallerService(Service):
     """Serves the Principal RPC and gRPC reflection.
 
-    Also closes idle connections when a port approaches its connection limit.
+    Also closes abusive connections.
     """
 
     METRICS = (
@@ -47,8 +45,7 @@ class CallerService(Service):
         self._node = node
         self._gate = gate
         self._forwarder = forwarder
-        ports = {port for _, port in map(host_and_port, cluster_ports(node.config).values())}
-        self._sockets = Sockets(ports, max_connections(node.config.limits.sockets), gate.callers, gate.limit_log)
+        self._sockets = Sockets(node.live, gate)
 
     def methods(self) -> Methods:
         if not self._node.config.reflection:

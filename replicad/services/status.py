@@ -7,10 +7,8 @@ proto/replicad/wire/v1/log.proto.
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Sequence
-from pathlib import Path
 
 from replicad import __version__
 from replicad.config.principals import Principal
@@ -23,6 +21,7 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import origin_at, role_of
 from replicad.process.metric import Metric, Values
+from replicad.process.resources import rss_bytes
 from replicad.progress import Estimator, Progress
 from replicad.security.keyring import keys_of
 from replicad.services.consumers.service import consumers_for
@@ -36,7 +35,6 @@ from replicad.wire.problems import problem_message
 from replicad.wire.public import encode_status
 from replicad.wire.v1 import log_pb2 as pb
 
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 LOG_CHECK_S = 1.0  # interval between checks for new and resolved problems
 
 #: These problems are logged where they are detected, with their own level and details. This service logs the rest.
@@ -267,15 +265,3 @@ def _describe_worker(entry: pb.NodeStatus, master: Master) -> None:
     entry.detail = worker.fault or worker.detail
     if not entry.detail and worker.lag is not Lag.IN_TIME:
         entry.detail = f"it is {master.lag_s(worker):.0f} s behind"
-
-
-def rss_bytes() -> int:
-    """Return this process's resident set size in bytes.
-
-    Return 0 if /proc/self/statm cannot be read, for example because the process has run out of file descriptors.
-    """
-    try:
-        resident_pages = Path("/proc/self/statm").read_text().split()[1]
-    except OSError:
-        return 0
-    return int(resident_pages) * _PAGE_BYTES

@@ -11,6 +11,7 @@ from replicad.config.role import Role
 from replicad.errors import Forbidden
 from replicad.limits.quota import Quota, Share
 from replicad.transport.access import Access, Caller, Context
+from replicad.transport.connections import Connection
 from replicad.transport.trace import Trace, Traces
 from replicad.wire.rpcs import Rpc
 
@@ -23,19 +24,42 @@ class Call:
         principal: The caller, whose name becomes the author of any appended records.
         request: The encoded request. Empty for client-streaming RPCs, which use :meth:`read` instead.
         context: The gRPC servicer context.
+        connection: The connection on which the RPC arrived.
         trace: The audit trace, to which read handlers report the filter and the records in each response.
     """
 
-    __slots__ = ("_access", "_quota", "_share", "caller", "context", "principal", "request", "rpc", "trace")
+    __slots__ = (
+        "_access",
+        "_quota",
+        "_request_bytes",
+        "_share",
+        "caller",
+        "connection",
+        "context",
+        "principal",
+        "request",
+        "rpc",
+        "trace",
+    )
 
     def __init__(
-        self, rpc: Rpc[Any, Any], caller: Caller, context: Context, *, access: Access, quota: Quota, traces: Traces
+        self,
+        rpc: Rpc[Any, Any],
+        caller: Caller,
+        context: Context,
+        *,
+        connection: Connection,
+        access: Access,
+        quota: Quota,
+        traces: Traces,
     ) -> None:
         self.rpc = rpc
         self.caller = caller
         self.principal = caller.principal
         self.context = context
+        self.connection = connection
         self.request = b""
+        self._request_bytes = 0  # of the latest request, which counts as unfinished until the next read
         self.trace = Trace(traces, caller, context, method=rpc.name, is_read=rpc.is_read)
         self._access = access
         self._quota = quota
@@ -43,8 +67,16 @@ class Call:
 
     async def read(self) -> bytes | None:
         """Return the next request in the client's stream, or None at the end of the stream."""
+        self._release_request()
         request = await self.context.read()
-        return None if request is aio.EOF else bytes(request)
+        if request is aio.EOF:
+            return None
+        self._request_bytes = len(request)
+        return bytes(request)
+
+    def _release_request(self) -> None:
+        self.connection.released(self._request_bytes)
+        self._request_bytes = 0
 
     def has_role(self, role: Role) -> bool:
         """Return whether the caller currently has the role. Raises Unauthorized if its credential was revoked.
@@ -71,6 +103,7 @@ class Call:
 
     def close(self) -> None:
         """Release the finished RPC's resources."""
+        self._release_request()
         if self._share is not None:
             self._share.close()
 

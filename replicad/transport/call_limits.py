@@ -3,7 +3,7 @@
 The limits depend on the kind of caller:
 
 - Nodes are exempt, because clients must not be able to lock out the master.
-- Each unauthenticated method allows a few concurrent RPCs, and a single address may use at most half of that limit.
+- Each unauthenticated method has its own limit, and a single address may use at most half of that limit.
 - A client is limited to CONNECTION_CALLS RPCs per connection and ``limits.principal_calls`` RPCs in total.
 - Clients share a pool of ``limits.connections`` active connections. Each principal may use up to three quarters of the
   connections that other principals are not using.
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, NamedTuple
 
 from replicad.config.live import LiveConfig
@@ -49,7 +49,6 @@ class CallLimits:
         self._connections = Shares()  # client connections with active RPCs, by principal
         self._connection_owners: dict[str, str] = {}  # by peer; a connection is charged to its first RPC's principal
 
-        self._exempt_calls_by_peer: Counter[str] = Counter()  # RPCs from nodes, and from admins over the limits
         self._exempt_calls_by_admin: Counter[str] = Counter()
 
         self._anonymous_calls_by_path: Counter[str] = Counter()
@@ -60,19 +59,12 @@ class CallLimits:
         """The number of client connections with active RPCs."""
         return len(self._client_calls_by_peer)
 
-    def busy_peers(self) -> list[str]:
-        """Return the connections with an active authenticated RPC.
-
-        These are exempt when the node closes idle connections on a port that is near its limit.
-        """
-        return [*self._client_calls_by_peer, *self._exempt_calls_by_peer]
-
     def counting(self, call: Call) -> AbstractContextManager[None]:
         """Return a context manager that counts the RPC as active. Raises RateLimited if a limit has been reached."""
         peer = call.context.peer()
         name = call.principal.name
         if call.rpc.is_for_nodes:
-            return _counting(self._exempt_calls_by_peer, peer)
+            return nullcontext()
         if call.rpc.needs_no_token:
             return self._counting_anonymous(call.rpc.path, host=host_of(peer))
 
@@ -82,7 +74,7 @@ class CallLimits:
         if reached is None:
             return self._counting_client(peer, principal=name)
         if is_admin_call(call) and self._exempt_calls_by_admin[name] < ADMIN_CALLS:
-            return self._counting_admin(peer, principal=name)
+            return _counting(self._exempt_calls_by_admin, name)
         self._scheduler.of(name).rejected()  # rejections also cost CPU time
         raise self._limit_log.rejection(reached.limit, reached.text, principal=name)
 
@@ -123,11 +115,6 @@ class CallLimits:
             _count_down(self._client_calls_by_principal, principal)
             if peer not in self._client_calls_by_peer:
                 self._connections.release(self._connection_owners.pop(peer))
-
-    @contextmanager
-    def _counting_admin(self, peer: str, *, principal: str) -> Iterator[None]:
-        with _counting(self._exempt_calls_by_peer, peer), _counting(self._exempt_calls_by_admin, principal):
-            yield
 
     @contextmanager
     def _counting_anonymous(self, path: str, *, host: str) -> Iterator[None]:

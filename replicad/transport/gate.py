@@ -20,13 +20,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
-from contextlib import aclosing, closing, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import aclosing, closing, contextmanager, suppress
 from typing import Any, TypeVar
 
 from replicad.config.live import LiveConfig
 from replicad.config.role import Role
-from replicad.errors import BadRequest, Forbidden, InternalError, ServiceError, TooLarge
+from replicad.errors import BadRequest, Forbidden, InternalError, RateLimited, ServiceError, TooLarge
 from replicad.limits.fair_scheduling import FairScheduler
 from replicad.limits.quota import Quota
 from replicad.process.logger import Logger
@@ -35,9 +35,9 @@ from replicad.security.roles import ANONYMOUS, NODES, LoginRejected, authorize, 
 from replicad.transport.access import Access, Caller, Context, peer_pem
 from replicad.transport.call import Call, StreamHandler, UnaryHandler
 from replicad.transport.call_limits import CallLimits, is_admin_call
+from replicad.transport.connections import ABANDONED_STRIKES, Connections
 from replicad.transport.limit_log import LimitLog
 from replicad.transport.open_streams import OpenStream, OpenStreams
-from replicad.transport.sockets import Callers
 from replicad.transport.tls import NodeTls
 from replicad.transport.trace import Trace, Traces
 from replicad.wire.errors import (
@@ -56,6 +56,9 @@ T = TypeVar("T")
 QUERY_BYTES = 512 << 10
 #: Per-principal limit on the stored size of records read but not yet sent. They are four times larger in memory.
 PRINCIPAL_READ_BYTES = 64 << 20
+#: Per-principal limit on the size of unary posts in progress. Flow control holds back the rest at their senders.
+PRINCIPAL_POST_BYTES = 64 << 20
+ABANDONED_S = 1.0  # an RPC that its client cancels sooner counts as part of a flood
 ANONYMOUS_REQUEST_S = 2.0  # timeout for receiving an unauthenticated request, which is small and holds a scarce slot
 SEND_ERROR_S = 1.0  # timeout for sending an error to a stalled client, after which the RPC is dropped
 
@@ -72,6 +75,8 @@ class Gate:
         self.traces = Traces(live)
         self.limit_log = LimitLog(logger)
         self.limits = CallLimits(live, scheduler, self.limit_log)
+        self.connections = Connections()
+        self._post_quota = Quota(PRINCIPAL_POST_BYTES)
         self._read_quota = Quota(PRINCIPAL_READ_BYTES)
         tuning = live.tuning
         self._guard = Guard(
@@ -92,10 +97,6 @@ class Gate:
     def rejected_logins(self) -> Counter[str]:
         """Authentication failures since startup, by reason."""
         return self._guard.rejected
-
-    def callers(self) -> Callers:
-        """Return the connections with active RPCs and the principal behind each connection."""
-        return Callers(busy=self.limits.busy_peers(), principals=self._guard.trusted)
 
     async def authenticate(self, context: Context, roles: tuple[Role, ...], *, method: str) -> Caller:
         """Authenticate the caller and check that it has one of ``roles``. Raises ServiceError.
@@ -120,7 +121,7 @@ class Gate:
                 self._guard.check(peer)
             await self._guard.failed(peer, rejection)
             raise
-        self._guard.succeeded(peer, caller.principal.name)
+        self._guard.succeeded(peer)
         return caller
 
     def _authorize(self, caller: Caller, context: Context, roles: tuple[Role, ...], *, method: str) -> None:
@@ -141,9 +142,9 @@ class Gate:
         async def serve(_requests: object, context: Context) -> bytes | None:
             try:
                 call = await self._accept(rpc, context)
-                with call.trace, self.limits.counting(call), closing(call):
+                with call.trace, self._serving(call):
                     if rpc.is_post:
-                        self.on_post_arriving()
+                        return await self._serve_post(call, handler)
                     call.request = await self._read_request(call)
                     return await self._in_time_slice(handler(call), call)
             except Exception as error:
@@ -159,7 +160,7 @@ class Gate:
             stream = None
             try:
                 call = await self._accept(rpc, context)
-                with call.trace, self.limits.counting(call), closing(call):
+                with call.trace, self._serving(call):
                     if rpc.shape is not Shape.BIDIRECTIONAL:
                         call.request = await self._read_request(call)
                     with self.open_streams.watching(call) as stream:
@@ -173,6 +174,40 @@ class Gate:
 
         return serve
 
+    async def _serve_post(self, call: Call, handler: UnaryHandler) -> bytes:
+        """Read a unary post once its principal has memory to spare, and handle it. Raises ServiceError."""
+        estimate_bytes = min(self._live.config.limits.payload_bytes, PRINCIPAL_POST_BYTES // 4)
+        with closing(self._post_quota.share(call.principal.name)) as share:
+            await share.acquire(estimate_bytes)
+            self.on_post_arriving()
+            call.request = await self._read_request(call)
+            share.adjust(len(call.request) - estimate_bytes)
+            return await handler(call)
+
+    @contextmanager
+    def _serving(self, call: Call) -> Iterator[None]:
+        """Count an RPC toward the limits and its connection's accounts during the block. Raises RateLimited."""
+        connection = call.connection
+        with self.limits.counting(call), closing(call):
+            if call.rpc.needs_no_token:
+                yield
+                return
+            connection.call_started(call.principal.name)
+            if call.rpc.is_for_nodes:
+                connection.is_from_node = True
+            started_at = time.monotonic()
+            try:
+                yield
+            except (BadRequest, Forbidden, RateLimited, TooLarge):
+                connection.strike()
+                raise
+            except asyncio.CancelledError:
+                if time.monotonic() - started_at < ABANDONED_S and not connection.is_closed:
+                    connection.strike(ABANDONED_STRIKES)
+                raise
+            finally:
+                connection.call_ended(call.principal.name)
+
     async def _accept(self, rpc: Rpc[Any, Any], context: Context) -> Call:
         """Authorize an RPC and return a ``Call`` object for it, without reading the request. Raises ServiceError."""
         if rpc.needs_no_token:
@@ -181,7 +216,10 @@ class Gate:
             if self._tls is not None:
                 self._tls.admit(context)
             caller = await self.authenticate(context, rpc.roles, method=rpc.name)
-        call = Call(rpc, caller, context, access=self.access, quota=self._read_quota, traces=self.traces)
+        connection = self.connections.of(context.peer())
+        call = Call(
+            rpc, caller, context, connection=connection, access=self.access, quota=self._read_quota, traces=self.traces
+        )
         if caller.principal.streams.is_limited and rpc not in FOR_LIMITED:
             why = "this request requires access to all records; use a token that is not stream-limited"
             rejection = outside_of_streams(caller.principal, why)
@@ -265,6 +303,7 @@ async def _send_all(responses: AsyncGenerator[bytes, None], stream: OpenStream) 
     async with aclosing(responses):
         async for response in responses:
             stream.call.trace.count()  # a tail can stay open for days
+            stream.call.connection.allow_for_message(len(response))
             stream.writing_since = loop.time()
             try:
                 await stream.call.context.write(response)

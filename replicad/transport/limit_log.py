@@ -7,7 +7,19 @@ from typing import Literal, get_args
 from replicad.errors import RateLimited
 from replicad.process.logger import Logger
 
-Limit = Literal["calls", "connections", "sockets", "rate", "size", "waiting_posts", "backlog", "processor", "conflicts"]
+Limit = Literal[
+    "calls",
+    "connections",
+    "sockets",
+    "rate",
+    "size",
+    "waiting_posts",
+    "backlog",
+    "processor",
+    "conflicts",
+    "flood",
+    "memory",
+]
 
 
 class LimitLog:

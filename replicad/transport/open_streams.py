@@ -16,6 +16,7 @@ from replicad.config.role import Role
 from replicad.errors import ServiceError, Unavailable
 from replicad.transport.access import Caller
 from replicad.transport.call import Call
+from replicad.transport.connections import Connection
 
 CHECK_INTERVAL_S = 1.0  # maximum time a stream stays open after its token expires
 
@@ -84,6 +85,12 @@ class OpenStreams:
             certificate = stream.call.caller.certificate
             if certificate and not trusts(certificate):
                 stream.end(Unavailable("the CA that issued this connection's certificate was removed; reconnect"))
+
+    def end_on(self, connection: Connection, *, principal: str, fault: ServiceError) -> None:
+        """Close one principal's streams on a connection."""
+        for stream in list(self._streams):
+            if stream.call.connection is connection and stream.call.principal.name == principal:
+                stream.end(fault)
 
     def check(self) -> None:
         """Close streams that are stalled or whose caller is no longer authorized."""

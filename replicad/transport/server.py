@@ -6,18 +6,19 @@ RPCs to the master. With TLS, the server listens on two ports: one for token aut
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable
 from typing import Any, cast
 
 import grpc
-from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_BYTES, BATCH_RECORDS
 from replicad.errors import BusyError
 from replicad.net.dial import resolve
 from replicad.net.listening import max_connections
+from replicad.transport.accept import new_server
 from replicad.transport.call import Call, Methods, StreamHandler, UnaryHandler
 from replicad.transport.call_limits import CONNECTION_CALLS
 from replicad.transport.forwarding import Forwarder
@@ -33,6 +34,15 @@ KEEPALIVE_S = 20.0  # idle time before a ping, so that a dead client is detected
 KEEPALIVE_TIMEOUT_S = 10.0  # the connection is closed if the ping is not acknowledged in time
 STOP_CALLS_S = 0.5  # grace period for final responses; tail and replication streams never finish on their own
 
+#: What a client may send on an RPC before its handler reads. gRPC's default starts at 4 MiB and grows. Once a handler
+#: is reading a message, gRPC extends the window by up to 1 MiB.
+WINDOW_BYTES = 128 << 10
+_FIXED_WINDOW = (
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", WINDOW_BYTES),
+    ("grpc.http2.max_frame_size", 1 << 20),
+)
+
 
 class Server:
     """Serves ``methods`` according to their definitions in :mod:`replicad.wire.rpcs`."""
@@ -47,13 +57,19 @@ class Server:
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
 
-        self._server = aio.server(options=_options(live))
+        should_serve = gate.connections.should_serve
+        self._server = new_server([*_options(live), *_FIXED_WINDOW], should_serve)
+        # The mutual TLS port has a server of its own, so that other nodes do not queue behind a flood of clients, and
+        # so that gRPC can size their windows for the link.
+        self._mutual_server = new_server(_options(live), should_serve) if tls else self._server
+        self._servers = {self._server, self._mutual_server}
         by_service: dict[str, dict[str, Any]] = {}
         for rpc, handler in methods.items():
             _, service, method = rpc.path.split("/")
             by_service.setdefault(service, {})[method] = self._grpc_handler(rpc, handler)
         for service, handlers in by_service.items():
-            self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
+            for server in self._servers:
+                server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
 
     def _grpc_handler(self, rpc: Rpc[Any, Any], handler: UnaryHandler | StreamHandler) -> Any:
         """Wrap a handler with the forwarder and the gate, and convert it to a gRPC method handler."""
@@ -79,15 +95,19 @@ class Server:
             for_tokens = self._tls.server_credentials(mutual=False)
             for_certificates = self._tls.server_credentials(mutual=True)
             add_port = self._server.add_secure_port
+            add_mutual_port = self._mutual_server.add_secure_port
             await _listen(lambda address: add_port(address, for_tokens), config.listen, "listen or PORT")
             await _listen(
-                lambda address: add_port(address, for_certificates), config.tls.mutual_listen, "tls.mutual_listen"
+                lambda address: add_mutual_port(address, for_certificates),
+                config.tls.mutual_listen,
+                "tls.mutual_listen",
             )
-        await self._server.start()
+        for server in self._servers:
+            await server.start()
 
     async def stop(self) -> None:
         """Close the ports and cancel all RPCs."""
-        await self._server.stop(STOP_CALLS_S)
+        await asyncio.gather(*(server.stop(STOP_CALLS_S) for server in self._servers))
         await self._forwarder.close()
 
 
@@ -104,6 +124,12 @@ def _as_stream(handler: UnaryHandler) -> StreamHandler:
     return respond_once
 
 
+def max_message_bytes(live: LiveConfig) -> int:
+    """Return the largest message size: a replicated batch, with one full client frame and its records' leaves."""
+    payloads_bytes = live.config.limits.payload_bytes + max(live.tuning.frame_bytes, BATCH_BYTES)
+    return payloads_bytes + BATCH_RECORDS * RECORD_OVERHEAD_BYTES + SPARE_MESSAGE_BYTES
+
+
 def _options(live: LiveConfig) -> list[tuple[str, Any]]:
     """Return the server's channel arguments; see https://grpc.github.io/grpc/core/group__grpc__arg__keys.html.
 
@@ -111,11 +137,8 @@ def _options(live: LiveConfig) -> list[tuple[str, Any]]:
     """
     config = live.config
     tuning = live.tuning
-    # The largest message is a replicated batch, which holds at most one full client frame plus its records' leaves.
-    payloads_bytes = config.limits.payload_bytes + max(tuning.frame_bytes, BATCH_BYTES)
-    message_bytes = payloads_bytes + BATCH_RECORDS * RECORD_OVERHEAD_BYTES + SPARE_MESSAGE_BYTES
     return [
-        ("grpc.max_receive_message_length", message_bytes),
+        ("grpc.max_receive_message_length", max_message_bytes(live)),
         ("grpc.max_send_message_length", -1),  # no limit
         # No compression: a tiny unauthenticated request could otherwise inflate to the full message limit.
         ("grpc.compression_enabled_algorithms_bitset", 1),

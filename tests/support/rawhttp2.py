@@ -16,8 +16,10 @@ HEADERS = 1
 RST_STREAM = 3
 SETTINGS = 4
 PING = 6
+WINDOW_UPDATE = 8
 
 # Frame flags
+ACK = 1
 END_STREAM = 1
 END_HEADERS = 4
 
@@ -38,8 +40,8 @@ def _string_literal(text: str | bytes) -> bytes:
     return bytes([len(raw)]) + raw
 
 
-def call(path: str | bytes, *, token: str, body: bytes, end: bool, count: int = 1) -> bytes:
-    """Return the first bytes of a connection: preface, settings, and ``count`` gRPC calls with ``body``."""
+def call_frames(stream: int, path: str | bytes, *, token: str, body: bytes, end: bool) -> bytes:
+    """Return the frames that start a gRPC call. Client-initiated streams have odd IDs."""
     pairs: list[tuple[str, str | bytes]] = [
         (":method", "POST"),
         (":scheme", "http"),
@@ -49,10 +51,12 @@ def call(path: str | bytes, *, token: str, body: bytes, end: bool, count: int = 
         ("te", "trailers"),
         ("authorization", f"Bearer {token}"),
     ]
-    calls = (
-        frame(HEADERS, END_HEADERS, stream, headers(pairs)) + frame(DATA, END_STREAM if end else 0, stream, body)
-        for stream in range(1, 2 * count, 2)  # client-initiated streams have odd IDs
-    )
+    return frame(HEADERS, END_HEADERS, stream, headers(pairs)) + frame(DATA, END_STREAM if end else 0, stream, body)
+
+
+def call(path: str | bytes, *, token: str, body: bytes, end: bool, count: int = 1) -> bytes:
+    """Return the first bytes of a connection: preface, settings, and ``count`` gRPC calls with ``body``."""
+    calls = (call_frames(stream, path, token=token, body=body, end=end) for stream in range(1, 2 * count, 2))
     return PREFACE + frame(SETTINGS, 0, 0, b"") + b"".join(calls)
 
 
