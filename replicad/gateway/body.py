@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 
 from replicad.errors import TooLarge
-from replicad.gateway.compression import Coding, Decompressor
+from replicad.gateway.compression import STEP_BYTES, Coding, Decompressor
 from replicad.gateway.problems import IncompleteBody, RequestTimeout, UnsupportedEncoding
 
 PART_BYTES = 128 << 10  # maximum size of one read
 #: Maximum number of compressed members in a single message, since even empty members cost CPU time. bgzip writes one
 #: member per 64 KiB.
 MAX_MEMBERS = 1024
+
+# Padding costs CPU time but produces no records, so no rate limit covers it. A body may expand at full speed to:
+FREE_BYTES = 17 << 20  # more than the largest event or OTLP request, which is parsed only once it is complete
+FREE_PER_RECEIVED_BYTE = 128  # plus this multiple of its compressed size
+FREE_PER_EVENT_BYTE = 8  # plus this multiple of the events found so far
 
 _CODINGS = {coding.value: coding for coding in Coding} | {"x-gzip": Coding.GZIP, "zlib": Coding.DEFLATE}
 
@@ -30,13 +36,20 @@ class Body:
         detect_compression: Decompress the body even if no header declares compression, and allow any number of members.
             :mod:`replicad.gateway.ingest` uses this for uploads such as .gz files. The caller must then limit CPU time
             with ``TokenLimits.time_slice``.
+        throttle: Awaited after each decompression step beyond the free amount.
 
     Raises:
         BadRequest, TooLarge: The body is invalid or oversized. The read methods raise these too.
     """
 
     def __init__(
-        self, request: web.BaseRequest, *, max_bytes: float, remedy: str, detect_compression: bool = False
+        self,
+        request: web.BaseRequest,
+        *,
+        max_bytes: float,
+        remedy: str,
+        detect_compression: bool = False,
+        throttle: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._request = request
         self._max_bytes = max_bytes
@@ -49,6 +62,9 @@ class Body:
         elif declared:
             self._layers = [Decompressor(declared, detect=False, max_members=MAX_MEMBERS)]
         self._received_bytes = 0
+        self._throttle = throttle
+        self._expanded_bytes = 0  # by all layers
+        self.event_bytes = 0  # updated by the caller
         # A client that sets this header waits for "100 Continue" before sending the body.
         self._expects_continue = (
             request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11
@@ -108,10 +124,21 @@ class Body:
                 raise UnsupportedEncoding(
                     "nested compression inside a zstd body is not supported; compress the body only once"
                 )
+            if layer.coding:
+                is_full_step = not (layer.needs_input or layer.is_done)  # even if it found only empty members
+                await self._charge(max(len(part), STEP_BYTES) if is_full_step else len(part))
             if part:
                 self._check_size(layer.content_bytes)
                 return part
         return b""
+
+    async def _charge(self, size_bytes: int) -> None:
+        """Count decompressed bytes, or wait for the throttle if they exceed the free amount."""
+        earned_bytes = FREE_PER_RECEIVED_BYTE * self._received_bytes + FREE_PER_EVENT_BYTE * self.event_bytes
+        if self._throttle and self._expanded_bytes > FREE_BYTES + earned_bytes:
+            await self._throttle()
+        else:
+            self._expanded_bytes += size_bytes
 
     async def _receive(self) -> bytes:
         """Return the next raw bytes from the client, or b"" at EOF."""

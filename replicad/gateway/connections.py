@@ -16,7 +16,6 @@ import logging
 import math
 import socket
 import ssl
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import cast
@@ -27,7 +26,9 @@ from replicad.address import join_address
 from replicad.errors import BadRequest, InternalError
 from replicad.gateway.problems import RequestTimeout, problem
 from replicad.gateway.settings import Network
-from replicad.gateway.tuning import BUFFER_BYTES, CONNECTIONS, GatewayTuning
+from replicad.gateway.tuning import BUFFER_BYTES, GatewayTuning
+from replicad.limits.fair_scheduling import Pacer
+from replicad.limits.shares import SHARE, Shares
 from replicad.process.logger import get_logger
 from replicad.security.guard import host_of
 
@@ -36,6 +37,11 @@ LINE_BYTES = 52 << 10
 HEAD_BYTES = 64 << 10  # maximum size of an incomplete request head; aiohttp would buffer up to 1 MiB
 MAX_PIPELINED = 16  # queued requests, each of which holds memory
 DISCONNECT_GRACE_S = 1.0  # how long a request outlives its connection; some clients post without awaiting a response
+#: For errors per token, and for unauthenticated requests per address. It is below what a node treats as a flood.
+REJECTIONS_PER_S = 80
+REJECTIONS_BURST = 400  # the web UI alone has 50 files
+REJECTION_WAIT_S = 10.0  # a connection that would have to wait longer is closed after its response
+ORDINARY_ERRORS = (404, 409, 410)  # results of valid requests
 ACCEPT_RETRY_S = 0.1
 WATCH_S = 1.0  # deadline polling interval; cheaper than a timer per request
 
@@ -83,10 +89,74 @@ def send_timeout_s(request: web.BaseRequest) -> float:
     return cast(_HttpConnection, request.protocol).tuning.send_s
 
 
+def authenticated(request: web.BaseRequest, token_hash: str) -> None:
+    """Record that a node has accepted the request's token, which protects its connection from eviction."""
+    cast(_HttpConnection, request.protocol).authenticated(token_hash)
+
+
+async def slow_down_flood(request: web.BaseRequest, response: web.StreamResponse) -> None:
+    """Delay ``response`` if its client keeps sending unauthenticated or failing requests.
+
+    The client is identified by its token, or else by its address. Only these responses wait, so the clients that share
+    its address or its proxy's connection are not affected.
+    """
+    connection = cast(_HttpConnection, request.protocol)
+    if connection.token_hash and (response.status < BadRequest.code or response.status in ORDINARY_ERRORS):
+        return
+    try:
+        async with connection.while_connected(), asyncio.timeout(REJECTION_WAIT_S):
+            await connection.pacer.wait(connection.token_hash or host_of(connection.client))
+    except RequestTimeout:
+        response.force_close()
+
+
+class _Owners:
+    """Groups the connections by their latest valid token, or by address until they have presented one."""
+
+    def __init__(self) -> None:
+        self._owner_of: dict[_HttpConnection, str] = {}
+        self._groups: dict[str, dict[_HttpConnection, None]] = {}  # each in order of last use
+        self._strangers = Shares()  # unauthenticated connections, by address
+
+    def __len__(self) -> int:
+        return len(self._owner_of)
+
+    def add(self, connection: _HttpConnection, token_hash: str = "") -> None:
+        owner = token_hash or host_of(connection.peer_name)
+        self._owner_of[connection] = owner
+        self._groups.setdefault(owner, {})[connection] = None
+        if not token_hash:
+            self._strangers.acquire(owner)
+
+    def remove(self, connection: _HttpConnection) -> bool:
+        """Remove a connection, and return whether it was present."""
+        owner = self._owner_of.pop(connection, None)
+        if owner is None:
+            return False
+        del self._groups[owner][connection]
+        if not self._groups[owner]:
+            del self._groups[owner]
+        if self._strangers.of(owner):
+            self._strangers.release(owner)
+        return True
+
+    def next_to_evict(self) -> _HttpConnection:
+        """Return the oldest connection, idle if possible, of the address or token that has the most.
+
+        Unauthenticated connections go first, but keep a quarter of the capacity, because every client starts as one.
+        """
+        strangers_first = self._strangers.total > (1 - SHARE) * len(self)
+        groups = [group for owner, group in self._groups.items() if bool(self._strangers.of(owner)) == strangers_first]
+        largest_size = max(map(len, groups))
+        tied = [group for group in groups if len(group) == largest_size]
+        idle = (connection for group in tied for connection in group if not connection.is_busy)
+        return next(idle, next(iter(tied[0])))
+
+
 class Listener:
     """Accepts connections and enforces the connection limits.
 
-    A connection counts toward the limits until it is closed and its last request has finished.
+    A connection counts toward the limits until it is evicted, or is closed and its last request has finished.
     """
 
     def __init__(
@@ -98,7 +168,8 @@ class Listener:
         self._proxies = proxies
         self._server = web.Server(self._handle)
         self._open: dict[asyncio.Task[None], _HttpConnection] = {}
-        self._open_by_address: Counter[str] = Counter()
+        self._owners = _Owners()
+        self._pacer = Pacer(per_s=REJECTIONS_PER_S, burst=REJECTIONS_BURST)
 
     async def run(self, server: socket.socket) -> None:
         """Accept connections until canceled, then close ``server``."""
@@ -121,25 +192,21 @@ class Listener:
             await asyncio.wait(self._open, timeout=grace_s)
 
     def _admit(self, accepted: socket.socket, peer: Address) -> None:
-        """Start a task to serve a new connection, or close the connection if it exceeds a limit."""
-        address = host_of(_peer_name(peer))
-        is_proxy = any(peer in network for network in self._proxies)
-        is_address_full = self._open_by_address[address] >= self._tuning.address_connections and not is_proxy
-        if len(self._open) >= CONNECTIONS or is_address_full:
-            accepted.close()
-            _log.warning("gateway_full", f"rejected a connection from {address}: too many are open", peer=address)
-            return
+        """Start a task to serve a new connection, evicting another connection if the gateway is full."""
+        if len(self._owners) >= self._tuning.connections:
+            evicted = self._owners.next_to_evict()
+            self._owners.remove(evicted)
+            evicted.evict()
+            address = host_of(evicted.peer_name)
+            _log.warning("gateway_full", f"closed a connection from {address}: too many are open", peer=address)
 
         def forget(task: asyncio.Task[None]) -> None:
-            del self._open[task]
-            self._open_by_address[address] -= 1
-            if not self._open_by_address[address]:
-                del self._open_by_address[address]
+            self._owners.remove(self._open.pop(task))
 
-        connection = _HttpConnection(self._server, peer, self._tuning)
+        connection = _HttpConnection(self._server, peer, self._tuning, owners=self._owners, pacer=self._pacer)
         task = asyncio.create_task(connection.serve(accepted, self.tls))
         self._open[task] = connection
-        self._open_by_address[address] += 1
+        self._owners.add(connection)
         task.add_done_callback(forget)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -147,7 +214,7 @@ class Listener:
         connection = cast(_HttpConnection, request.protocol)
         hops = request.headers.getall("X-Forwarded-For", None)
         client = _peer_name(client_of(connection.peer, hops, self._proxies)) if hops else connection.peer_name
-        connection.begin_request()
+        connection.begin_request(client)
         try:
             return await self._handler(request, client)
         finally:
@@ -157,7 +224,9 @@ class Listener:
 class _HttpConnection(web.RequestHandler):
     """An HTTP connection that is aborted if the next request does not arrive in time."""
 
-    def __init__(self, server: web.Server, peer: Address, tuning: GatewayTuning) -> None:
+    def __init__(
+        self, server: web.Server, peer: Address, tuning: GatewayTuning, *, owners: _Owners, pacer: Pacer
+    ) -> None:
         loop = asyncio.get_running_loop()
         super().__init__(
             server,
@@ -169,6 +238,9 @@ class _HttpConnection(web.RequestHandler):
             max_line_size=LINE_BYTES,
         )
         self.tuning = tuning
+        self.pacer = pacer
+        self._owners = owners
+        self._handshake: asyncio.Task[None] | None = None
         self.peer = peer
         self.peer_name = _peer_name(peer)
         # aiohttp clears its own transport reference before the last bytes are sent.
@@ -183,22 +255,44 @@ class _HttpConnection(web.RequestHandler):
         self._head_bytes = 0  # bytes received so far for an incomplete head
 
         # State of the current request.
+        self.client = self.peer_name  # differs behind a trusted proxy
+        self.token_hash = ""  # set once its token has been verified
         self._handling = False
         self._handled = asyncio.Event()
         self._request_timeout: asyncio.Timeout | None = None  # set inside while_connected()
 
     async def serve(self, accepted: socket.socket, tls: ssl.SSLContext | None) -> None:
         """Serve the connection until it is closed and its last request has finished."""
+        self._handshake = asyncio.current_task()
         with suppress(OSError):  # TLS handshake failure
             await asyncio.get_running_loop().connect_accepted_socket(
                 lambda: self, accepted, ssl=tls, ssl_handshake_timeout=self.tuning.head_s if tls else None
             )
+            self._handshake = None
             await self._disconnected.wait()
             if self._handling:
                 await self._handled.wait()
 
-    def begin_request(self) -> None:
+    def authenticated(self, token_hash: str) -> None:
+        self.token_hash = token_hash
+        if self._owners.remove(self):
+            self._owners.add(self, token_hash)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request with a valid token is in progress."""
+        return self._handling and bool(self.token_hash)
+
+    def evict(self) -> None:
+        """Close the connection immediately, even during its TLS handshake."""
+        if self._handshake is not None:
+            self._handshake.cancel()
+        self._abort()
+
+    def begin_request(self, client: str) -> None:
         """Suspend the connection's idle timeout while a request is being handled."""
+        self.client = client
+        self.token_hash = ""
         self._handling = True
         self._handled.clear()
         self._abort_at = math.inf

@@ -14,7 +14,9 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import closing
+from functools import partial
 
 from aiohttp import web
 
@@ -100,7 +102,7 @@ class Ingest:
                 sender = self._id_key.sender(principal)
                 parse = _parser(source, request)
                 routing = await self._routing(source, request, token, principal)
-                body = _body(source, request)
+                body = _body(source, request, throttle=partial(self._limits.wait_to_expand, token))
                 delivery = Delivery(
                     self._cluster,
                     self._meter,
@@ -163,7 +165,7 @@ def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> w
     return json_response(to_json(fields))
 
 
-def _body(source: Source, request: web.BaseRequest) -> Body:
+def _body(source: Source, request: web.BaseRequest, *, throttle: Callable[[], Awaitable[None]]) -> Body:
     """Return a body reader that enforces the source's size limit. Raises BadRequest or TooLarge."""
     remedy = "send smaller batches"
     if source is BATCH:
@@ -171,7 +173,7 @@ def _body(source: Source, request: web.BaseRequest) -> Body:
     max_bytes = math.inf if source.is_streamed else source.max_bytes
     # Whoever writes the first of a sender's raw lines must not be able to make the entire batch look corrupt.
     is_raw = request.path.startswith(HEC_RAW_PATH) and "Content-Encoding" not in request.headers
-    return Body(request, max_bytes=max_bytes, remedy=remedy, detect_compression=not is_raw)
+    return Body(request, max_bytes=max_bytes, remedy=remedy, detect_compression=not is_raw, throttle=throttle)
 
 
 def _parser(source: Source, request: web.BaseRequest) -> Parser:
@@ -223,6 +225,7 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: Deliver
                 if entry is not None:
                     # The entry ended in this part, so at most this part is still pending.
                     pending_bytes = len(part)
+                    body.event_bytes += len(entry.payload)
                     await delivery.add(entry)
                 elif stream.is_waiting:  # the parser needs the next part and is resumed once it arrives
                     break

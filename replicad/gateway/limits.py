@@ -12,10 +12,10 @@ from contextlib import AbstractContextManager, asynccontextmanager, closing, con
 from aiohttp import web
 
 from replicad.errors import RateLimited
-from replicad.gateway.connections import while_connected
+from replicad.gateway.connections import authenticated, while_connected
 from replicad.gateway.logins import Logins
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
-from replicad.limits.fair_scheduling import FairScheduler, TimeSlice
+from replicad.limits.fair_scheduling import FairScheduler, Pacer, TimeSlice
 from replicad.limits.quota import Quota, Share
 from replicad.limits.shares import Shares
 from replicad.process.logger import get_logger
@@ -23,6 +23,7 @@ from replicad.security.guard import host_of
 from replicad.security.roles import hash_of
 
 FULL_TOKENS = 4  # the global quota accommodates this many tokens at their limit
+EXCESS_STEPS_PER_S = 4  # 512 KiB per second, which takes about 1% of a CPU
 HASH_CHARS = len("sha256:") + 8  # logged hash prefix, long enough to find the principal in the tokens file
 
 _log = get_logger("replicad.gateway")
@@ -87,6 +88,11 @@ class TokenLimits:
         self._streams = Shares()
         self._exports = Shares()
         self._scheduler = FairScheduler(_log_slowed)
+        self._expansion = Pacer(per_s=EXCESS_STEPS_PER_S, burst=1, on_long_wait=_log_slowed)
+
+    async def wait_to_expand(self, token: str) -> None:
+        """Wait until the token may take another decompression step that its body's size and events do not justify."""
+        await self._expansion.wait(hash_of(token))
 
     def time_slice(self, token: str) -> TimeSlice:
         """Return the time slice that throttles a token when it exceeds its CPU share.
@@ -102,6 +108,7 @@ class TokenLimits:
         """Verify the token and reserve ``size_bytes`` of memory for the duration of the block. Raises ServiceError."""
         token_hash = hash_of(token)
         async with self._logins.verified(token, peer, timeout_s=timeout_s), while_connected(request):
+            authenticated(request, token_hash)
             if not self._requests.has_room(token_hash, self._tuning.requests):
                 raise _limit_exceeded(
                     "calls", "too many concurrent requests for this token; try again", token_hash, peer

@@ -14,20 +14,23 @@ import asyncio
 import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from typing import NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 from replicad.config.role import Role
 from replicad.errors import ErrorVariant, Forbidden, RateLimited, Unauthorized, Unavailable
 from replicad.gateway.cluster import ClusterClient
-from replicad.gateway.tuning import ADDRESS_CONNECTIONS, TIMEOUT_S, GatewayTuning
+from replicad.gateway.tuning import REQUESTS, TIMEOUT_S, GatewayTuning
 from replicad.process.logger import get_logger
 from replicad.security.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
-from replicad.security.roles import LoginRejected, hash_of
+from replicad.security.roles import LoginRejected, hash_of, is_generated
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 ADDRESS_CHECKS = 4  # concurrent token checks per address
+#: Generated tokens have their own, larger queue, because nodes reject them without delay and they need no lockout.
+ADDRESS_GENERATED_CHECKS = 12
+FAILED_CHECK_S = 0.4  # a failed check keeps its slot this long, so that the nodes see no flood of invalid tokens
 MAX_CHECKS = AUTH_WAITING // 4  # concurrent checks per pool: addresses with recent failures, and all others
 MAX_VERIFIED = 16_384  # cached (token, address) pairs, about 300 bytes each
 
@@ -43,8 +46,8 @@ V = TypeVar("V")
 class _Queue:
     """Requests from one address that are waiting for token verification."""
 
-    def __init__(self) -> None:
-        self.slots = asyncio.Semaphore(ADDRESS_CHECKS)
+    def __init__(self, slots: int) -> None:
+        self.slots = asyncio.Semaphore(slots)
         self.length = 0
 
 
@@ -68,7 +71,7 @@ class Logins:
         # LRU set of (token hash, address) pairs.
         self._verified: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._principals: OrderedDict[str, _CachedPrincipal] = OrderedDict()  # by the token's hash
-        self._queues = WeakValueDictionary[str, _Queue]()  # by address; freed along with its last request
+        self._queues = WeakValueDictionary[tuple[str, bool], _Queue]()  # by address and kind of token
         # Addresses with recent failures use separate slots, so that their guesses do not delay other clients.
         self._suspect_slots = asyncio.Semaphore(MAX_CHECKS)
         self._other_slots = asyncio.Semaphore(MAX_CHECKS)
@@ -83,8 +86,10 @@ class Logins:
         key = (token_hash, host_of(peer))
         try:
             if key not in self._verified:
-                self._guard.check(peer)
-                async with self._slot_for_check(peer, timeout_s):
+                is_guessable = not is_generated(token)
+                if is_guessable:
+                    self._guard.check(peer)
+                async with self._slot_for_check(peer, timeout_s, is_guessable=is_guessable):
                     if key not in self._verified:  # another request may have verified it meanwhile
                         await self._cluster.verify_token(token, timeout_s=timeout_s)
             _remember(self._verified, key, None)
@@ -120,24 +125,31 @@ class Logins:
         return principal
 
     @asynccontextmanager
-    async def _slot_for_check(self, peer: str, timeout_s: float) -> AsyncIterator[None]:
+    async def _slot_for_check(self, peer: str, timeout_s: float, *, is_guessable: bool) -> AsyncIterator[None]:
         """Acquire a token verification slot for this peer. Raises RateLimited."""
-        queue = self._queues.setdefault(host_of(peer), _Queue())
+        slots = ADDRESS_CHECKS if is_guessable else ADDRESS_GENERATED_CHECKS
+        queue = self._queues.setdefault((host_of(peer), is_guessable), _Queue(slots))
         rejection = RateLimited("too many new or invalid tokens are awaiting verification; try again", retry_after_s=1)
-        if queue.length >= ADDRESS_CONNECTIONS:  # clients behind a proxy are not subject to the connection limit
+        if queue.length >= REQUESTS:
             raise rejection
-        async with AsyncExitStack() as held_slots:
+        with ExitStack() as held_slots:
             queue.length += 1
             try:
                 async with asyncio.timeout(timeout_s):
-                    await held_slots.enter_async_context(queue.slots)
+                    await queue.slots.acquire()
+                    held_slots.callback(lambda: queue.slots.release())  # noqa: PLW0108 - keeps the queue alive
                     common_slots = self._suspect_slots if self._guard.has_failed(peer) else self._other_slots
-                    await held_slots.enter_async_context(common_slots)
+                    await common_slots.acquire()
+                    held_slots.callback(common_slots.release)
             except TimeoutError:
                 raise rejection from None
             finally:
                 queue.length -= 1
-            yield
+            try:
+                yield
+            except Unauthorized:
+                asyncio.get_running_loop().call_later(FAILED_CHECK_S, held_slots.pop_all().close)
+                raise
 
 
 def require_role(principal: PrincipalResponse, role: Role) -> None:

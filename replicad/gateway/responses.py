@@ -12,7 +12,7 @@ from itertools import chain
 
 from aiohttp import web
 
-from replicad.gateway.connections import send_timeout_s
+from replicad.gateway.connections import send_timeout_s, slow_down_flood
 from replicad.gateway.problems import (
     HEADERS,
     json_response,
@@ -56,6 +56,7 @@ async def write_all(request: web.BaseRequest, response: web.StreamResponse, chun
 
 async def send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
     """Send a complete response, or finish a streaming one."""
+    await slow_down_flood(request, response)
     if response.status == 401 and not request.headers.get("Authorization", "").lower().startswith("bearer"):
         # Do not offer Basic to bearer token clients, or the browser would show a password dialog over the web UI.
         response.headers.add("WWW-Authenticate", 'Basic realm="replicad"')

@@ -12,8 +12,7 @@ from dataclasses import dataclass
 from replicad.config.tuning import Tuning
 
 TIMEOUT_S = 20.0  # for each wait in a request; allows several elections within a typical 30 s client timeout
-CONNECTIONS = 1000  # each runs one RPC, except for exports; a node allows 1024 concurrent RPCs per connection
-ADDRESS_CONNECTIONS = 250  # per address; trusted proxies are exempt
+REQUESTS = 1000  # each runs one RPC, except for exports; a node allows 1024 concurrent RPCs per connection
 BUFFER_BYTES = 16 << 10  # aiohttp pauses reading a body once twice this amount is buffered
 
 
@@ -22,8 +21,8 @@ class GatewayTuning:
     """Gateway timeouts and limits. Production gateways always use the defaults."""
 
     # --- HTTP connections ---
-    #: Maximum open connections per address. Trusted proxies are exempt.
-    address_connections: int = ADDRESS_CONNECTIONS
+    #: Maximum open connections. Beyond this, each new connection evicts an old one.
+    connections: int = 2 * REQUESTS
     #: Timeout for the TLS handshake, and for receiving a request head.
     head_s: float = 10.0
     #: Timeout for receiving a post's body. Allows for the maximum payload of 64 MiB at 30 Mbit/s.
@@ -37,7 +36,7 @@ class GatewayTuning:
 
     # --- per-token limits ---
     #: Maximum concurrent requests, shared among tokens. Each connection handles one request at a time.
-    requests: int = CONNECTIONS
+    requests: int = REQUESTS
     #: Maximum open event streams across all tokens. A stalled stream holds about 5 MiB.
     streams: int = 256
     #: Maximum open event streams per token.

@@ -97,6 +97,20 @@ class FairScheduler:
         return now - self._other_worked_at < self.rules.active_s
 
 
+class Pacer:
+    """Limits how often each caller may do something wasteful, by making it wait once it has used up a burst."""
+
+    def __init__(self, *, per_s: float, burst: int, on_long_wait: Callable[[str], None] = lambda _: None) -> None:
+        rules = CooldownRules(allowance_s=burst / per_s, rejection_s=1 / per_s, max_rejection_cooldown_s=math.inf)
+        self._scheduler = FairScheduler(on_long_wait, rules=rules)
+
+    async def wait(self, caller: str) -> None:
+        """Wait for the caller's next turn."""
+        time_slice = self._scheduler.of(caller)
+        await time_slice.wait()
+        time_slice.rejected()
+
+
 class TimeSlice:
     """One caller's share of the event loop.
 

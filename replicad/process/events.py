@@ -436,7 +436,7 @@ EVENTS: dict[str, EventKind] = {
     ),
     "gateway_full": EventKind(
         "5f25f5034554497d8533848e90cd0d4a",
-        "The gateway closed a new connection from PEER because the per-address or total connection limit was reached.",
+        "The gateway reached its connection limit, and closed a connection from PEER to make room for a new one.",
         repeats=True,
     ),
     "source_refused": EventKind(

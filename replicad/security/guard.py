@@ -3,7 +3,8 @@
 The first few failures from an address receive an immediate response. After that, responses are delayed, and the delay
 doubles each time. Delays alone would not slow down parallel guessing, so an address with too many delayed responses is
 locked out: its requests are rejected with status 429 before their tokens are checked. If a connection has already
-presented a valid token, it is exempt, so an attacker at the same address cannot lock it out.
+presented a valid token, it is exempt, so an attacker at the same address cannot lock it out. Callers also exempt
+generated tokens, which cannot be guessed.
 
 ``peer`` is gRPC's identifier for a connection, such as ``ipv4:192.0.2.1:40000``. Unauthenticated clients can create any
 number of connections, so every table keyed by peer or address is limited in size.
@@ -109,12 +110,12 @@ class Guard:
         if len(self.trusted) > TRUSTED:
             self.trusted.popitem(last=False)
 
-    async def failed(self, peer: str, rejection: LoginRejected) -> None:
-        """Log a failed authentication, then sleep for the delay that applies to the peer's address."""
+    async def failed(self, peer: str, rejection: LoginRejected, *, is_guess: bool = True) -> None:
+        """Log a failed authentication, then sleep for its address's delay unless the token was unguessable."""
         self.rejected[rejection.reason] += 1
         self.trusted.pop(peer, None)
         address = host_of(peer)
-        delay_s = self._count_failure(address)
+        delay_s = self._count_failure(address) if is_guess else 0.0
         self._log.warning(
             "unauthorized",
             f"rejected a request from {address}: its token or certificate is {rejection.reason}",

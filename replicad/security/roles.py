@@ -29,6 +29,11 @@ def new_token() -> str:
     return TOKEN_PREFIX + secrets.token_urlsafe(TOKEN_BYTES)
 
 
+def is_generated(token: str) -> bool:
+    """Return whether a token has the form of :func:`new_token`. Guessing those is hopeless, and needs no lockout."""
+    return token.startswith(TOKEN_PREFIX) and len(token) >= len(TOKEN_PREFIX) + TOKEN_BYTES * 4 / 3
+
+
 def hash_of(token: str) -> str:
     """Hash a token for the tokens file.
 

@@ -23,6 +23,7 @@ from replicad.security.roles import (
     NODES,
     LoginRejected,
     Principals,
+    is_generated,
 )
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
@@ -96,8 +97,7 @@ class Access:
 
         Returns None if the caller sent no token or the node has no tokens configured.
         """
-        metadata = context.invocation_metadata() or ()
-        headers = [value for key, value in metadata if key == "authorization"]
+        headers = _authorization_headers(context)
         if not headers or self.principals.is_open:
             return None
         principal = self.principals.by_token(headers[0].removeprefix(_BEARER))
@@ -146,6 +146,16 @@ class Access:
         owner that cannot read the log.
         """
         return self.principals.is_open or name in self.principals.names_with(Role.READER)
+
+
+def _authorization_headers(context: Context) -> list[str]:
+    return [value for key, value in context.invocation_metadata() or () if key == "authorization"]
+
+
+def has_generated_token(context: Context) -> bool:
+    """Return whether the caller's token, valid or not, has the form of a generated token."""
+    headers = _authorization_headers(context)
+    return len(headers) == 1 and is_generated(headers[0].removeprefix(_BEARER))
 
 
 def _names_text(names: frozenset[str]) -> str:

@@ -32,7 +32,7 @@ from replicad.limits.quota import Quota
 from replicad.process.logger import Logger
 from replicad.security.guard import Guard, host_of
 from replicad.security.roles import ANONYMOUS, NODES, LoginRejected, authorize, outside_of_streams
-from replicad.transport.access import Access, Caller, Context, peer_pem
+from replicad.transport.access import Access, Caller, Context, has_generated_token, peer_pem
 from replicad.transport.call import Call, StreamHandler, UnaryHandler
 from replicad.transport.call_limits import CallLimits, is_admin_call
 from replicad.transport.connections import ABANDONED_STRIKES, Connections
@@ -103,7 +103,7 @@ class Gate:
 
         To slow down brute-force attacks, responses are delayed for any address that has repeatedly failed to
         authenticate. If too many delayed responses are pending, further attempts from that address are rejected
-        immediately.
+        immediately. Generated tokens are exempt from both.
 
         ``method`` is the RPC name to use in audit records.
         """
@@ -111,15 +111,18 @@ class Gate:
         # Certificates cannot be guessed, and a node must not be locked out by other callers that share its address. The
         # guard is therefore consulted for such an RPC only if the certificate is rejected.
         shows_node_certificate = roles == NODES and bool(peer_pem(context.auth_context()))
-        if not shows_node_certificate:
+        try:
             self._guard.check(peer)
+        except RateLimited:
+            if not (shows_node_certificate or has_generated_token(context)):
+                raise
         try:
             caller = self.access.identify(context, roles)
             self._authorize(caller, context, roles, method=method)
         except LoginRejected as rejection:
             if shows_node_certificate:
                 self._guard.check(peer)
-            await self._guard.failed(peer, rejection)
+            await self._guard.failed(peer, rejection, is_guess=not has_generated_token(context))
             raise
         self._guard.succeeded(peer)
         return caller

@@ -76,7 +76,7 @@ class AttackedCluster:
                 "open stream": lambda: library.post("honest", stream=STREAM),
                 "master": lambda: self._post_to("node-1"),
                 "worker": lambda: self._post_to("node-2"),
-                "gateway": self._post_to_gateway,
+                "gateway": self.post_to_gateway,
             }
             for post in routes.values():
                 await post()
@@ -107,9 +107,9 @@ class AttackedCluster:
         async with self.stock_client(node, "honest") as log:
             await stock_post(log, b"honest")
 
-    async def _post_to_gateway(self) -> None:
+    async def post_to_gateway(self, principal: str = "honest") -> None:
         async with self.gateway.client() as http:
-            response = await http.call("POST", "/v1/batch", token=self.tokens["honest"], json={"id": new_id()})
+            response = await http.call("POST", "/v1/batch", token=self.tokens[principal], json={"id": new_id()})
         if response.status >= 300:
             raise ConnectionError(response)
 

