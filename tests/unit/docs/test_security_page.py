@@ -1,4 +1,4 @@
-"""Check that the tests cited in the threat model exist, and that every row cites a test or explains why not."""
+"""Check that the tests cited in the threat model exist, and that every row cites a test."""
 
 from __future__ import annotations
 
@@ -28,12 +28,9 @@ def test_all_test_citations_use_the_same_form() -> None:
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row[2:40])
-def test_every_row_has_a_test_or_says_that_it_is_not_defended(row: str) -> None:
-    attempt, outcome, shown = (cell.strip() for cell in row.strip("|").split(" | "))
-    assert attempt
-    assert re.search(r"`[\w/]+\.py::test_\w+`", shown) or (shown == "-" and "**not defended**" in outcome.lower())
-    if "**not defended**" in outcome.lower():
-        assert re.search(r"\*\*not defended\*\*[^:]*: \S", outcome, re.IGNORECASE), "why, and what to do"
+def test_every_row_cites_a_test(row: str) -> None:
+    _attack, _outcome, tests = row.strip("|").split(" | ")
+    assert re.search(r"`[\w/]+\.py::test_\w+`", tests)
 
 
 def test_the_events_to_watch_exist() -> None:
