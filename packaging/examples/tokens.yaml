@@ -10,6 +10,8 @@
 #   expires      ISO 8601, UTC; default: never
 #   rate         maximum messages per second posted under this name; default: limits.principal_rate
 #   rate_bytes   maximum bytes per second posted under this name; default: limits.principal_bytes
+#   burst        how much of its unused rate limits this name can save up; default: 2s
+#   unrestrained true accepts this name's posts even if they would soon fill a disk (docs/operate/disk-space.md)
 #   streams      limits a reader or writer to records whose IDs start with NAME: (docs/operate/streams.md);
 #                1 to 32 names, where NAME.* matches all streams under NAME; default: all records
 principals:
@@ -19,6 +21,8 @@ principals:
     expires: 2027-01-31T12:00:00Z
     rate: 1000
     rate_bytes: 10MiB
+    burst: 1m
+    unrestrained: false
     streams: [billing, "tenant.*"]
   - name: audit
     roles: [reader]

@@ -42,6 +42,8 @@ def create_token(
     rate: int | None,
     rate_bytes: int | None,
     path: Path | None,
+    burst_s: float | None = None,
+    unrestrained: bool = False,
 ) -> CreatedToken:
     """Create a token.
 
@@ -54,6 +56,8 @@ def create_token(
         rate: The limit in messages per second. None inherits the limit of the principal's first token, if any.
         rate_bytes: The limit in bytes per second, inherited in the same way.
         path: The tokens file to create or update, or None to skip storing the token.
+        burst_s: The burst of the rate limits, inherited like them.
+        unrestrained: Whether the principal may fill the disks. An existing exemption is inherited.
 
     Raises:
         CommandRejected: The existing tokens have conflicting stream limits, or a role cannot be stream-limited.
@@ -62,6 +66,8 @@ def create_token(
     if earlier:
         rate = rate or earlier[0].rate
         rate_bytes = rate_bytes or earlier[0].rate_bytes
+        burst_s = burst_s or earlier[0].burst_s
+        unrestrained = unrestrained or earlier[0].unrestrained
     limits = list(dict.fromkeys(entry.streams for entry in earlier))
     if streams is None:
         streams = _common_limit(name, limits)
@@ -73,6 +79,8 @@ def create_token(
         expires_at=float(int(time.time()) + lifetime_s) if lifetime_s else 0.0,
         rate=rate or 0,
         rate_bytes=rate_bytes or 0,
+        burst_s=burst_s or 0.0,
+        unrestrained=unrestrained,
         streams=streams,
     )
     other_roles = principal.roles - LIMITED_ROLES

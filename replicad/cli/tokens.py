@@ -12,11 +12,11 @@ from pathlib import Path
 import click
 
 from replicad.admin.tokens import create_token, revoke_tokens
-from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option, size
+from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option, period, size
 from replicad.cli.output import Output
-from replicad.config.principals import RESERVED_NAMES, Principal, Roles, time_text
+from replicad.config.principals import MAX_BURST_S, RESERVED_NAMES, Principal, Roles, time_text
 from replicad.config.role import Role
-from replicad.config.values import is_name
+from replicad.config.values import duration_text, is_name
 from replicad.log.streams import ALL_STREAMS, SYSTEM_STREAM, Streams, streams_text
 from replicad.security import tokens_file
 from replicad.text.human import count_text
@@ -78,7 +78,7 @@ def command() -> None:
     epilog=epilog(
         """\
 JSON fields: name, token, hash, roles, streams, by, source, expires, rate,
-  rate_bytes.""",
+  rate_bytes, burst, unrestrained.""",
         """\
 Examples:
   # Create a token and print its Ansible inventory entry
@@ -128,6 +128,14 @@ Examples:
 )
 @click.option("--rate-bytes", type=size, metavar="SIZE", help="Bytes per second that NAME may post, such as 1MiB.")
 @click.option(
+    "--burst",
+    "burst_s",
+    type=period,
+    metavar="PERIOD",
+    help="How much unused rate NAME can save up, such as 10m.  [default: 2s]",
+)
+@click.option("--unrestrained", is_flag=True, help="Accept NAME's posts even if they would soon fill a disk.")
+@click.option(
     "--file",
     "path",
     type=FilePath(),
@@ -146,6 +154,8 @@ def create(
     lifetime_s: int | None,
     rate: int | None,
     rate_bytes: int | None,
+    burst_s: float | None,
+    unrestrained: bool,
     path: Path | None,
 ) -> None:
     """Create a token and print it.
@@ -161,12 +171,22 @@ def create(
             f"{name!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -; the following names are "
             f"reserved: {', '.join(RESERVED_NAMES)}"
         )
+    if burst_s is not None and not 1 <= burst_s <= MAX_BURST_S:
+        raise click.UsageError("--burst must be between 1s and 24h")
     if all_streams:
         if streams is not None:
             raise click.UsageError("--stream and --all-streams are mutually exclusive")
         streams = ALL_STREAMS
     token, principal, other_limits = create_token(
-        name, map(Role, roles), streams=streams, lifetime_s=lifetime_s, rate=rate, rate_bytes=rate_bytes, path=path
+        name,
+        map(Role, roles),
+        streams=streams,
+        lifetime_s=lifetime_s,
+        rate=rate,
+        rate_bytes=rate_bytes,
+        burst_s=burst_s,
+        unrestrained=unrestrained,
+        path=path,
     )
     output = Output(session)
     fields = {**_fields(principal), "token": token, "hash": principal.hash}
@@ -208,7 +228,7 @@ def _warn_of_new_limit(output: Output, streams: Streams) -> None:
     epilog=epilog(
         """\
 JSON fields: name, roles, streams, by, source, expires, expired, rate,
-  rate_bytes.""",
+  rate_bytes, burst, unrestrained.""",
         """\
 Examples:
   # Show names, roles, streams and expiry dates
@@ -226,7 +246,9 @@ def list_tokens(session: Session, path: Path) -> None:
     for principal in tokens_file.load(path):
         fields = {**_fields(principal), "expired": principal.expired(now_s)}
         rows.append((_cells(principal, now_s), fields))
-    output.table(("NAME", "ROLES", "STREAMS", "CREDENTIAL", "EXPIRES", "RATE", "RATE BYTES"), rows)
+    output.table(
+        ("NAME", "ROLES", "STREAMS", "CREDENTIAL", "EXPIRES", "RATE", "RATE BYTES", "BURST", "UNRESTRAINED"), rows
+    )
 
 
 @command.command(
@@ -270,7 +292,7 @@ def revoke(session: Session, name: str, every: bool, path: Path) -> None:
 def _inventory_yaml(fields: Mapping[str, object]) -> str:
     """Format a new token's JSON fields as an Ansible inventory entry."""
     lines = []
-    for key in ("name", "roles", "streams", "hash", "expires", "rate", "rate_bytes"):
+    for key in ("name", "roles", "streams", "hash", "expires", "rate", "rate_bytes", "burst", "unrestrained"):
         if fields[key]:
             # Quote values as JSON, because YAML would not parse a timestamp or a name such as "no" as a string.
             lines.append(f"{key}: {json.dumps(fields[key])}")
@@ -286,7 +308,8 @@ def _cells(principal: Principal, now_s: float) -> tuple[str, ...]:
         expires += " (expired)"
     streams = ",".join(principal.streams.patterns) or "(all)"  # parenthesized because "all" is a valid stream name
     rates = (str(principal.rate or ""), str(principal.rate_bytes or ""))
-    return (principal.name, roles, streams, credential, expires, *rates)
+    burst = duration_text(principal.burst_s) if principal.burst_s else ""
+    return (principal.name, roles, streams, credential, expires, *rates, burst, "yes" if principal.unrestrained else "")
 
 
 def _fields(principal: Principal) -> dict[str, object]:
@@ -299,4 +322,6 @@ def _fields(principal: Principal) -> dict[str, object]:
         "expires": time_text(principal.expires_at) if principal.expires_at else None,
         "rate": principal.rate or None,
         "rate_bytes": principal.rate_bytes or None,
+        "burst": duration_text(principal.burst_s) if principal.burst_s else None,
+        "unrestrained": principal.unrestrained,
     }

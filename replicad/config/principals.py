@@ -15,12 +15,26 @@ from typing import Annotated, Any
 from replicad.config.limits import MAX_RATE
 from replicad.config.role import Role
 from replicad.config.sections import Draft, Fault, InvalidError, Path, SectionReader, Sections, build, path_text
-from replicad.config.values import BadValue, Complaint, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
+from replicad.config.values import (
+    BadValue,
+    Boolean,
+    Complaint,
+    Count,
+    Duration,
+    Key,
+    Name,
+    Size,
+    Text,
+    any_of,
+    did_you_mean,
+    shown,
+)
 from replicad.log.streams import ALL_STREAMS, MAX_PATTERNS, SYSTEM_STREAM, Streams
 from replicad.text.units import parse_time
 
 TOKEN_PREFIX = "rpcd_"  # noqa: S105 - makes tokens recognizable to people and secret scanners
 MAX_PRINCIPALS = 4096  # a file with this many entries is about 600 KiB
+MAX_BURST_S = 86_400
 
 
 ANONYMOUS_NAME = "anonymous"  # author of records posted while authentication is disabled
@@ -175,6 +189,17 @@ class Principal:
     streams: Annotated[
         Streams, StreamList("Restricts all of the entry's access to these streams. Default: all records.")
     ] = ALL_STREAMS
+    burst_s: Annotated[
+        float,
+        Duration(
+            "How much of its unused rate limits this name can save up for a burst. Default: 2s.",
+            at_least=1,
+            at_most=MAX_BURST_S,
+        ),
+    ] = 0.0
+    unrestrained: Annotated[
+        bool, Boolean("Accept this name's posts even if they would soon fill a disk. For senders that cannot wait.")
+    ] = False
 
     @property
     def source(self) -> str:
@@ -286,7 +311,11 @@ def _check_limited_roles(entry: Draft, path: Path) -> Iterator[Fault]:
 
 def _check_same_rates(entries: list[Draft], first: int, index: int) -> Iterator[Fault]:
     """Check that the tokens file entries at ``first`` and ``index``, which share a name, have equal rate limits."""
-    for key in ("rate", "rate_bytes"):
+    for key in ("rate", "rate_bytes", "burst_s", "unrestrained"):
         if key in entries[first] and key in entries[index] and entries[first][key] != entries[index][key]:
             wrong = f"value differs from principals[{first}], which has the same name"
-            yield Fault(("principals", index, key), wrong, "set the same rate for both: rate limits apply per name")
+            yield Fault(
+                ("principals", index, key.removesuffix("_s")),
+                wrong,
+                "set the same value for both: limits apply per name",
+            )

@@ -83,6 +83,7 @@ class Rates:
         messages: int,
         size_bytes: int,
         now: float,
+        individual_burst_s: float = 0.0,
         writers: int = 1,
         take: bool = True,
     ) -> tuple[float, str]:
@@ -96,6 +97,7 @@ class Rates:
             messages: The number of messages in the frame.
             size_bytes: The size of the frame.
             now: The monotonic time, in seconds.
+            individual_burst_s: If set, replaces ``burst_s`` for the principal's own limits.
             writers: The number of principals that share ``total``.
             take: If false, check the limits without charging.
 
@@ -109,7 +111,7 @@ class Rates:
             ("bytes", size_bytes, individual.size_bytes, total.size_bytes),
         ):
             if own_rate:
-                bucket = self._bucket(name, unit, own_rate, burst_s, now)
+                bucket = self._bucket(name, unit, own_rate, individual_burst_s or burst_s, now)
                 charges.append((bucket, amount))
                 waits.append((bucket.wait_s(amount, now), f"{unit} per second for {name}"))
             if total_rate:

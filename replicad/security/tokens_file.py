@@ -23,6 +23,7 @@ from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
 from replicad.config.principals import Principal, parse_tokens, time_text
 from replicad.config.role import Role
+from replicad.config.values import duration_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
 from replicad.files import KEEP_ID, ROOT_UID, access_of_others, exists, replace_atomically, take_lock, unwritable
 from replicad.security.key_files import read_file
@@ -164,6 +165,10 @@ def _entry_text(principal: Principal, indent: int) -> str:
         lines.append(f"rate: {principal.rate}")
     if principal.rate_bytes:
         lines.append(f"rate_bytes: {principal.rate_bytes}")
+    if principal.burst_s:
+        lines.append(f"burst: {duration_text(principal.burst_s)}")
+    if principal.unrestrained:
+        lines.append("unrestrained: true")
     if principal.streams.is_limited:
         lines.append(f"streams: [{', '.join(map(_yaml_text, principal.streams.patterns))}]")
     margin = " " * indent

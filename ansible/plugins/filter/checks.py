@@ -12,7 +12,19 @@ from ..module_utils.shapes import Groups, HostVars, Json, Peer, Variables
 from .journals import JOURNAL_STREAM
 from .nodes import MASTER, WORKERS
 
-TOKEN_KEYS = ("name", "roles", "token", "hash", "certificate", "expires", "rate", "rate_bytes", "streams")
+TOKEN_KEYS = (
+    "name",
+    "roles",
+    "token",
+    "hash",
+    "certificate",
+    "expires",
+    "rate",
+    "rate_bytes",
+    "burst",
+    "unrestrained",
+    "streams",
+)
 
 # Copied from replicad/log/streams.py, because replicad may not be installed on the controller.
 MAX_STREAMS = 32

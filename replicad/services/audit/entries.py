@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 
 from replicad.config.model import Config
 from replicad.config.principals import SHARED_NAME, Principal, time_text
+from replicad.config.values import duration_text
 from replicad.security.certificates import Identity, parse_certificates
 from replicad.security.roles import ALL_ROLES, ANONYMOUS, hash_of
 from replicad.security.signing_key import Signer
@@ -135,6 +136,10 @@ def _principal(principal: Principal) -> dict[str, Any]:
         entry["rate"] = principal.rate
     if principal.rate_bytes:
         entry["rate_bytes"] = principal.rate_bytes
+    if principal.burst_s:
+        entry["burst"] = duration_text(principal.burst_s)
+    if principal.unrestrained:
+        entry["unrestrained"] = True
     if principal.streams.is_limited:
         entry["streams"] = list(principal.streams.patterns)
     return entry

@@ -91,3 +91,12 @@ def test_the_entry_for_the_inventory_has_the_streams(capsys: pytest.CaptureFixtu
     assert main(["tokens", "create", "anna", "--role", "reader", "--stream", "no"]) == 0
     [entry] = yaml.safe_load(capsys.readouterr().err.partition("\nreplicad_tokens:")[2])
     assert entry["streams"] == ["no"]
+
+
+def test_a_rotated_token_inherits_the_burst_and_the_exemption(tmp_path: Path) -> None:
+    file = tmp_path / "tokens.yaml"
+    create = ["tokens", "create", "kube", "--role", "writer", "--file", str(file)]
+    assert main([*create, "--burst", "2d"]) == 2
+    assert main([*create, "--burst", "10m", "--unrestrained"]) == 0
+    assert main(create) == 0
+    assert [(entry.burst_s, entry.unrestrained) for entry in tokens_file.load(file)] == [(600, True)] * 2

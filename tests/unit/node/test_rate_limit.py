@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 
 import pytest
 
@@ -112,3 +113,9 @@ def test_memory_for_principals_is_bounded() -> None:
     for number in range(MAX_BUCKETS + 10):
         admit(made, 1, 0.0, f"p{number}")
     assert len(made.rates._buckets) == MAX_BUCKETS
+
+
+@pytest.mark.parametrize(("total", "admitted"), [(Rate(), 60), (Rate(messages=5), 10)])
+def test_a_principals_burst_does_not_extend_the_total_limit(total: Rate, admitted: int) -> None:
+    admit = partial(Rates().admit, "a", individual=Rate(messages=1), total=total, burst_s=2, individual_burst_s=60)
+    assert sum(admit(messages=1, size_bytes=0, now=0) == (0, "") for _ in range(100)) == admitted

@@ -93,7 +93,8 @@ def test_all_errors_are_reported_together() -> None:
 
 def test_tokens_are_unique_and_a_name_has_one_rate() -> None:
     assert "is the same as principals[0].hash" in faults(entry(), entry(name="other"))[0]
-    assert "set the same rate for both" in faults(entry(rate=1), entry(rate=2, hash=HASHES[1]))[0]
+    assert "set the same value for both" in faults(entry(rate=1), entry(rate=2, hash=HASHES[1]))[0]
+    assert len(faults(entry(burst="1m", unrestrained=True), entry(hash=HASHES[1]))) == 2
     same = [entry(rate=1), entry(rate=1, hash=HASHES[1], roles=["reader"])]
     assert len(parse_tokens({"principals": same})) == 2
 

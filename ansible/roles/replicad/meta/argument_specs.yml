@@ -196,6 +196,12 @@ argument_specs:
           rate_bytes:
             description: Maximum number of bytes per second, for example 10MiB.
             type: raw
+          burst:
+            description: How much unused rate the client can save up, for example 10m. The default is 2s.
+            type: str
+          unrestrained:
+            description: Accept the client's posts even if they would soon fill a disk. Set this for kube-apiserver.
+            type: bool
           streams:
             description: >-
               Limits a reader or writer to these streams. Specify 1 to 32 names; NAME.* matches all streams under NAME. By
