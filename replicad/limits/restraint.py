@@ -1,0 +1,149 @@
+"""Decide which authors must wait so that they cannot fill a disk.
+
+An author's *usual volume* is that of the third busiest of its last seven active days. A flood therefore does not become
+usual, even if it spans midnight, and an author is new for three days. Its *allowance* is TOLERANCE times that rate, and
+whatever it writes beyond the allowance adds to its *excess*, which fades over about a week.
+
+An author is restrained, which means limited to its allowance, while both of these hold for some node's disk:
+
+1. The disk is *under pressure*: less than a fifth of it is free, and the free space has recently halved. A disk that
+   retention keeps steadily full is not under pressure, however much is written to it.
+2. The author's excess is greater than the free space, so the same again would fill the disk.
+
+A flood thus leaves the others a fifth of the disk or half of what was free, whichever is less.
+
+Times are Unix times in seconds, because the state outlives the process. Authors are charged for uncompressed bytes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+DAY_S = 86_400
+HISTORY_DAYS = 7
+USUAL_RANK = 3
+TOLERANCE = 3
+FADE_S = 7 * DAY_S  # the time constant for forgetting an excess, and a disk's former free space
+BURST_S = 3600  # how much unused allowance an author can save up
+LOW_FRACTION = 0.2  # as in the ReplicadDiskLow alert
+#: A disk with less is always under pressure. The search index shrinks to make room here, which conceals the decline.
+LOW_BYTES = 512 << 20
+MIN_EXCESS_BYTES = 1 << 20  # an author that has written less is not to blame, however little space is left
+
+
+@dataclass(slots=True)
+class _Account:
+    """What one author has written, as of ``updated_at``."""
+
+    updated_at: float
+    excess_bytes: float = 0.0
+    credit_bytes: float = 0.0  # unused allowance; negative after a larger write
+    today_bytes: int = 0
+    is_flooding_today: bool = False
+    daily_bytes: list[int] = field(default_factory=list)  # oldest first
+    allowance: float = 0.0  # bytes per second
+
+    def advance(self, now: float) -> None:
+        if now // DAY_S > self.updated_at // DAY_S:
+            self._end_day()
+        elapsed_s = max(0.0, now - self.updated_at)
+        self.updated_at = now
+        allowed_bytes = self.allowance * elapsed_s
+        self.excess_bytes = max(0.0, self.excess_bytes * math.exp(-elapsed_s / FADE_S) - allowed_bytes)
+        self.credit_bytes = min(self.credit_bytes + allowed_bytes, self.allowance * BURST_S)
+
+    def _end_day(self) -> None:
+        # Skipping idle days preserves the usual volume across outages and clock jumps.
+        if self.today_bytes and not self.is_flooding_today:
+            self.daily_bytes = [*self.daily_bytes, self.today_bytes][-HISTORY_DAYS:]
+        if len(self.daily_bytes) >= USUAL_RANK:
+            self.allowance = TOLERANCE * sorted(self.daily_bytes)[-USUAL_RANK] / DAY_S
+        self.today_bytes = 0
+        self.is_flooding_today = False
+
+
+class _Marks(NamedTuple):
+    """The values of ``Restraint.written_bytes`` at which a disk is expected to be under pressure, and to be full."""
+
+    pressure: float
+    full: int
+
+
+class Restraint:
+    """Tracks the authors and the disks. Between measurements, it assumes that records do not compress."""
+
+    def __init__(self) -> None:
+        self.written_bytes = 0  # by all authors
+        self._accounts: dict[str, _Account] = {}
+        self._peaks: dict[str, tuple[float, float]] = {}  # by node: the fading maximum of its free bytes, and its time
+        self._marks: dict[str, _Marks] = {}  # by node
+        self._first_pressure = math.inf
+
+    def measured(self, node: str, *, free_bytes: int, size_bytes: int, now: float) -> None:
+        """Record a node's free space above its reserve.
+
+        Pass 0 if it is unknown or the disk is full. The node is then ignored, so that it cannot stop the majority.
+        """
+        self._marks.pop(node, None)
+        if free_bytes > 0:
+            peak_bytes, peak_at = self._peaks.get(node, (0.0, now))
+            peak_bytes = max(free_bytes, peak_bytes * math.exp(min(0.0, peak_at - now) / FADE_S))
+            self._peaks[node] = (peak_bytes, now)
+            low_bytes = max(LOW_BYTES, min(LOW_FRACTION * size_bytes, peak_bytes / 2))
+            full = self.written_bytes + free_bytes
+            self._marks[node] = _Marks(full - low_bytes, full)
+        self._first_pressure = min((marks.pressure for marks in self._marks.values()), default=math.inf)
+
+    def wrote(self, author: str, size_bytes: int, *, now: float) -> None:
+        """Charge an author for records that were appended at ``now``."""
+        self.written_bytes += size_bytes
+        account = self._accounts.get(author)
+        if account is None:
+            account = self._accounts[author] = _Account(now)
+        account.advance(now)
+        account.today_bytes += size_bytes
+        account.excess_bytes += size_bytes
+        account.credit_bytes = max(0.0, account.credit_bytes) - size_bytes
+        if self.is_flooding(author):
+            account.is_flooding_today = True
+
+    def must_wait(self, author: str, *, pending_bytes: int, now: float) -> bool:
+        """Return whether to reject an author's new records. ``pending_bytes`` are accepted but not yet charged."""
+        limit_bytes = self._excess_limit(pending_bytes)
+        if limit_bytes == math.inf:
+            return False
+        account = self._accounts.get(author) or _Account(now)
+        account.advance(now)
+        return account.excess_bytes + pending_bytes > limit_bytes and account.credit_bytes <= pending_bytes
+
+    def is_flooding(self, author: str) -> bool:
+        """Return whether an author is restrained or close to it. The margin covers one that hovers at the limit."""
+        account = self._accounts.get(author)
+        if account is None:
+            return False
+        margin_bytes = account.excess_bytes / 32
+        return 2 * account.excess_bytes > self._excess_limit(margin_bytes)
+
+    def _excess_limit(self, pending_bytes: float) -> float:
+        written_bytes = self.written_bytes + pending_bytes
+        if written_bytes < self._first_pressure:
+            return math.inf
+        full = min(marks.full for marks in self._marks.values() if written_bytes >= marks.pressure)
+        return max(MIN_EXCESS_BYTES, full - written_bytes)
+
+    def snapshot(self, authors: Collection[str]) -> dict[str, Any]:
+        """Return the history of the disks and of these authors, in a form that JSON can represent."""
+        accounts = {
+            author: [getattr(account, name) for name in _Account.__slots__]
+            for author, account in self._accounts.items()
+            if author in authors
+        }
+        return {"accounts": accounts, "peaks": dict(self._peaks)}
+
+    def restore(self, snapshot: dict[str, Any]) -> None:
+        """Continue from the result of :meth:`snapshot`."""
+        self._accounts = {author: _Account(*values) for author, values in snapshot["accounts"].items()}
+        self._peaks = dict(snapshot["peaks"])

@@ -1,0 +1,129 @@
+"""Simulate days of writing to test which authors are restrained."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+
+import pytest
+
+from replicad.limits.restraint import DAY_S, Restraint
+
+MB = 10**6
+GB = 10**9
+STEP_S = 600
+FRAME_BYTES = 20 * MB
+
+
+class Site:
+    """A 100 GB disk and a clock."""
+
+    def __init__(self, *, free_bytes: int = 100 * GB, compression: int = 1) -> None:
+        self.restraint = Restraint()
+        self.free_bytes = free_bytes
+        self.compression = compression
+        self.now = 20_000.0 * DAY_S
+        self.rejected = Counter[str]()
+
+    def post(self, author: str, size_bytes: int = 1000 * GB) -> int:
+        """Post at once until the first rejection, and return the accepted bytes."""
+        accepted_bytes = 0
+        while accepted_bytes < size_bytes and self.free_bytes > 0:
+            self.restraint.measured("a", free_bytes=self.free_bytes, size_bytes=100 * GB, now=self.now)
+            if self.restraint.must_wait(author, pending_bytes=0, now=self.now):
+                self.rejected[author] += 1
+                break
+            frame_bytes = min(FRAME_BYTES, size_bytes - accepted_bytes)
+            self.restraint.wrote(author, frame_bytes, now=self.now)
+            self.free_bytes -= frame_bytes // self.compression
+            accepted_bytes += frame_bytes
+        return accepted_bytes
+
+    def run(self, days: float, *, expired: int = 0, flooder: str = "", **daily_bytes: int) -> None:
+        for _ in range(int(days * DAY_S / STEP_S)):
+            self.now += STEP_S
+            self.free_bytes += expired * STEP_S // DAY_S
+            for author, size_bytes in daily_bytes.items():
+                self.post(author, size_bytes * STEP_S // DAY_S)
+            if flooder:
+                self.post(flooder)
+
+    def restart(self) -> None:
+        saved = json.dumps(self.restraint.snapshot({"shop", "host"}))
+        self.restraint = Restraint()
+        self.restraint.restore(json.loads(saved))
+
+
+@pytest.mark.parametrize("history_days", [0, 10])
+@pytest.mark.parametrize("free_bytes", [100 * GB, 20 * GB])
+def test_an_endless_flood_leaves_the_others_over_a_week_despite_restarts(history_days: int, free_bytes: int) -> None:
+    site = Site(free_bytes=free_bytes)
+    site.run(history_days, shop=200 * MB, host=50 * MB)
+    for _ in range(10):
+        site.run(1, shop=200 * MB, flooder="host")
+        site.restart()
+        assert site.post("host") == 0
+    assert site.free_bytes > GB
+    assert set(site.rejected) == {"host"}
+
+
+def test_a_restrained_writer_keeps_its_usual_rate() -> None:
+    site = Site()
+    site.run(5, host=GB)
+    site.post("host")
+    site.run(2, host=GB)
+    assert site.rejected == {"host": 1}
+
+
+@pytest.mark.parametrize("clock_jump_days", [0, 400, -400])
+def test_a_steady_writer_continues_down_to_the_reserve(clock_jump_days: int) -> None:
+    site = Site()
+    site.run(9, shop=10 * GB)
+    site.restart()
+    site.now += clock_jump_days * DAY_S
+    site.run(2, shop=10 * GB)
+    assert site.free_bytes <= 0
+    assert not site.rejected
+
+
+def test_a_flood_across_midnight_does_not_become_usual() -> None:
+    site = Site()
+    site.run(5.9, host=10 * MB)
+    site.run(0.2, host=300 * GB)
+    site.run(2, host=10 * MB)
+    assert not site.rejected
+    site.run(2, flooder="host")
+    assert site.free_bytes > 19 * GB
+
+
+def test_a_disk_that_retention_keeps_85_percent_full_restrains_only_a_flood() -> None:
+    site = Site(free_bytes=15 * GB, compression=5)
+    site.run(5, shop=50 * GB, expired=10 * GB)  # without any history, as after an upgrade
+    assert site.post("new-host", GB) == GB
+    site.run(2, shop=50 * GB, expired=10 * GB, flooder="host")
+    assert set(site.rejected) == {"host"}
+    assert site.free_bytes > 5 * GB
+
+
+@pytest.mark.parametrize(("free_bytes", "backlog_bytes"), [(100 * GB, 75 * GB), (3 * GB, GB)])
+def test_a_new_writers_backlog_drains_if_it_fits_comfortably(free_bytes: int, backlog_bytes: int) -> None:
+    assert Site(free_bytes=free_bytes).post("host", backlog_bytes) == backlog_bytes
+
+
+def test_an_index_that_grows_and_shrinks_later_neither_frees_the_flooder_nor_stops_the_others() -> None:
+    site = Site()
+    site.post("host")
+    for change_bytes in (-19 * GB, 5 * GB, -5 * GB):
+        site.free_bytes += change_bytes
+        site.run(0.5, shop=100 * MB)
+        assert site.post("host") == 0
+    assert set(site.rejected) == {"host"}
+
+
+def test_the_smallest_disk_decides_between_measurements_unless_it_is_full() -> None:
+    site = Site()
+    site.restraint.measured("b", free_bytes=10 * GB, size_bytes=10 * GB, now=site.now)
+    assert site.restraint.must_wait("host", pending_bytes=9 * GB, now=site.now)
+    assert site.post("host") == 8 * GB
+    site.restraint.measured("b", free_bytes=0, size_bytes=10 * GB, now=site.now)
+    assert site.post("host", GB) == GB
