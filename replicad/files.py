@@ -10,13 +10,16 @@ import contextlib
 import errno
 import fcntl
 import grp
+import json
 import os
 import pwd
 import re
 import stat
 import sys
+import zlib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 DEFAULT_CONFIG = "/etc/replicad.yaml"
 # Names of the systemd credentials for the signing key and TLS key (LoadCredential= in the unit).
@@ -76,6 +79,20 @@ def replace_atomically(
     path = path.resolve() if follow_link else path
     with _draft(path, content, mode=mode, owner=owner, must_own=False) as draft:
         draft.replace(path)
+
+
+def replace_with_checksummed_json(path: Path, content: Mapping[str, object]) -> None:
+    """Replace a private file with a CRC-32, a space, and the content as JSON. Raises OSError."""
+    text = json.dumps(content, separators=(",", ":")).encode()
+    replace_atomically(path, b"%08x %s" % (zlib.crc32(text), text), mode=0o600)
+
+
+def checksummed_json(path: Path) -> Any:
+    """Return the content saved by :func:`replace_with_checksummed_json`. Raises OSError or ValueError."""
+    checksum, _, text = path.read_bytes().partition(b" ")
+    if checksum != b"%08x" % zlib.crc32(text):
+        raise ValueError("checksum mismatch")
+    return json.loads(text)
 
 
 def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> None:

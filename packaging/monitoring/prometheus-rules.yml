@@ -133,6 +133,17 @@ groups:
             Run `df -h /var/lib/replicad` on the host and grow the file system. Do not delete anything in the data directory.
             The node recovers automatically.
 
+      - alert: ReplicadWriterRestrained
+        expr: group by (job, principal) (replicad_principal_restrained == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Posts from {{ $labels.principal }} are being rejected because they would soon fill a disk.
+          description: >-
+            Run `replicad-cli list --author {{ $labels.principal }} --since 1h` to inspect them. Revoke the token or, if they
+            are legitimate, grow the file system.
+
       - alert: ReplicadDiskLow
         expr: |
           (replicad_disk_free_bytes + replicad_disk_reusable_bytes or replicad_disk_free_bytes) / replicad_disk_size_bytes < 0.2
@@ -173,7 +184,7 @@ groups:
       - alert: ReplicadNodeProblem
         expr: |
           max_over_time(
-            replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind|erasure_pending|timestamp_overdue"}[1m]
+            replicad_problem{reason!~"fork|disk_full|writer_restrained|damaged|quarantined|certificate_expiry|index_behind|erasure_pending|timestamp_overdue"}[1m]
           ) == 1
           unless (replicad_problem{reason="disk_low"} and on (job, instance) ALERTS{alertname="ReplicadDiskLow"})
           unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)

@@ -34,7 +34,7 @@ from replicad.client.orders import orders_of_cluster
 from replicad.client.streams import filter_of
 from replicad.errors import ExitCode, Forbidden
 from replicad.log.erasure import Order, Orders, make_order
-from replicad.log.order_book import ErasureKeys, OrderBook, sign_order
+from replicad.log.order_book import ORDER_BYTES_PER_RECORD, ErasureKeys, OrderBook, sign_order
 from replicad.security.order_files import read_orders, save_orders
 from replicad.security.signing_key import Signer, load_erasure_signer
 from replicad.text.human import count_text, escape_text
@@ -73,7 +73,8 @@ Words also match in headers, and REPLICAD_STREAM is ignored. Use
 JSON output: the records as in `list`, then a summary with records,
   read_records (matching but not selected), caveats, complete (false if
   matches may remain), orders (their numbers), pending_nodes,
-  pending_archives and copies.
+  pending_archives, copies and capacity (roughly how many more records the
+  cluster could erase before this command).
 Exit code 0: all nodes that respond have finished; 8: the erasure is
   committed, but not finished within --wait; 9: it may still be committed;
   3: a node does not trust the key, and nothing was erased. After 8 or 9, it
@@ -193,9 +194,12 @@ def command(
         async with connect() as client:
             planner = await _Planner.start(client, output, signer)
             if orders_file:
-                return await planner.plan_saved(saved, sign_new=sign_new, invalid_lines=len(invalid_lines))
-            selection = await planner.select(filters, terms if has_query else None, offsets, pairs)
-            return planner.plan_new(selection, reason, is_search=has_query)
+                plan = await planner.plan_saved(saved, sign_new=sign_new, invalid_lines=len(invalid_lines))
+            else:
+                selection = await planner.select(filters, terms if has_query else None, offsets, pairs)
+                plan = planner.plan_new(selection, reason, is_search=has_query)
+            plan.capacity = planner.show_capacity()
+            return plan
 
     plan = run(preview())
     with suppress(OutputClosed):
@@ -224,6 +228,7 @@ class _Plan:
     left_out: list[str] = field(default_factory=list)  # the reasons that matches may remain
     read_records: int = 0
     caveats: dict[str, int] = field(default_factory=dict)
+    capacity: int | None = None  # in records, before these orders
 
     @property
     def intention(self) -> str:
@@ -234,7 +239,7 @@ class _Plan:
     @property
     def summary(self) -> dict[str, object]:
         counts = {"records": self.records, "read_records": self.read_records, "caveats": self.caveats}
-        return {**counts, "complete": not self.left_out}
+        return {**counts, "complete": not self.left_out, "capacity": self.capacity}
 
 
 @dataclass
@@ -265,6 +270,15 @@ class _Planner:
             if status.begin < master.begin:
                 output.warn(f"{status.node} retains older records than the master; select them with --records")
         return planner
+
+    def show_capacity(self) -> int | None:
+        """Show and return roughly how many more records can be erased, or None if the master runs release 0.7."""
+        free_bytes = self.nodes.master.erasure_free_bytes
+        if free_bytes is None:
+            return None
+        capacity = free_bytes // ORDER_BYTES_PER_RECORD
+        self.output.hint(f"remaining capacity: this cluster can erase about {capacity:,} more records in its lifetime")
+        return capacity
 
     def _signed(self, orders: list[Order]) -> list[Order]:
         if self.signer is None:

@@ -82,7 +82,8 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   begin, keep_ms, expired_size, overdue (records), retention_waits,
   timestamp_ms, timestamp_authority (both master only), timestamp_error,
   successor, problems (reasons), condition, in_sync, can_restart, can_remove,
-  progress (work, done, total, unit, remaining_ms); null if unknown.
+  progress (work, done, total, unit, remaining_ms), restrained (principals);
+  null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
         """\
 Examples:

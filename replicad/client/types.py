@@ -218,3 +218,4 @@ class Status(NamedTuple):
     timestamp_ms: int | None = None  # master only: time of the newest outside timestamp, or 0; None if not configured
     timestamp_authority: str = ""  # the subject of the certificate that signed it
     timestamp_error: str = ""  # why the master's last attempt to obtain one failed, or why a worker's would
+    erasure_free_bytes: int | None = None  # the remaining capacity for erasure orders; None if unknown

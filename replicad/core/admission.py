@@ -73,6 +73,7 @@ class Post:
     expected_size: int | None  # for a conditional post, the offset at which a new message must be stored
     arrived_at: float
     hold_until: float
+    error_if_new: ServiceError | None = None
     queried_ids: Sequence[str] = ()  # IDs currently being looked up on disk
     looked_up: set[str] = field(default_factory=set)  # IDs whose lookup has completed
     on_disk: dict[str, int] = field(default_factory=dict)  # offsets of the IDs that were found
@@ -134,21 +135,24 @@ class Posts:
             submit.expected_size,
             now,
             submit.hold_until,
+            submit.error_if_new,
         )
         if post.expected_size is None and self.ids.all_new(submit.messages.ids):
-            self._admit_all(post)
-            return []
+            return self._admit_all(post)
         self.ids.hold(submit.ticket, stored_size=stored_size)
         self._held_bytes += submit.messages.size_bytes
         self.backlog.acquire(post.author, post.messages)
         return self._resolve(post, stored_size)
 
-    def _admit_all(self, post: Post) -> None:
+    def _admit_all(self, post: Post) -> list[Effect]:
         """Admit a post whose messages are all new, assigning them consecutive offsets."""
+        if post.error_if_new is not None:
+            return [Respond(post.ticket, FrameResult(error=post.error_if_new))]
         messages = post.messages
         post.runs.append(Run(0, len(messages), self.next_offset, duplicate=False))
         self._enqueue(messages, post)
         self._await_concern(post)
+        return []
 
     def _enqueue(self, messages: Messages, post: Post) -> None:
         """Assign offsets to a post's new messages and queue them for the next batch."""
@@ -190,8 +194,7 @@ class Posts:
         # The common case for random IDs: none of them was found on disk.
         if not offsets and post.expected_size is None and len(set(ids)) == len(ids):
             self._release(post)
-            self._admit_all(post)
-            return []
+            return self._admit_all(post)
 
         unread = sorted(set(offsets.values()) - post.contents.keys())
         if not unread:
@@ -244,6 +247,8 @@ class Posts:
                 first_use[message_id] = index, offset
                 _add_to_runs(post.runs, index, offset, duplicate=False)
                 new_indexes.append(index)
+        if new_indexes and post.error_if_new is not None:
+            return [Respond(post.ticket, FrameResult(error=post.error_if_new))]
         # The condition applies only to a new message, so the retry of a conditional post succeeds as a duplicate.
         if new_indexes and post.expected_size is not None and post.expected_size != self.next_offset:
             return [Respond(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
@@ -423,6 +428,11 @@ class Posts:
         """Replace the list of parked posts and recompute its earliest deadline."""
         self._parked = remaining
         self._parked_deadline = min((parked.post.deadline for parked in remaining), default=NEVER)
+
+    def reject_undecided(self, error: ServiceError) -> None:
+        """Make the posts whose duplicate check is running fail if they turn out to contain a new message."""
+        for post in [*self._held.values(), *(parked.post for parked in self._parked)]:
+            post.error_if_new = error
 
     def reject_queued(self, error: ServiceError, *, tip: int) -> list[Effect]:
         """Reject all queued messages and free their offsets, starting at ``tip``.

@@ -43,6 +43,10 @@ class Backlog:
         """
         return self.cost.has_room(author, limit_bytes) and self._bytes.of(author) <= START_BYTES + self._pace_bytes
 
+    def bytes_of(self, author: str) -> int:
+        """Return the size of the author's uncommitted messages."""
+        return self._bytes.of(author)
+
     def acquire(self, author: str, messages: Messages) -> None:
         """Charge a post's messages to their author."""
         self.cost.acquire(author, _cost_bytes(messages))

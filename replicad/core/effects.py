@@ -321,6 +321,8 @@ class Submit:
     expected_size: int | None = None  # for a single-message post, the offset at which a new message must be stored
     more_until: float = 0.0  # how long the batch may wait for another incoming post, as a deadline; 0.0 if none
     hold_until: float = 0.0  # likewise, how long it may wait for the previous batch to commit
+    error_if_new: ServiceError | None = None  # rejects the entire post if it contains a new message
+    uses_reserve: bool = False  # accept the post even if only the disk reserve is left
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,6 +52,7 @@ class Reason(StrEnum):
     CLOCK_DIFFERS = "clock_differs"
     # The remaining problems are only warnings; see is_warning().
     DAMAGED = "damaged"
+    WRITER_RESTRAINED = "writer_restrained"
     DISK_LOW = "disk_low"
     MISSING_KEY = "missing_key"
     QUARANTINED = "quarantined"

@@ -149,6 +149,7 @@ class Master:
         self._switchover: OngoingSwitchover | None = None
         self._observed = Observed()
         self._is_disk_full = False  # from the runtime's latest check, which may detect it before a write fails
+        self._is_quorum_full = False  # every majority includes a worker whose disk is full
         self._has_ended = False
 
         self._now = 0.0
@@ -300,6 +301,8 @@ class Master:
     def _submit(self, event: Submit) -> list[Effect]:
         """Reject a client's post or pass it to admission."""
         error = self._rejection()
+        if error is None and not event.uses_reserve:
+            error = self._no_space_for(event)
         if error is None and event.nodes > self.settings.voters:
             error = Unavailable(
                 f"cannot meet the write concern: only {self.settings.voters} nodes can vote "
@@ -309,6 +312,15 @@ class Master:
             return [Respond(event.ticket, FrameResult(error=error))]
         self._gather_until = min(self._gather_until, event.more_until)
         return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
+
+    def _no_space_for(self, post: Submit) -> ServiceError | None:
+        """Return an error if a post would use the disk reserve (:mod:`replicad.storage.reserve`)."""
+        if self._is_disk_full:
+            self._hand_over_at = min(self._hand_over_at, self._now + self.settings.failover_s)
+            return self._full_error()
+        if self._is_quorum_full and post.nodes >= self.settings.commit_quorum:
+            return StorageFull("too many workers' disks are full; posts are rejected until space is freed")
+        return None
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:
         """Resume a post's duplicate check with the result of the ID lookup.
@@ -505,12 +517,19 @@ class Master:
         return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        """Record whether an :class:`Unfit` event reports a full disk.
+        """Record whether an :class:`Unfit` event reports a full disk, and if so, reject the unbatched posts.
 
         The event can also report corruption, which the master ignores because it can still serve its intact records.
         """
+        was_full = self._is_disk_full
         self._is_disk_full = event.no_space
-        return []
+        if not event.no_space and not self._writes.no_space:
+            self._hand_over_at = NEVER
+        if was_full or not event.no_space or self.state is not State.OPEN:
+            return []
+        error = self._full_error()
+        self.posts.reject_undecided(error)
+        return self._reject_queued(error)
 
     def _observe(self, event: Observed) -> list[Effect]:
         """Apply the nodes' latest health reports."""
@@ -518,6 +537,8 @@ class Master:
         for worker in self.workers.values():
             worker.disk = event.disk_of(worker.name)
             worker.expired = event.has_expired(worker.name)
+        full_workers = sum(worker.disk == DiskState.FULL for worker in self._replication.voting)
+        self._is_quorum_full = self.settings.voters - full_workers < self.settings.commit_quorum
         return []
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:

@@ -207,7 +207,10 @@ class Monitor:
         if isinstance(event, PeerUp | PeerDown) and event.peer in self._peers:
             effects += self._stream_changed(event.peer, is_up=isinstance(event, PeerUp))
         elif isinstance(event, Unfit):
+            has_filled = event.no_space and not self._is_disk_full
             self._is_disk_full = event.no_space
+            if has_filled:  # by the next check, the master's posts could have used up this node's reserve
+                effects += [self._ping(name) for name, peer in self._peers.items() if peer.has_stream]
             effects, observations = self._update(effects, [])
             # Deliver Unfit first, or the new report could make a worker campaign before it learns that it is
             # ineligible.

@@ -28,6 +28,7 @@ from replicad.services.proofs.timestamps import TimestampService
 from replicad.services.reading.service import ReadingService
 from replicad.services.repair import RepairClient, RepairService
 from replicad.services.replication import ReplicationService
+from replicad.services.restraint import RestraintService
 from replicad.services.retention.service import RetentionService
 from replicad.services.search.service import SearchService
 from replicad.services.service import Service
@@ -57,7 +58,8 @@ class Services:
         space_changed: Callable[[], None],
     ) -> None:
         health = HealthService(node)
-        post = PostService(node, gate)
+        restraint = RestraintService(node, gate)
+        post = PostService(node, gate, restraint)
         outcomes = OutcomeService(node)
         retention = RetentionService(node, written_ms=store.written_ms)
         search = SearchService(node)
@@ -67,6 +69,7 @@ class Services:
         features = [
             health,
             post,
+            restraint,
             outcomes,
             retention,
             reloader,
@@ -76,7 +79,7 @@ class Services:
             DiskService(node, space_changed=space_changed),
             self.monitoring,
             CallerService(node, gate, forwarder),
-            ConsumerService(node, gate.access, post.rate_limits, retention),
+            ConsumerService(node, gate.access, post.rate_limits, restraint, retention),
             ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),
             TimestampService(node),

@@ -27,6 +27,7 @@ from replicad.log.public_key import has_small_order, parse_vkey
 
 KEY_NAME = "erasure"  # the NAME in every erasure key's NAME+ID+KEY
 MAX_BOOK_BYTES = 64 << 20  # about 2.5 million records; nodes keep all orders in memory
+ORDER_BYTES_PER_RECORD = 26  # with a nine-digit offset
 
 _SIGNED_CONTEXT = b"replicad erasure order v1\n"
 

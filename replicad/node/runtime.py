@@ -72,8 +72,9 @@ from replicad.core.master import Master
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.monitor import Monitor
 from replicad.core.worker import Worker
-from replicad.errors import CorruptionError, DiskFullError, ExcludedError, Unavailable
+from replicad.errors import CorruptionError, DiskFullError, ExcludedError, ServiceError, Unavailable
 from replicad.limits.fair_scheduling import FairScheduler
+from replicad.log.batch import Append
 from replicad.log.checkpoint import origin_of
 from replicad.log.record import RESERVED_ID_PREFIX, Messages
 from replicad.log.results import FrameResult
@@ -236,6 +237,9 @@ class Runtime:
 
         self._role_change: RoleChange | None = None  # the latest role change, unless canceled by a rollback
         self._handover = _Handover()
+        self._append_listeners: list[Callable[[Append], None]] = []
+        self._stored_listeners: list[Callable[[], None]] = []
+        self._announced_end = (0, 0)  # the epoch and end of the last batch passed to the append listeners
         self._master_changes = MasterChanges(machine.log.last_epoch)
         self._problems = LocalProblems(fork, self.disk, log=log)
         self._pending = PendingResponses()
@@ -511,13 +515,28 @@ class Runtime:
         expected_size: int | None = None,
         more_until: float = 0.0,
         hold_until: float = 0.0,
+        error_if_new: ServiceError | None = None,
+        uses_reserve: bool = False,
     ) -> int:
         """Submit a post to the master and return a ticket that can be used to withdraw it.
 
         ``on_result`` is called once with the result. The other arguments are the fields of :class:`Submit`.
         """
         ticket = self._pending.add_post(on_result)
-        self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until, hold_until))
+        self.feed(
+            Submit(
+                ticket,
+                messages,
+                author,
+                nodes,
+                deadline,
+                expected_size,
+                more_until,
+                hold_until,
+                error_if_new,
+                uses_reserve,
+            )
+        )
         return ticket
 
     def withdraw(self, tickets: Sequence[int]) -> None:
@@ -642,13 +661,28 @@ class Runtime:
 
     # --- disk -----------------------------------------------------------------------------------------------------
 
+    def on_append(self, listener: Callable[[Append], None]) -> None:
+        """Call ``listener`` once with each batch that is queued for the disk, even if the write is retried."""
+        self._append_listeners.append(listener)
+
+    def on_stored(self, listener: Callable[[], None]) -> None:
+        """Call ``listener`` after batches are written, before the state machine can respond with further batches."""
+        self._stored_listeners.append(listener)
+
     def _store_batch(self, effect: StoreBatch) -> None:
         if not all(record_id.startswith(RESERVED_ID_PREFIX) for record_id in effect.append.ids):
             self.client_records_end = effect.append.batch.end
         self.disk.append(effect.append, commit_size=effect.commit_size, is_backlog=effect.is_backlog)
+        end = (effect.append.batch.epoch, effect.append.batch.end)
+        if end > self._announced_end:
+            self._announced_end = end
+            for listener in self._append_listeners:
+                listener(effect.append)
 
     def _disk_stored(self, size: int, commit_size: int) -> None:
         self._commit.size = max(self._commit.size, commit_size)
+        for listener in self._stored_listeners:
+            listener()
         self.feed(Stored(size))
 
     def _disk_failed(self, text: str, state: StoreState) -> None:

@@ -140,6 +140,14 @@ EVENTS: dict[str, EventKind] = {
         "5e0087749bad4dbd9c1ca0b15709e683",
         "The master's clock differs from the timestamp authority's by over a minute.",
     ),
+    "writer_restrained": EventKind(
+        "080039628cb2441b8547adee120b0d25",
+        "The master is rejecting a principal's posts because they would soon fill a disk.",
+    ),
+    "usage_file_error": EventKind(
+        "fc633c38562a4e85974c1a4217c4209f",
+        "The file that records each writer's usual volume cannot be read or written.",
+    ),
     "disk_low": EventKind(
         "5c39debc7bf1441bbbad0215d69c58c8", "Less than limits.disk_free_percent of the disk is free."
     ),

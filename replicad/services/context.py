@@ -126,8 +126,10 @@ class NodeContext:
         has_this_log = status.node == name and status.log_id == f"{self.runtime.log.membership.log_id:016x}"
         return status if has_this_log else StatusResponse()
 
-    async def append_committed(self, messages: Messages, author: str) -> None:
+    async def append_committed(self, messages: Messages, author: str, *, uses_reserve: bool = False) -> None:
         """Append system records on the master and wait for them to commit. Raises ServiceError.
+
+        With ``uses_reserve``, the records are accepted even if the disk is too full for posts.
 
         If several messages fail, any other error takes precedence over IdConflict and Erased, because the audit
         service ignores those two and treats all of its events as delivered. If a conflict masked a timeout, the event
@@ -140,6 +142,7 @@ class NodeContext:
             nodes=self.runtime.machine.settings.commit_quorum,
             deadline=asyncio.get_running_loop().time() + self.tuning.own_commit_s,
             on_result=results.put_nowait,
+            uses_reserve=uses_reserve,
         )
         result = await results.get()
         if result.error:

@@ -53,7 +53,7 @@ class DiskService(Service):
         Metric("disk_size_bytes", "Size of the data directory's file system."),
         Metric(
             "disk_reserve_bytes",
-            "The value of limits.disk_reserve. The node stops storing records when free space falls below it.",
+            "The value of limits.disk_reserve. The disk counts as full when free space falls below it.",
         ),
         Metric("disk_full", "1 if this node has no space for records."),
         Metric("quarantined_records", "Records in this node's quarantine."),
@@ -72,6 +72,8 @@ class DiskService(Service):
         self._shortage = ""
         self._quarantined = 0  # records
         self._measured: Values = {}  # cached values of the metrics that require disk access
+        # A fast writer could use up the reserve between two checks.
+        node.runtime.on_stored(lambda: self._report_full(node.runtime.store.no_space))
 
     async def run(self) -> None:
         if self._node.config.metrics is None:
@@ -127,15 +129,17 @@ class DiskService(Service):
         try:
             await runtime.disk.read(runtime.store.check_disk_space)
         except DiskFullError as error:
-            if not runtime.no_space:
-                runtime.no_space = str(error)
-                self._space_changed()
-                text = f"{error}; this node cannot be the master until space is freed"
-                self._node.logger.warning("disk_full", text)
+            self._report_full(str(error))
         else:
             if runtime.no_space:
                 runtime.no_space = ""
                 self._space_changed()
+
+    def _report_full(self, no_space: str) -> None:
+        if no_space and not self._runtime.no_space:
+            self._runtime.no_space = no_space
+            self._space_changed()
+            self._node.logger.warning("disk_full", f"{no_space}; this node cannot be the master until space is freed")
 
     def _check_shortage(self) -> None:
         with suppress(OSError):  # the disk probe reports a failing disk

@@ -228,7 +228,8 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.wait_for[:] = [consumer.name for consumer in consumers if consumer.name in status.wait_for]
 
     # Retention progress reveals the positions of the consumers that retention waits for.
-    problems = [problem for problem in status.problems if problem.reason != Reason.RETENTION_WAITS]
+    hidden = (Reason.RETENTION_WAITS, Reason.WRITER_RESTRAINED)  # the latter names other principals
+    problems = [problem for problem in status.problems if problem.reason not in hidden]
     del status.problems[:]
     status.problems.extend(problems)
     status.retention_waits = ""
@@ -236,6 +237,11 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.overdue = 0
 
     status.id_filter_capacity = 0  # it reveals the node's memory limit
+
+    # These reveal how much others post and erase.
+    status.disk_free_bytes = 0
+    status.disk_size_bytes = 0
+    status.ClearField("erasure_free_bytes")
 
     # A digest could confirm a guess of an order.
     status.erasures_digest = ""

@@ -182,8 +182,16 @@ class Store(Readable, Protocol):
     def reusable_bytes(self) -> int:
         """The number of unused bytes inside the database file. Appends use this space before growing the file."""
 
+    @property
+    def spare_bytes(self) -> int:
+        """The space that was left for posts when an append or :meth:`check_disk_space` last measured it."""
+
+    @property
+    def no_space(self) -> str:
+        """The disk-full message if only the reserve was left at that time; otherwise ""."""
+
     def check_disk_space(self) -> None:
-        """Raise DiskFullError if the disk has too little free space to append records."""
+        """Raise DiskFullError if the disk has too little free space for posts."""
 
     def shrink_wal(self) -> str:
         """Shrink the write-ahead log to its normal size.

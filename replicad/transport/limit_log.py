@@ -19,6 +19,7 @@ Limit = Literal[
     "conflicts",
     "flood",
     "memory",
+    "disk",
 ]
 
 

@@ -181,6 +181,9 @@ class MemoryStore:
 
     reusable_bytes = 0
 
+    spare_bytes = 1 << 40
+    no_space = ""
+
     def check_disk_space(self) -> None:
         pass
 

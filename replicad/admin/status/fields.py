@@ -63,6 +63,7 @@ def node_fields(row: Row) -> dict[str, object]:
         "priority": row.priority,
         "partial": row.partial,
         "links_down": row.links_down if status else None,
+        "restrained": row.restrained if status else None,
         "problems": [problem.reason for problem in row.problems] if status else None,
         "progress": [progress._asdict() for progress in status.progress] if status else None,
         "consumers": consumers,

@@ -93,6 +93,12 @@ class Row:
         """The problems that the node itself reports."""
         return self.status.problems if self.status else ()
 
+    @property
+    def restrained(self) -> list[str]:
+        """The principals whose posts the node is rejecting to protect the disks."""
+        problems = [problem for problem in self.problems if problem.reason == Reason.WRITER_RESTRAINED]
+        return [name for problem in problems for name in problem.value("principals").split()]
+
     def has_problem(self, *reasons: Reason) -> bool:
         """Return whether the node has a problem with one of these reasons."""
         return any(problem.reason in reasons for problem in self.problems)

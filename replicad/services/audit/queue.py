@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import secrets
 import time
-import zlib
 from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +13,7 @@ from typing import Any
 
 from replicad.config.tuning import Tuning
 from replicad.errors import invariant
-from replicad.files import replace_atomically
+from replicad.files import checksummed_json, replace_with_checksummed_json
 from replicad.process.logger import Logger
 from replicad.services.audit.events import ID_BYTES, PAYLOAD_BYTES, READ_EVENT, AuditEvent
 from replicad.text.json_text import time_text, to_json
@@ -156,15 +154,10 @@ class AuditQueue:
             self._saved_version = version
 
     def _write(self, content: Mapping[str, object]) -> None:
-        """Replace the file with a CRC-32, a space, and the content as JSON."""
-        text = to_json(content).encode()
-        replace_atomically(self._path, b"%08x %s" % (zlib.crc32(text), text), mode=0o600)
+        replace_with_checksummed_json(self._path, content)
 
     def _load(self) -> None:
-        checksum, _, text = self._path.read_bytes().partition(b" ")
-        if checksum != b"%08x" % zlib.crc32(text):
-            raise ValueError("checksum mismatch")
-        content = json.loads(text)
+        content = checksummed_json(self._path)
         self.events = [AuditEvent(*fields) for fields in content["events"]]
         self._count_reads()
         self._unreported = Counter(content["dropped"])

@@ -40,6 +40,7 @@ from replicad.services.consumers.positions import Positions
 from replicad.services.context import NodeContext, master_changed
 from replicad.services.post.intake import RateLimits
 from replicad.services.reading.reader import LogReader
+from replicad.services.restraint import RestraintService
 from replicad.services.service import Service
 from replicad.transport.access import Access
 from replicad.transport.call import Call, Methods
@@ -88,11 +89,19 @@ class ConsumerService(Service):
         ),
     )
 
-    def __init__(self, node: NodeContext, access: Access, rate_limits: RateLimits, retention: RetentionView) -> None:
+    def __init__(
+        self,
+        node: NodeContext,
+        access: Access,
+        rate_limits: RateLimits,
+        restraint: RestraintService,
+        retention: RetentionView,
+    ) -> None:
         self._node = node
         self._runtime = node.runtime
         self._reader = LogReader(node)
         self._rate_limits = rate_limits
+        self._restraint = restraint
         self._retention = retention
         self._positions = Positions(node.runtime.store)
         self._changes = Changes(node, self._positions, access, retention)
@@ -177,9 +186,14 @@ class ConsumerService(Service):
     async def _append(self, state: Position, author: str) -> None:
         """Append the position record and wait for it to commit. Raises ServiceError."""
         message = state.message()
+        if error := self._restraint.error_for(author, self._node.master()):
+            self._restraint.rejected(author, error)
+            raise error
         self._rate_limits.charge(author, message)
+        retention = self._node.config.retention
+        may_free_space = retention is not None and state.name in (retention.wait_for or ())
         try:
-            await self._node.append_committed(message, author)
+            await self._node.append_committed(message, author, uses_reserve=may_free_space)
         except IdConflict as exc:
             raise conflict(state.name) from exc
         except WriteConcernTimeout as exc:

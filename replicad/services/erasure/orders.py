@@ -251,7 +251,7 @@ class OrderKeeper:
                 break
             number += 1
             message = replace(order, signatures=book.keys.valid_signatures(order)).message(number)
-            await self._node.append_committed(message, f"node:{config.node}")
+            await self._node.append_committed(message, f"node:{config.node}", uses_reserve=True)
         return obstacle
 
     async def _keys_of(self, name: str) -> ErasureKeys | None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from replicad.core.health import Problem, Reason
 from replicad.errors import CorruptionError, DiskFullError, ServiceError
 from replicad.log.erasure import Order
+from replicad.log.order_book import MAX_BOOK_BYTES
 from replicad.log.parsing import parse_request
 from replicad.node.corruption import KnownCorruption
 from replicad.process.metric import Metric, Values
@@ -151,6 +152,9 @@ class ErasureService(Service):
         status.erasures = self._keeper.logged.length
         status.erasures_digest = self._keeper.logged.digest
         status.erasures_finished = self._eraser.finished
+        status.erasure_free_bytes = max(
+            0, MAX_BOOK_BYTES - sum(len(order.line) for order in self._store.order_book.orders)
+        )
         status.erasure_keys.extend(self._node.config.erasure_keys)
 
     def _find_copies(self) -> list[str]:

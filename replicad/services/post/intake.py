@@ -35,6 +35,7 @@ from replicad.services.post.conflicts import ConflictThrottle
 from replicad.services.post.counts import PostCounts
 from replicad.services.post.rejections import rejection_of
 from replicad.services.post.results import STREAM_FRAMES, PostResults
+from replicad.services.restraint import RestraintService
 from replicad.transport.call import Call
 from replicad.transport.gate import Gate
 from replicad.wire import rpcs
@@ -78,6 +79,7 @@ class RateLimits:
             individual=Rate(principal.rate or limits.principal_rate, principal.rate_bytes or limits.principal_bytes),
             total=Rate(limits.total_rate, limits.total_bytes),
             burst_s=self._live.tuning.burst_s,
+            individual_burst_s=principal.burst_s,
             messages=message_count,
             size_bytes=size_bytes,
             now=asyncio.get_running_loop().time(),
@@ -118,7 +120,8 @@ class _Arrivals:
 class Intake:
     """Admission control for the master's queue, shared by all RPCs."""
 
-    def __init__(self, node: NodeContext, gate: Gate) -> None:
+    def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService) -> None:
+        self._restraint = restraint
         self._node = node
         self._runtime = node.runtime
         self._limit_log = gate.limit_log
@@ -201,9 +204,12 @@ class Intake:
         label = str(nodes) if concern.isdigit() else concern  # "2" and "002" must map to the same metric series
         weight = 1 + message_count // WEIGHT_MESSAGES + kept_bytes // WEIGHT_BYTES
         pending = results.expect(frame.sequence, weight=weight)
+        restrained = self._restraint.error_for(results.author, master)
 
         def on_result(result: FrameResult) -> None:
             duration_s = time.monotonic() - started_at
+            if restrained is not None and result.error is restrained:
+                self._restraint.rejected(results.author, restrained)
             if rejection is not None:
                 result = rejection.complete(result)
             self.counts.completed(result, messages=message_count, write_concern=label, duration_s=duration_s)
@@ -228,6 +234,7 @@ class Intake:
             expected_size=frame.expected_size,
             more_until=self._arrivals.expected_until,
             hold_until=self._hold_until(call, needs_majority=nodes >= master.settings.commit_quorum),
+            error_if_new=restrained,
         )
         return pending.ticket
 

@@ -25,6 +25,7 @@ from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext, master_changed
 from replicad.services.post.intake import QUEUE_BYTES, Intake
 from replicad.services.post.stream import PostStream
+from replicad.services.restraint import RestraintService
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
 from replicad.transport.forwarding import ACCEPTED, RETRY_S
@@ -57,10 +58,10 @@ class PostService(Service):
         Metric("queue_limit_bytes", "Capacity of the post queue. Streaming posts block when it is full."),
     )
 
-    def __init__(self, node: NodeContext, gate: Gate) -> None:
+    def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService) -> None:
         self._node = node
         self._access = gate.access
-        self._intake = Intake(node, gate)
+        self._intake = Intake(node, gate, restraint)
         self.rate_limits = self._intake.rate_limits
 
     def methods(self) -> Methods:

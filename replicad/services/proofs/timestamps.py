@@ -185,7 +185,7 @@ class TimestampService(Service):
         # In a later epoch, the log may have another history, in which this token would look like tampering.
         if self._node.master_for_posts().epoch != epoch:
             raise master_changed()
-        await self._node.append_committed(message, f"node:{self._node.config.node}")
+        await self._node.append_committed(message, f"node:{self._node.config.node}", uses_reserve=True)
 
 
 def _monotonic_at(time_ms: int) -> float:

@@ -35,7 +35,7 @@ class RetentionService(Service):
             node.runtime,
             written_ms=written_ms,
             request_vote=self._request_vote,
-            append=lambda messages: node.append_committed(messages, f"node:{node.config.node}"),
+            append=lambda messages: node.append_committed(messages, f"node:{node.config.node}", uses_reserve=True),
             log=node.logger,
         )
 

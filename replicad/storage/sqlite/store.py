@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from replicad.errors import CorruptionError, RootMismatchError, invariant
+from replicad.errors import CorruptionError, DiskFullError, RootMismatchError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import block_of, join_blocks
@@ -184,6 +184,14 @@ class SqliteStore(LogReader):
     def reusable_bytes(self) -> int:
         return self._reserve.reusable_bytes
 
+    @property
+    def spare_bytes(self) -> int:
+        return self._reserve.spare_bytes
+
+    @property
+    def no_space(self) -> str:
+        return self._reserve.no_space
+
     def set_reserve(self, reserve_bytes: int) -> None:
         """Update the ``reserve_bytes`` setting."""
         self._reserve.size_bytes = reserve_bytes
@@ -249,7 +257,10 @@ class SqliteStore(LogReader):
         # Most appends are a single statement and need no explicit transaction.
         writing = self._writer.writing if len(appends) <= MAX_BATCHES else self._writer.transaction
         with writing("append") as connection:
-            self._reserve.check(sum(len(append.batch.body) for append in appends))
+            if self._reserve.is_due(sum(len(append.batch.body) for append in appends)):
+                if self._reserve.reusable_bytes:  # earlier appends may have used them up
+                    self._count_free_pages()
+                self._reserve.check(record_id for append in appends for record_id in append.ids)
             if self._loose is None:
                 self._loose = stored_loose(connection, begin=self._begin, size=self._size)
             open_spans = self._open_spans or stored_open_spans(connection, begin=self._begin, size=self._size)
@@ -283,6 +294,8 @@ class SqliteStore(LogReader):
     def check_disk_space(self) -> None:
         with translated(f"check free space for {self._path}"):
             self._reserve.measure()
+        if no_space := self.no_space:
+            raise DiskFullError(no_space)
 
     def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
         check_promise(epoch, master, promised_epoch=self._state.promised_epoch, promised_to=self._state.promised_to)
@@ -431,7 +444,7 @@ class SqliteStore(LogReader):
 
     def shrink_wal(self) -> str:
         self._count_free_pages()
-        obstacle = self._writer.shrink_wal(is_disk_full=self._reserve.is_disk_full)
+        obstacle = self._writer.shrink_wal(is_disk_full=bool(self.no_space))
         self._reserve.wal_obstacle = obstacle
         return obstacle
 

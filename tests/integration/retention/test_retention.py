@@ -396,7 +396,7 @@ def test_file_size_is_stable_for_a_week(tmp_path: Path, ids: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
-def test_a_full_disk_becomes_writable_with_a_shorter_time_and_a_smaller_reserve(tmp_path: Path) -> None:
+def test_a_full_disk_becomes_writable_with_a_shorter_time(tmp_path: Path) -> None:
     settings = {"retention": {"keep": "30d"}, "limits": {"disk_reserve": "16MiB"}}
     with running_with_clocks(tmp_path, settings, nodes=1, start=False) as clocks:
         cluster, node = clocks.cluster, clocks.cluster.master
@@ -413,12 +413,10 @@ def test_a_full_disk_becomes_writable_with_a_shorter_time_and_a_smaller_reserve(
             size = clocks.advance(1)
             clocks.days += 3
             clocks.write()
-            edit_config(node, retention={"keep": "2d"}, limits={"disk_reserve": 0})
+            edit_config(node, retention={"keep": "2d"})
             asyncio.run(reload(cluster, node.name))
             clocks.wait_for_start_offset(size - 1)
             eventually_true(lambda: "swept" in events(node), what="the sweep")
-            edit_config(node, limits={"disk_reserve": "16MiB"})
-            asyncio.run(reload(cluster, node.name))
             with clocks.client() as patient:
                 for _ in range(100):
                     patient.post(os.urandom(256 << 10))

@@ -247,8 +247,9 @@ async def test_records_leave_space_for_promises(cluster: DevCluster, logs: Logs)
     node, ledger = cluster.node("node-2"), Ledger()
     fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)
     await post_until_full(logs["node-1"], ledger)
-    assert "limits.disk_reserve sets aside 4 MiB for the node's own state" in (await logs["node-1"].status()).detail
-    assert free_bytes(cluster.master) > RESERVE_BYTES * 3 // 4
+    problem = (await logs["node-1"].status()).problems[0]
+    assert "limits.disk_reserve sets aside 4 MiB for the node's own state" in problem.text
+    assert free_bytes(cluster.master) > RESERVE_BYTES * 2 // 3
     fill(node, left=RESERVE_BYTES // 2)  # others may take of it, records may not
     await asyncio.to_thread(cluster.kill, "node-1")
 

@@ -113,6 +113,16 @@ tests:
       - {eval_time: 88m, expr: *erased}
       - {eval_time: 163m, expr: *erased, exp_samples: [{labels: '{erasures="3"}', value: 1}]}
 
+  - name: a writer is restrained
+    interval: 1m
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="writer_restrained"}', values: 1x10}
+      - {series: 'replicad_principal_restrained{job="replicad",instance="a",principal="web-1"}', values: 1x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, principal) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="ReplicadWriterRestrained",principal="web-1"}', value: 1}]
+
   - name: an erasure stays pending
     interval: 1m
     input_series:

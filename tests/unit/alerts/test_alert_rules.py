@@ -43,6 +43,7 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
         "ReplicadTwoMasters",
         "ReplicadLogForked",
         "ReplicadErasurePending",
+        "ReplicadWriterRestrained",
         "ReplicadRecordsErased",
         "ReplicadTimestampOverdue",
         "ReplicadAuditorCheckFailed",

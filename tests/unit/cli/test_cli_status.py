@@ -126,6 +126,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
     lines = [json.loads(line) for line in text_of(rows_of(whole()), json=True).splitlines()]
     assert [line["node"] for line in lines] == list(NAMES)
     assert lines[2] == {
+        "restrained": [],
         "problems": [],
         "indexed": None,
         "progress": [],

@@ -1,0 +1,226 @@
+"""Keep one principal from filling the disks. :mod:`replicad.limits.restraint` makes the decision.
+
+Every node charges the authors of the batches that it appends, and saves the totals. A new master therefore knows the
+same history as the old one, and duplicates and rejected posts cost nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from collections import Counter, deque
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+
+from replicad.config.role import Role
+from replicad.core.health import Problem, Reason
+from replicad.core.master import Master
+from replicad.errors import PeerError, RateLimited, ServiceError
+from replicad.files import checksummed_json, replace_with_checksummed_json
+from replicad.limits.restraint import LOW_BYTES, Restraint
+from replicad.log.batch import Append
+from replicad.log.record import ID_AT, ID_LENGTH_AT, SALT_BYTES
+from replicad.node.rate_limit import BATCH_OVERHEAD_BYTES
+from replicad.process.metric import Metric, Values
+from replicad.services.context import NodeContext
+from replicad.services.service import Service, run_together
+from replicad.storage.draft import USAGE_NAME
+from replicad.transport.gate import Gate
+from replicad.wire.v1.log_pb2 import StatusResponse
+
+POLL_S = 0.25
+REFRESH_S = 60.0  # while the log grows, the disks are measured and the history is saved at least this often
+REFRESH_PARTS = 16  # and whenever this fraction of the free space may have been used
+RETRY_S = 2.0  # well below the clients' default timeout, or they would give up without a retry
+REPORT_S = 3600.0  # how long a principal is reported after its last rejection; senders may back off for minutes
+SHOWN_NAMES = 5
+MARK_BYTES = 1 << 20  # the precision with which a lag in records is converted to bytes
+MAX_MARKS = 4096
+
+
+def bytes_by_author(append: Append) -> dict[bytes, int]:
+    """Return each author's part of a batch's uncompressed size, including the overhead per record and per batch."""
+    records = append.records
+    authors = [leaf[ID_AT + leaf[ID_LENGTH_AT] :] for leaf in records.leaves]
+    if authors.count(authors[0]) == len(authors):
+        return {authors[0]: len(append.batch.body) + BATCH_OVERHEAD_BYTES}
+    sizes: dict[bytes, int] = {}
+    start = 0
+    for author, run in groupby(authors):
+        end = start + len(list(run))
+        fields = (*records.leaves[start:end], *records.payloads[start:end], *records.headers[start:end])
+        sizes[author] = sizes.get(author, BATCH_OVERHEAD_BYTES) + sum(map(len, fields)) + SALT_BYTES * (end - start)
+        start = end
+    return sizes
+
+
+class RestraintService(Service):
+    """Supplies :class:`Restraint` with the appended batches and the voters' free space, and reports its decisions."""
+
+    METRICS = (
+        Metric(
+            "principal_bytes_total",
+            "Uncompressed size of the principal's records that this node has appended.",
+            "counter",
+            "principal",
+        ),
+        Metric(
+            "principal_restrained",
+            "1 if this master is rejecting the principal's posts to protect the disks; otherwise absent.",
+            label="principal",
+        ),
+    )
+
+    def __init__(self, node: NodeContext, gate: Gate) -> None:
+        self._node = node
+        self._access = gate.access
+        self._limit_log = gate.limit_log
+        self._path = Path(node.config.data_dir) / USAGE_NAME
+        self._restraint = Restraint()
+        self._bytes = Counter[str]()  # since startup, by author
+        self._rejected_at: dict[str, float] = {}  # monotonic time, by principal
+        self._rejections = 0
+        self._free_bytes: dict[str, int] = {}  # by node, as last measured
+        self._size_bytes = 0  # of this node's disk
+        self._marks: deque[int] = deque(maxlen=MAX_MARKS)  # the log size after each MARK_BYTES
+        try:
+            self._restraint.restore(checksummed_json(self._path))
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, KeyError, TypeError) as exc:
+            node.logger.warning("usage_file_error", f"cannot read {self._path}: {exc}; all writers count as new")
+        self._read_config()
+        node.live.on_replaced(self._read_config)
+        node.runtime.on_append(self._charge)
+
+    def _read_config(self) -> None:
+        principals = self._access.principals
+        self._writers = principals.names_with(Role.WRITER)
+        exempt = {principal.name for principal in self._node.config.principals if principal.unrestrained}
+        if len(self._writers) == 1:  # there is nobody to save the space for
+            exempt |= self._writers
+        # Readers append records too, by committing consumer positions.
+        self._restrainable = (self._writers | principals.names_with(Role.READER)) - exempt
+
+    def _charge(self, append: Append) -> None:
+        marks_before = self._restraint.written_bytes // MARK_BYTES
+        for encoded, size_bytes in bytes_by_author(append).items():
+            author = encoded.decode(errors="replace")
+            self._bytes[author] += size_bytes
+            # With the current time, catching up on several days would look like a flood.
+            self._restraint.wrote(author, size_bytes, now=append.batch.time_ms / 1000)
+        self._marks.extend([append.batch.end] * (self._restraint.written_bytes // MARK_BYTES - marks_before))
+
+    def error_for(self, author: str, master: Master) -> RateLimited | None:
+        """Return the error for the author's new records, if any. Call :meth:`rejected` if it is sent."""
+        if author not in self._restrainable:
+            return None
+        if not self._restraint.must_wait(author, pending_bytes=master.posts.backlog.bytes_of(author), now=time.time()):
+            return None
+        return RateLimited(
+            f"{author} is restrained: disk space is low, and it has written far more than usual; "
+            "try again later, or ask an operator to add space or exempt it",
+            retry_after_s=RETRY_S,
+        )
+
+    def rejected(self, author: str, error: RateLimited) -> None:
+        """Report that a request has failed with the result of :meth:`error_for`."""
+        self._rejected_at[author] = time.monotonic()
+        self._rejections += 1
+        self._limit_log.reached("disk", error.message, principal=author)
+
+    def _restrained(self) -> list[str]:
+        if self._node.acting_master is None:
+            return []
+        since = time.monotonic() - REPORT_S
+        recent = {name for name, rejected_at in self._rejected_at.items() if rejected_at > since}
+        return sorted(filter(self._restraint.is_flooding, recent & self._restrainable))
+
+    def problems(self) -> Iterator[Problem]:
+        if names := self._restrained():
+            more = " and others" if len(names) > SHOWN_NAMES else ""
+            text = f"it is restraining {', '.join(names[:SHOWN_NAMES])}{more}, whose posts would soon fill a disk"
+            remedy = "revoke the token or, if the posts are legitimate, add space; see docs/operate/disk-space.md"
+            yield Problem(Reason.WRITER_RESTRAINED.value, text, remedy).with_values(principals=" ".join(names))
+
+    def metrics(self) -> Values:
+        return {
+            "principal_bytes_total": dict.fromkeys(self._writers, 0) | self._bytes,
+            "principal_restrained": dict.fromkeys(self._restrained(), 1),
+        }
+
+    def add_status(self, status: StatusResponse) -> None:
+        status.disk_free_bytes = self._free_bytes.get(self._node.config.node, 0)
+        status.disk_size_bytes = self._size_bytes
+
+    async def run(self) -> None:
+        config = self._node.config
+        peers = [node.name for node in config.nodes if node.voter and node.name != config.node]
+        await run_together(self._watch_own_disk(), self._keep_saved(), *map(self._watch_peer, peers))
+
+    async def close(self) -> None:
+        await self._save()
+
+    async def _watch_own_disk(self) -> None:
+        runtime = self._node.runtime
+        while True:
+            with suppress(OSError):  # the disk probe reports a failing disk
+                self._size_bytes = (await runtime.disk.read(partial(shutil.disk_usage, self._path.parent))).total
+            self._measured(self._node.config.node, free_bytes=runtime.store.spare_bytes, size_bytes=self._size_bytes)
+            await asyncio.sleep(POLL_S)
+
+    async def _watch_peer(self, name: str) -> None:
+        while True:
+            if not self._restrainable:
+                await asyncio.sleep(POLL_S)
+                continue
+            try:
+                status = await self._node.peer_status(name)
+            except (ServiceError, PeerError):
+                status = StatusResponse()
+            free_bytes = status.disk_free_bytes
+            if free_bytes:  # a lagging node still needs space for the records that it lacks
+                free_bytes = max(1, free_bytes - MARK_BYTES * sum(size > status.size for size in self._marks))
+            self._measured(name, free_bytes=free_bytes, size_bytes=status.disk_size_bytes)
+            if status.disk_free_bytes:
+                await self._wait_until_stale()
+            else:
+                await asyncio.sleep(RETRY_S)
+
+    def _measured(self, name: str, *, free_bytes: int, size_bytes: int) -> None:
+        self._free_bytes[name] = free_bytes
+        self._restraint.measured(name, free_bytes=free_bytes, size_bytes=size_bytes, now=time.time())
+
+    async def _wait_until_stale(self) -> None:
+        """Wait until enough has happened to justify another measurement or save."""
+        started_at = time.monotonic()
+        written_bytes = self._restraint.written_bytes
+        rejections = self._rejections
+        while True:
+            await asyncio.sleep(POLL_S)
+            waited_s = time.monotonic() - started_at
+            new_bytes = self._restraint.written_bytes - written_bytes
+            least_free_bytes = min(filter(None, self._free_bytes.values()), default=LOW_BYTES)
+            if new_bytes * REFRESH_PARTS >= least_free_bytes or (new_bytes and waited_s >= REFRESH_S):
+                return
+            if self._rejections > rejections and waited_s >= RETRY_S:  # somebody is waiting for more space
+                return
+
+    async def _keep_saved(self) -> None:
+        while True:
+            await self._wait_until_stale()
+            await self._save()
+
+    async def _save(self) -> None:
+        snapshot = self._restraint.snapshot(self._writers | self._restrainable)
+        if not (self._node.config.principals and snapshot["accounts"]):
+            return
+        try:
+            await self._node.runtime.disk.read(partial(replace_with_checksummed_json, self._path, snapshot))
+        except OSError as exc:
+            text = f"cannot write {self._path}: {exc.strerror}; a restart would lose the writers' recent history"
+            self._node.logger.warning("usage_file_error", text)
