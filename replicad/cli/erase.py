@@ -198,12 +198,16 @@ def command(
             else:
                 selection = await planner.select(filters, terms if has_query else None, offsets, pairs)
                 plan = planner.plan_new(selection, reason, is_search=has_query)
-            plan.capacity = planner.show_capacity()
+            free_bytes = planner.nodes.master.erasure_free_bytes
+            if free_bytes is not None:  # release 0.7 does not report it
+                plan.capacity = free_bytes // ORDER_BYTES_PER_RECORD
             return plan
 
     plan = run(preview())
     with suppress(OutputClosed):
         output.flush()
+    if plan.records and plan.capacity is not None:
+        output.hint(f"remaining capacity: this cluster can erase about {plan.capacity:,} more records in its lifetime")
     if dry_run:
         output.show_completed("; ".join([plan.intention, *plan.left_out]), plan.summary | {"orders": []})
         return
@@ -270,15 +274,6 @@ class _Planner:
             if status.begin < master.begin:
                 output.warn(f"{status.node} retains older records than the master; select them with --records")
         return planner
-
-    def show_capacity(self) -> int | None:
-        """Show and return roughly how many more records can be erased, or None if the master runs release 0.7."""
-        free_bytes = self.nodes.master.erasure_free_bytes
-        if free_bytes is None:
-            return None
-        capacity = free_bytes // ORDER_BYTES_PER_RECORD
-        self.output.hint(f"remaining capacity: this cluster can erase about {capacity:,} more records in its lifetime")
-        return capacity
 
     def _signed(self, orders: list[Order]) -> list[Order]:
         if self.signer is None:

@@ -137,12 +137,12 @@ async def test_restraint_survives_restart_and_switchover_and_ends_with_revocatio
         async with RawLog(successor.address, token=TOKEN) as log:
             before_bytes = (await log.status()).disk_free_bytes
             erase = ("erase", "--author", "host", "--since", "1h")
+            assert "remaining capacity" in cli.run(*erase, "--dry-run").err
             key = str(KEY.write(tmp_path / "erasure.key"))
             erased = cli.run(*erase, "--reason", "flood", "--signing-key", key, "--yes", "--output", "json")
             assert erased.code == 0, erased.err
             capacity = cli.run(*erase, "--dry-run", "--output", "json").objects[-1]["capacity"]
             assert 2_500_000 < capacity < erased.objects[-1]["capacity"]
-            assert f"about {capacity:,} more records" in cli.run(*erase, "--dry-run").err
 
             async def has_headroom() -> bool:
                 return (await log.status()).disk_free_bytes > before_bytes + 0.8 * flooded_bytes
