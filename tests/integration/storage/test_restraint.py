@@ -137,7 +137,8 @@ async def test_restraint_survives_restart_and_switchover_and_ends_with_revocatio
         async with RawLog(successor.address, token=TOKEN) as log:
             before_bytes = (await log.status()).disk_free_bytes
             erase = ("erase", "--author", "host", "--since", "1h")
-            assert "remaining capacity" in cli.run(*erase, "--dry-run").err
+            small = await log.post(b"small")
+            assert "remaining capacity" in cli.run("erase", "--offset", str(small.offset), "--dry-run").err
             key = str(KEY.write(tmp_path / "erasure.key"))
             erased = cli.run(*erase, "--reason", "flood", "--signing-key", key, "--yes", "--output", "json")
             assert erased.code == 0, erased.err
