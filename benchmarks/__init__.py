@@ -15,6 +15,7 @@ SUBCOMMANDS = {
     "recovery": Subcommand("scale.recovery", "time for backup, verify, restore, node replacement and the scrub"),
     "ids": Subcommand("scale.ids", "deduplication rate with 400 million stored IDs"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
+    "attacks": Subcommand("attacks", "honest posts and alerts while one host attacks the cluster"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),
     "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),
     "archive": Subcommand("archive", "archiver run time, memory use and output size"),

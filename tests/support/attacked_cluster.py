@@ -7,7 +7,7 @@ import json
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -17,7 +17,9 @@ from grpc import aio
 from replicad.client import AsyncClient
 from replicad.config.role import Role
 from replicad.dev import DevCluster
+from replicad.dev.layout import CLUSTER
 from replicad.errors import ServiceError
+from replicad.storage.bootstrap import mark_new_cluster
 from replicad.transport.listeners import host_and_port
 from replicad.v1.log_pb2 import PostRequest
 from tests.support.certificates import TlsIdentity
@@ -26,6 +28,7 @@ from tests.support.hostile_clients import ATTACKS, Target
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.programs import ROOT
 from tests.support.rawlog import PUBLIC, RawLog, new_id
+from tests.support.small_disk import small_disk
 
 STREAM = "hosts"
 ROLES = {"writer": Role.WRITER, "reader": Role.READER, "honest": Role.WRITER, "counts": Role.READER}
@@ -125,14 +128,25 @@ def peak_mib(pid: int) -> int:
 
 
 @contextmanager
-def attacked_cluster(directory: Path, **settings: object) -> Iterator[AttackedCluster]:
-    """Run a cluster and a gateway. All of the tokens in ROLES are limited to the same stream."""
+def attacked_cluster(directory: Path, disk_bytes: int = 0, /, **settings: object) -> Iterator[AttackedCluster]:
+    """Run a cluster and a gateway. All of the tokens in ROLES are limited to the same stream.
+
+    With ``disk_bytes``, which requires root, each node gets a file system of that size.
+    """
     file = directory / "tokens.yaml"
     tokens = {name: add_token(file, name, role) for name, role in ROLES.items()}
     for token in tokens.values():
         set_streams(file, token, STREAM)
-    with (
-        running_cluster(directory / "cluster", tls=True, settings={"tokens_file": str(file), **settings}) as cluster,
-        running_gateway(directory, cluster.client_env()) as gateway,
-    ):
+    settings["tokens_file"] = str(file)
+    with ExitStack() as stack:
+        cluster = stack.enter_context(
+            running_cluster(directory / "cluster", tls=True, settings=settings, start=(), mark=False)
+        )
+        for node in cluster.nodes:
+            if disk_bytes:
+                stack.enter_context(small_disk(node.data_dir, disk_bytes))
+        mark_new_cluster(cluster.master.data_dir, cluster=CLUSTER, node=cluster.master.name)
+        stack.callback(cluster.stop)
+        cluster.start()
+        gateway = stack.enter_context(running_gateway(directory, cluster.client_env()))
         yield AttackedCluster(cluster, gateway, tokens)

@@ -19,7 +19,7 @@ from replicad.client.types import NewMessage, Payload
 from replicad.errors import BadRequest
 from replicad.log.record import are_valid_ids, encode_each_once, encode_headers, header_key_fault, id_fault
 
-FRAME_BYTES = 512 << 10  # payloads plus headers; larger frames would only delay the first response
+FRAME_BYTES = 960 << 10  # payloads plus headers; a node's flow control admits one frame of up to 1 MiB per round trip
 FRAME_MESSAGES = 4096  # the server spends about 1 us per message, during which other clients wait
 FIRST_READ = 64  # number of messages to read before their typical size is known
 

@@ -108,9 +108,9 @@ def fresh_node(tmp_path: Path) -> Iterator[Make]:
     """Like one_node, but the node has seen no failed login."""
     with ExitStack() as stack:
 
-        def make(**settings: Any) -> OneNode:
+        def make(*more: Principal, **settings: Any) -> OneNode:
             tokens = tmp_path / "tokens.yaml"
-            for entry in entries():
+            for entry in (*entries(), *more):
                 tokens_file.add(tokens, entry)
             settings["tokens_file"] = str(tokens)
             cluster = stack.enter_context(running_cluster(tmp_path / "cluster", nodes=1, settings=settings))

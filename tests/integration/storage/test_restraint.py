@@ -29,7 +29,7 @@ from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.small_disk import fill, free_bytes, make_room, small_disk
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")]
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
 
 MIB = 1 << 20
 RESERVE_BYTES = 64 * MIB  # the default
@@ -70,7 +70,9 @@ async def flood(address: str, token: str) -> int:
             accepted_bytes += len(PAYLOAD)
 
 
-@pytest.mark.parametrize("route", ["master", "worker", "gateway"])
+@pytest.mark.parametrize(
+    "route", [pytest.param("master", marks=pytest.mark.slow), pytest.param("worker", marks=pytest.mark.slow), "gateway"]
+)
 async def test_only_the_flooding_writer_waits(tmp_path: Path, route: str) -> None:
     file = tmp_path / "tokens.yaml"
     host = add_token(file, "host", Role.WRITER)
@@ -114,6 +116,7 @@ async def test_only_the_flooding_writer_waits(tmp_path: Path, route: str) -> Non
                 attack.cancel()
 
 
+@pytest.mark.slow
 async def test_restraint_survives_restart_and_switchover_and_ends_with_revocation_and_erasure(tmp_path: Path) -> None:
     file = tmp_path / "tokens.yaml"
     host = add_token(file, "host", Role.WRITER)
@@ -151,6 +154,7 @@ async def test_restraint_survives_restart_and_switchover_and_ends_with_revocatio
             await eventually(has_headroom, what="the space is available again")
 
 
+@pytest.mark.slow
 async def test_tiny_records_and_commits_wait_for_space_but_duplicates_do_not(tmp_path: Path) -> None:
     file = tmp_path / "tokens.yaml"
     host = add_token(file, "host", Role.WRITER, Role.READER, Role.ADMIN)
@@ -186,6 +190,7 @@ async def test_tiny_records_and_commits_wait_for_space_but_duplicates_do_not(tmp
 
 
 @pytest.mark.parametrize("sizes_mib", [[100, 100, 100], [300, 100, 100]], ids=["all", "workers"])
+@pytest.mark.slow
 def test_timestamps_erasure_and_retention_continue_on_full_disks(tmp_path: Path, sizes_mib: list[int]) -> None:
     file = tmp_path / "tokens.yaml"
     created = CommandLine({}).run("tokens", "create", "kube", "--role", "writer", "--unrestrained", "--file", str(file))

@@ -121,8 +121,8 @@ def test_a_message_larger_than_a_frame_is_sent_alone() -> None:
 
 def test_headers_count_towards_the_frame_size() -> None:
     headers = {f"k{index}": "v" * 4000 for index in range(60)}
-    parts = list(frames_of([NewMessage(b"x", headers=headers)] * 4, IDS))
-    assert [len(part.ids) for part in parts] == [2, 2]
+    parts = list(frames_of([NewMessage(b"x", headers=headers)] * 6, IDS))
+    assert [len(part.ids) for part in parts] == [4, 2]
     assert sum(part.size_bytes for part in parts) == 4 * (1 + len(encode_headers(headers)))
 
 
