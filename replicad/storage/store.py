@@ -75,6 +75,12 @@ class Readable(Protocol):
     ) -> Batch | None:
         """Return the first batch that :meth:`read` would return, without reading its body."""
 
+    def offsets_during(self, offsets: range, *, times: range) -> range:
+        """Trim ascending offsets to the first and last record that arrived within ``times``, in Unix milliseconds.
+
+        A range that extends beyond the log is returned unchanged, because the missing records' times are unknown.
+        """
+
     def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
         """Read records without their leaves, which is several times faster than :meth:`read`.
 

@@ -303,6 +303,16 @@ class MemoryStore:
         batches = self.read(from_offset, max_bytes=1, until_offset=until_offset, since_ms=since_ms, until_ms=until_ms)
         return replace(batches[0], body=b"") if batches else None
 
+    def offsets_during(self, offsets: range, *, times: range) -> range:
+        batches = self.read(
+            offsets.start, max_bytes=MAX_INT64, until_offset=offsets.stop, since_ms=times.start, until_ms=times.stop
+        )
+        if offsets.stop > self._size:
+            return offsets
+        if not batches:
+            return offsets[:0]
+        return range(max(offsets.start, batches[0].first_offset), min(offsets.stop, batches[-1].end))
+
     def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
         """Return the blocks for ``ranges``. In this store, a block never spans batches."""
         blocks: list[EncodedBlock] = []

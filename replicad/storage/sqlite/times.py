@@ -98,6 +98,7 @@ def _walk(
     *,
     look_inside: Callable[[Span], bool] = lambda _: False,
     level: int = len(WIDTHS) - 1,
+    backwards: bool = False,
 ) -> Generator[Span, None, None]:
     """Yield consecutive spans that exactly cover ``offsets``, each taken from the time index or from a batch.
 
@@ -107,16 +108,19 @@ def _walk(
         return
     if level < 0:
         with closing(heads_from(connection, offsets.start, until=offsets.stop)) as heads:
-            for head in heads:
+            for head in reversed(list(heads)) if backwards else heads:
                 start = max(head.first_offset, offsets.start)
                 yield Span(start, min(head.end, offsets.stop), head.time_ms, head.time_ms)
         return
     stops = _stops_in(level, offsets.start, offsets.stop)
     stored = _stored(connection, level, stops)
-    for start, stop in pairwise([offsets.start, *stops, offsets.stop]):
+    bounds = list(pairwise([offsets.start, *stops, offsets.stop]))
+    for start, stop in reversed(bounds) if backwards else bounds:
         span = stored.get(start)
         if span is None or look_inside(span):
-            yield from _walk(connection, range(start, stop), look_inside=look_inside, level=level - 1)
+            yield from _walk(
+                connection, range(start, stop), look_inside=look_inside, level=level - 1, backwards=backwards
+            )
         else:
             yield span
 
@@ -125,6 +129,12 @@ def first_within(connection: sqlite3.Connection, offsets: range, times: range) -
     """Return the first offset in ``offsets`` with a timestamp in ``times``. Raises CorruptionError."""
     with closing(_walk(connection, offsets, look_inside=lambda span: span.overlaps(times))) as spans:
         return next((span.start for span in spans if span.overlaps(times)), None)
+
+
+def last_within(connection: sqlite3.Connection, offsets: range, times: range) -> int | None:
+    """Return the last offset in ``offsets`` with a timestamp in ``times``. Raises CorruptionError."""
+    with closing(_walk(connection, offsets, look_inside=lambda span: span.overlaps(times), backwards=True)) as spans:
+        return next((span.stop - 1 for span in spans if span.overlaps(times)), None)
 
 
 # --- writing --------------------------------------------------------------------------------------------------------

@@ -25,6 +25,9 @@ def compare(store: SqliteStore, model: MemoryStore, rng: random.Random) -> None:
         start, stop = sorted(rng.sample(range(store.size() + 5), 2))
         bounds = {"until_offset": stop, "since_ms": since_ms, "until_ms": until_ms}
         assert store.find_batch(start, **bounds) == model.find_batch(start, **bounds)
+        offsets = range(start, stop)
+        period = range(since_ms, until_ms)
+        assert store.offsets_during(offsets, times=period) == model.offsets_during(offsets, times=period)
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM times", "UPDATE times SET data = zeroblob(20)"])

@@ -9,9 +9,12 @@ from functools import partial
 
 from replicad.config.digests import EVENT_TIME_GROUP
 from replicad.config.principals import Principal
-from replicad.errors import ErrorVariant, Unavailable
+from replicad.errors import CorruptionError, ErrorVariant, OffsetExpired, Unavailable
 from replicad.limits.quota import Share
+from replicad.log.block import BLOCK_RECORDS, next_border
 from replicad.node.runtime import Runtime
+from replicad.query.conditions import During, required_parts
+from replicad.query.event import TIME
 from replicad.query.extract import check_extract
 from replicad.query.parser import MAX_QUERY_CHARS, query_regexes
 from replicad.query.regexes import check_regexes
@@ -76,7 +79,8 @@ class SearchResponder:
         request = parsed.request
         if parsed.uses_event_time:
             self._check_same_event_time()
-        explained = await self.hints.explain(response, parsed, offsets, share)
+        in_period = await self._trim_to_period(parsed, offsets, share)
+        explained = await self.hints.explain(response, parsed, in_period, share)
 
         async def collect(collector: CollectorT) -> tuple[CollectorT, range]:
             # A timeline that continues had no exact match at first, so a later one must not hide the remaining records.
@@ -113,7 +117,25 @@ class SearchResponder:
             filler.write(response)
         explained.retract_refuted(response)
         share.adjust(response.ByteSize())
-        return range(left.start, offsets.stop, offsets.step)
+        return range(offsets.stop if left.start == in_period.stop else left.start, offsets.stop, offsets.step)
+
+    async def _trim_to_period(self, parsed: ParsedRequest, offsets: range, share: Share) -> range:
+        """Drop the offsets at both ends that the log's time index places outside the query's arrival times."""
+        periods = [part for part in required_parts(parsed.condition) if isinstance(part, During) and part.field == TIME]
+        if not (periods and offsets) or parsed.request.scan:
+            return offsets
+        ascending = offsets[:: offsets.step]
+        times = range(max(period.since_ms for period in periods), min(period.until_ms for period in periods))
+        trim = partial(self._runtime.store.offsets_during, ascending, times=times)
+        try:
+            trimmed = await self._runtime.disk.read(trim, share.principal)
+        except (CorruptionError, OffsetExpired):  # the search reports these if they affect its records
+            return offsets
+        if not trimmed:
+            return offsets[:0]
+        # Round outward, so that page boundaries do not reveal when individual records of other streams arrived.
+        start = max(ascending.start, trimmed.start - trimmed.start % BLOCK_RECORDS)
+        return range(start, min(ascending.stop, next_border(trimmed[-1])))[:: offsets.step]
 
     def _check_same_event_time(self) -> None:
         """Raise Unavailable if another node has a different search.event_time setting.
