@@ -16,7 +16,7 @@ The random salts are kept separate. Everything else is the block's *content*, la
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, groupby, pairwise
 from typing import NamedTuple
@@ -190,6 +190,14 @@ class EncodedBlock:
         if len(arrivals) != self.count or at != len(content):
             raise ValueError(f"the block's run-length-encoded metadata does not match its {self.count} records")
         return arrivals
+
+    def author_sizes(self, indexes: Iterable[int]) -> Iterator[tuple[str, int]]:
+        """Yield the author of each of these records, and the combined size of its ID, headers and payload."""
+        borders = self.borders()
+        arrivals = self.arrivals(borders[-1])
+        sizes = [stop - start for start, stop in pairwise(borders)]
+        for index in indexes:
+            yield arrivals[index].author.decode(), sum(sizes[index :: self.count])
 
     def decode(self, offsets: range | None = None) -> Block:
         """Decode all records, or only the contiguous range ``offsets``, which must lie within the block."""

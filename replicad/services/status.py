@@ -230,6 +230,8 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     # Retention progress reveals the positions of the consumers that retention waits for.
     hidden = (Reason.RETENTION_WAITS, Reason.WRITER_RESTRAINED)  # the latter names other principals
     problems = [problem for problem in status.problems if problem.reason not in hidden]
+    # The authors of an index backlog may write to other streams.
+    problems = [problem for problem in problems if "authors" not in problem.values]
     del status.problems[:]
     status.problems.extend(problems)
     status.retention_waits = ""

@@ -11,6 +11,7 @@ sections, from the newest to the oldest, and each section is filled forward.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -25,7 +26,7 @@ from replicad.services.search.index.documents import TermExtractor
 from replicad.services.search.index.extraction import ReadAhead
 from replicad.services.search.index.splits import Split, delete
 from replicad.services.search.process.pool import ProcessFailed, ProcessPool
-from replicad.storage.store import Store
+from replicad.storage.store import Store, parsing_block
 
 MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque
 #: The maximum length of a section, in units of IndexLimits.split_records. If splits reach their byte limit first, each
@@ -59,6 +60,7 @@ class IndexBuilder:
         self._term_pool = term_pool
         self._limits = index.limits
         self._batch: _Batch | None = None
+        self._last_step = range(0)
         self._lost = range(0)  # offsets of failed batches, which are now committed after every step
         self._failures: dict[int, int] = {}  # by the first offset of the batch
 
@@ -95,6 +97,15 @@ class IndexBuilder:
                 self._index.suspects.add(batch.base)
             self.abort()
             raise
+
+    def last_authors(self) -> Counter[str]:
+        """Return each author's bytes in the most recent step. Raises CorruptionError or OffsetExpired."""
+        sizes = Counter[str]()
+        for block in self._read(self._last_step):
+            with parsing_block(block.first_offset):
+                for author, size_bytes in block.author_sizes(range(block.count)):
+                    sizes[author] += size_bytes
+        return sizes
 
     def abort(self) -> None:
         """Discard the current batch, or what a crash has left of one. Never raises."""
@@ -164,6 +175,7 @@ class IndexBuilder:
         is_complete = batch.next_offset == batch.offsets.stop or size_bytes >= self._limits.split_bytes
         if is_complete or start in self._lost or time.monotonic() >= batch.commit_at:
             self._commit(batch)
+        self._last_step = range(start, batch.next_offset)
         return batch.next_offset - start
 
     def _begin(self, batch: _Batch, processes: int) -> None:

@@ -18,6 +18,7 @@ from replicad.config.live import LiveConfig
 from replicad.core.health import Problem
 from replicad.errors import CorruptionError, OffsetExpired
 from replicad.log.erasure import NO_ORDERS
+from replicad.log.limits import MAX_INT64
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.process.resources import cpu_limit, memory_limit_bytes
@@ -76,6 +77,7 @@ class Indexer:
         self._failures = 0  # since the last commit
         self._recycle_at_cpu_s = RECYCLE_CPU_S
         self._seen_size = 0  # the commit size at the previous step
+        self._new_from = MAX_INT64  # unindexed records below this offset are due to a rebuild, rather than to posts
         self._idle_state: object = None  # the state in which there was last nothing to index
         self._is_starting = True  # until every adopted split has been verified once
         # Monotonic times.
@@ -119,8 +121,16 @@ class Indexer:
         return shutil.disk_usage(config.data_dir).free - 2 * config.limits.disk_reserve
 
     def _observe_lag(self) -> None:
-        records = self._runtime.commit_on_disk - self._index.records
-        self._lag.observe(records, now=time.monotonic(), is_in_sync=self._runtime.is_in_sync)
+        commit_size = self._runtime.commit_on_disk
+        is_in_sync = self._runtime.is_in_sync
+        records = commit_size - self._index.records
+        if records < self._index.limits.min_records or (is_in_sync and self._new_from == MAX_INT64):
+            self._new_from = commit_size if is_in_sync else MAX_INT64
+        new_records = 0
+        if commit_size > self._new_from:
+            gaps = self._index.gaps(commit_size)
+            new_records = sum(len(range(max(gap.start, self._new_from), gap.stop)) for gap in gaps)
+        self._lag.observe(records, now=time.monotonic(), is_in_sync=is_in_sync, new_records=new_records)
 
     def _busy_share(self) -> float:
         self._observe_lag()
@@ -141,7 +151,10 @@ class Indexer:
             await self._delete_erased()
             extend = partial(self._extend, self._runtime.commit_on_disk, processes=self._term_processes())
             if records := await self._thread.run(extend):
-                self._lag.note_indexed(records, used_s=self._thread.last_cpu_s)
+                used_s = self._thread.last_cpu_s
+                self._lag.note_indexed(records, used_s=used_s)
+                if self._lag.is_flooded:
+                    self._lag.note_authors(await self._runtime.disk.read(self._builder.last_authors), used_s=used_s)
                 return 0.0
         except CorruptionError as exc:
             self._runtime.report_corruption(exc)

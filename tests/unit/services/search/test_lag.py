@@ -87,6 +87,17 @@ def test_the_indexer_hurries_for_few_records_if_they_are_costly(records_per_s: i
     assert lag.must_hurry == must_hurry
 
 
+@pytest.mark.parametrize(("new_records", "authors"), [(500, "web-1,web-3"), (5, None)], ids=["flood", "rebuild"])
+def test_the_authors_of_a_flood_are_named(new_records: int, authors: str | None) -> None:
+    lag = IndexLag(Tuning())
+    for second in range(32):
+        lag.note_indexed(2, used_s=1)
+        lag.note_authors({"web-1" if second % 2 else "web-3": MILLION, "web-2": 100}, used_s=1)
+        lag.observe(500, now=second, is_in_sync=True, new_records=new_records)
+    problem = lag.problem(node="n1", lacks_space=False)
+    assert (problem and problem.value("authors")) == authors
+
+
 def test_growing_lag_is_not_a_problem_while_the_node_copies_the_log() -> None:
     assert minutes_with_problem(range(0, 100 * MILLION, MILLION), is_in_sync=False) == []
 
