@@ -7,6 +7,7 @@ scrape_configs:
     metrics_path: /v1/count
     params:
       format: [prometheus]
+      skip_costly: ["true"] # a flood from one sender must not disable the alerts for the others
       # Servers that accept only keys log ssh_abort instead of a failed login.
       # A negative count, which only a forged record can have, would cancel out real failures.
       q:
@@ -30,6 +31,7 @@ scrape_configs:
     metrics_path: /v1/count
     params:
       format: [prometheus]
+      skip_costly: ["true"]
       q:
         - >-
           @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
@@ -53,6 +55,7 @@ scrape_configs:
     metrics_path: /v1/count
     params:
       format: [prometheus]
+      skip_costly: ["true"]
       q:
         - >-
           @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
@@ -76,6 +79,7 @@ scrape_configs:
     metrics_path: /v1/count
     params:
       format: [prometheus]
+      skip_costly: ["true"]
       q: ["@program:sshd event.action:(ssh_login OR ssh_abort)"]
       since: [7d]
     scrape_interval: 1m

@@ -143,6 +143,20 @@ groups:
             Run `systemctl reload prometheus` after replacing all SSH jobs with those in prometheus-count-scrape.yml, or with
             those that the prometheus playbook prints.
 
+      # The range keeps the alert firing if a sender floods only some of the scrapes.
+      - alert: ReplicadCountIncomplete
+        expr: |
+          max by (job, query, author) (max_over_time(replicad_count_skipped_author[5m]))
+          or on (job) max by (job, query) (max_over_time(replicad_count_incomplete[5m])) == 1
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.job }} left out records from {{ or $labels.author "unidentified senders" }}, so its alerts may miss events.'
+          description: >-
+            Run `replicad-cli status` to see who is behind an index backlog. Unless that sender is importing logs, treat it
+            as compromised and revoke its token.
+
       # One working gateway is enough.
       - alert: ReplicadCountScrapeFailing
         expr: max by (job, query) (up{component="count"}) == 0

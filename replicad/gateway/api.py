@@ -316,7 +316,8 @@ class Api:
 
         async def send_counts(progress: Progress, _: Reservation) -> web.StreamResponse:
             if options.is_prometheus:
-                metrics = await progress.run(count_metrics(partial(self._cluster.count, token), options))
+                call = partial(self._cluster.count, token)
+                metrics = await progress.run(count_metrics(call, options, deadline=progress.start_by))
                 return await send_metrics(request, metrics)
             parts = await progress.run(count_parts(self._cluster, token, options, progress.report))
             return await progress.send_result(parts)

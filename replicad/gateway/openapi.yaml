@@ -312,7 +312,8 @@ paths:
       operationId: count
       summary: Count matching records, optionally grouped by field and time
       description: >-
-        Requires the `reader` role. Results are always exact and complete. The request fails with 503 if it takes more
+        Requires the `reader` role. Results are exact and complete unless `skip_costly` is set.
+        The request fails with 503 if it takes more
         than 30 s, or with 400 if the result exceeds 100,000 rows or 4 million characters of values before `top` is
         applied.
       parameters:
@@ -323,6 +324,12 @@ paths:
             with 503, and only the total is returned if grouping exceeds the size limits or 10 s. `top` defaults to 100
             and cannot exceed 1000, and `every`, `buckets`, `rarest` and `distinct` are rejected.
           schema: {type: string, enum: [json, prometheus], default: json}
+        - name: skip_costly
+          in: query
+          description: >-
+            Skip the records of the costliest authors instead of timing out or omitting all groups, and report this in
+            `replicad_count_incomplete` and `replicad_count_skipped_author`. Requires `format=prometheus`.
+          schema: {type: boolean, default: false}
         - name: by
           in: query
           description: Group by one or two fields, returning one row per value or pair of values.

@@ -110,6 +110,7 @@ class CountOptions(NamedTuple):
     buckets: int | None  # maximum number of time buckets; the gateway chooses their width
     rarest: int | None = None  # keep only the N least frequent values
     is_prometheus: bool = False
+    skip_costly: bool = False
 
 
 def token_of(request: web.BaseRequest) -> str:
@@ -479,11 +480,19 @@ def tail_duration_s(request: web.BaseRequest) -> float:
 def count_options(request: web.BaseRequest) -> CountOptions:
     """Parse the parameters of a count query."""
     known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset", "format")
-    options, record_filter = _options_and_filter(request, *known, "distinct", "sum", "progress", repeatable=("by",))
+    options, record_filter = _options_and_filter(
+        request, *known, "distinct", "sum", "progress", "skip_costly", repeatable=("by",)
+    )
     count_format = options.get("format", "json")
     if count_format not in ("json", "prometheus"):
         raise BadRequest(f"format {count_format[:32]!r} is unknown; use json or prometheus")
     is_prometheus = count_format == "prometheus"
+    skip_costly = _flag(options, "skip_costly")
+    if skip_costly and not is_prometheus:
+        raise BadRequest(
+            "`skip_costly` requires format=prometheus, because other counts are always exact; to leave out an author,"
+            " add NOT @author:NAME to the query"
+        )
     if is_prometheus and any(name in options for name in ("every", "buckets", "rarest")):
         raise BadRequest("format=prometheus does not support `every`, `buckets` or `rarest`; use `since` and `top`")
     if "buckets" in options and any(name in request.query for name in ("every", "by", "top", "rarest")):
@@ -513,6 +522,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         buckets=_number(options, "buckets", least=MIN_BUCKETS, most=MAX_BUCKETS),
         rarest=_number(options, "rarest", least=1, most=counting.MAX_ROWS),
         is_prometheus=is_prometheus,
+        skip_costly=skip_costly,
     )
 
 

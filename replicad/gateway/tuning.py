@@ -41,8 +41,8 @@ class GatewayTuning:
     streams: int = 256
     #: Maximum open event streams per token.
     token_streams: int = 64
-    #: Concurrent count, field and event order queries per token; others wait. The web UI runs three at a time.
-    token_counts: int = 3
+    #: Concurrent count, field and event order queries per token; others wait. The SSH alerts need four.
+    token_counts: int = 4
     #: Concurrent evidence exports per token. Each holds two copies of a page and runs up to 32 RPCs at once.
     token_exports: int = 2
     #: Total size of a token's in-flight posts and pages. Actual memory use is several times higher.

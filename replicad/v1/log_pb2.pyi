@@ -327,7 +327,7 @@ class ListResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ..., retention: _Optional[str] = ...) -> None: ...
 
 class CountRequest(_message.Message):
-    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum")
+    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum", "skip_costly")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     BY_FIELD_NUMBER: _ClassVar[int]
     EVERY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -338,6 +338,7 @@ class CountRequest(_message.Message):
     SCAN_FIELD_NUMBER: _ClassVar[int]
     DISTINCT_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
+    SKIP_COSTLY_FIELD_NUMBER: _ClassVar[int]
     filter: Filter
     by: _containers.RepeatedScalarFieldContainer[str]
     every_ms: int
@@ -348,10 +349,26 @@ class CountRequest(_message.Message):
     scan: bool
     distinct: str
     sum: str
-    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ...) -> None: ...
+    skip_costly: SkipCostly
+    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ...) -> None: ...
+
+class SkipCostly(_message.Message):
+    __slots__ = ("authors", "only_author")
+    AUTHORS_FIELD_NUMBER: _ClassVar[int]
+    ONLY_AUTHOR_FIELD_NUMBER: _ClassVar[int]
+    authors: _containers.RepeatedScalarFieldContainer[str]
+    only_author: str
+    def __init__(self, authors: _Optional[_Iterable[str]] = ..., only_author: _Optional[str] = ...) -> None: ...
 
 class CountResponse(_message.Message):
-    __slots__ = ("rows", "total", "next_offset", "has_more", "stale", "size", "begin", "explanation")
+    __slots__ = ("rows", "total", "next_offset", "has_more", "stale", "size", "begin", "explanation", "author_cpu_seconds", "skipped_authors", "skip_costly")
+    class AuthorCpuSecondsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TOTAL_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -360,6 +377,9 @@ class CountResponse(_message.Message):
     SIZE_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_CPU_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_AUTHORS_FIELD_NUMBER: _ClassVar[int]
+    SKIP_COSTLY_FIELD_NUMBER: _ClassVar[int]
     rows: _containers.RepeatedCompositeFieldContainer[CountRow]
     total: int
     next_offset: int
@@ -368,10 +388,13 @@ class CountResponse(_message.Message):
     size: int
     begin: int
     explanation: Explanation
-    def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
+    author_cpu_seconds: _containers.ScalarMap[str, float]
+    skipped_authors: _containers.RepeatedScalarFieldContainer[str]
+    skip_costly: bool
+    def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., author_cpu_seconds: _Optional[_Mapping[str, float]] = ..., skipped_authors: _Optional[_Iterable[str]] = ..., skip_costly: _Optional[bool] = ...) -> None: ...
 
 class CountRow(_message.Message):
-    __slots__ = ("time_ms", "value", "second_value", "count", "distinct_values", "sum", "not_numbers")
+    __slots__ = ("time_ms", "value", "second_value", "count", "distinct_values", "sum", "not_numbers", "author")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     SECOND_VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -379,6 +402,7 @@ class CountRow(_message.Message):
     DISTINCT_VALUES_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
     NOT_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     value: str
     second_value: str
@@ -386,7 +410,8 @@ class CountRow(_message.Message):
     distinct_values: _containers.RepeatedScalarFieldContainer[str]
     sum: str
     not_numbers: int
-    def __init__(self, time_ms: _Optional[int] = ..., value: _Optional[str] = ..., second_value: _Optional[str] = ..., count: _Optional[int] = ..., distinct_values: _Optional[_Iterable[str]] = ..., sum: _Optional[str] = ..., not_numbers: _Optional[int] = ...) -> None: ...
+    author: str
+    def __init__(self, time_ms: _Optional[int] = ..., value: _Optional[str] = ..., second_value: _Optional[str] = ..., count: _Optional[int] = ..., distinct_values: _Optional[_Iterable[str]] = ..., sum: _Optional[str] = ..., not_numbers: _Optional[int] = ..., author: _Optional[str] = ...) -> None: ...
 
 class FieldsRequest(_message.Message):
     __slots__ = ("filter", "limit", "level", "from_offset", "before_offset", "min_offset")

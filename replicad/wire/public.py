@@ -13,7 +13,7 @@ from replicad.core.settings import BATCH_RECORDS
 from replicad.errors import BadRequest, ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer, parse_request
-from replicad.log.record import ENCRYPTION_HEADER, decode_headers
+from replicad.log.record import ENCRYPTION_HEADER, MAX_AUTHOR_BYTES, decode_headers
 from replicad.log.results import FrameResult, Run
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_from_detail, error_to_detail
@@ -32,6 +32,7 @@ from replicad.wire.records import Record
 from replicad.wire.timeline import MAX_KEYS, FirstKeys
 from replicad.wire.v1 import log_pb2 as internal
 
+MAX_SKIPPED_AUTHORS = 256  # each one adds a condition to the query
 PAGE_RECORDS = 1000  # the default if the request does not specify a limit
 
 LEVEL_NUMBERS = {"committed": pb.LEVEL_COMMITTED, "local": pb.LEVEL_LOCAL, "linearizable": pb.LEVEL_LINEARIZABLE}
@@ -130,6 +131,9 @@ class ReadRequest:
     sum: str = ""
     event_order: FirstKeys | None = None  # list keys instead of records
     offsets: frozenset[int] = frozenset()  # if not empty, list only these
+    skip_costly: bool = False  # attribute the cost and the rows of a count to authors
+    skipped_authors: tuple[str, ...] = ()
+    only_author: str = ""
 
 
 def decode_list(data: bytes) -> ReadRequest:
@@ -162,6 +166,10 @@ def decode_count(data: bytes) -> ReadRequest:
         raise BadRequest(
             "level: Count does not support LEVEL_LOCAL because uncommitted records can change; use LEVEL_COMMITTED"
         )
+    authors = request.skip_costly.authors
+    only_author = request.skip_costly.only_author
+    if len(authors) > MAX_SKIPPED_AUTHORS or any(len(author) > MAX_AUTHOR_BYTES for author in (*authors, only_author)):
+        raise BadRequest(f"skip_costly is too large; specify at most {MAX_SKIPPED_AUTHORS} principal names")
     return replace(
         _read_request(request),
         scan=request.scan,
@@ -169,6 +177,9 @@ def decode_count(data: bytes) -> ReadRequest:
         every_ms=request.every_ms,
         distinct=request.distinct,
         sum=request.sum,
+        skip_costly=request.HasField("skip_costly"),
+        skipped_authors=tuple(authors),
+        only_author=only_author,
     )
 
 

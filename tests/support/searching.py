@@ -196,11 +196,10 @@ class SearchedLog:
 
     def counts(self, match: Filter, **options: Any) -> Counts:
         """Count as the client does, with the options of count_request()."""
+        return asyncio.run(count_all(count_request(match, **options), self.serve_count))
 
-        async def call(request: pb.CountRequest) -> pb.CountResponse:
-            return await self._serve(decode_count(request.SerializeToString()), pb.CountResponse())
-
-        return asyncio.run(count_all(count_request(match, **options), call))
+    async def serve_count(self, request: pb.CountRequest) -> pb.CountResponse:
+        return await self._serve(decode_count(request.SerializeToString()), pb.CountResponse())
 
     def responses(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None = None) -> list[ResponseT]:
         """Page through ``offsets`` and return all responses."""

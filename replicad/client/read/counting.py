@@ -271,14 +271,14 @@ async def _count_once(
     response = first
     while True:
         check_explained(request.filter, response)
-        _check_advance(response, range(counted_to, offsets.stop))
+        check_advance(response, range(counted_to, offsets.stop))
         counted_to = response.next_offset
         sums.add(response)
         explanation = explanation_of(response.explanation, explanation)
         if not response.has_more:
             break
         on_progress((counted_to - offsets.start) / len(offsets))
-        following = _following(request, size=first.size, before_offset=offsets.stop)
+        following = following_request(request, size=first.size, before_offset=offsets.stop)
         following.from_offset = counted_to
         response = await call(following)
     ranking = sums.ranking()
@@ -313,7 +313,7 @@ def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) 
     return range(start, max(start, stop))
 
 
-def _check_advance(response: pb.CountResponse, left: range) -> None:
+def check_advance(response: pb.CountResponse, left: range) -> None:
     """Raise PeerError if a response's ``next_offset`` is invalid for ``left``, the range still to be counted.
 
     In the final response, ``next_offset`` must equal the end of the range. In any earlier response, it must lie
@@ -327,7 +327,7 @@ def _check_advance(response: pb.CountResponse, left: range) -> None:
         )
 
 
-def _following(request: _Request, *, size: int, before_offset: int) -> _Request:
+def following_request(request: _Request, *, size: int, before_offset: int) -> _Request:
     """Return a follow-up request that makes the node wait until its log contains ``size`` records.
 
     Without the wait, failing over to a lagging node could produce an inconsistent result. See also
@@ -471,7 +471,7 @@ async def recent_fields(
         explanation = explanation_of(response.explanation, explanation)
         if not response.has_more or total >= limit or len(counts) >= ENOUGH_FIELDS:
             break
-        following = _following(request, size=first.size, before_offset=searched_from)
+        following = following_request(request, size=first.size, before_offset=searched_from)
         following.limit = limit - total
         response = await call(following)
     fields = tuple(Field(name, counts[name], examples[name]) for name in sorted(counts))

@@ -5,10 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
-
-from replicad.log.block import BLOCK_RECORDS
 
 
 def cut_at_multiples(offsets: range, count: int) -> Iterator[range]:
@@ -31,12 +29,12 @@ def part_within(offsets: range, start: int, stop: int) -> tuple[range, range]:
     return offsets[:count], offsets[count:]
 
 
-def covering_ranges(offsets: Sequence[int], *, step: int) -> list[range]:
+def covering_ranges(offsets: Sequence[int], *, step: int, block_key: Callable[[int], object]) -> list[range]:
     """Return ranges that include all of these ordered offsets, such that no stored block has to be read twice."""
     if isinstance(offsets, range):
         return [offsets]
     ranges = []
-    for _, group in groupby(offsets, key=lambda offset: offset // BLOCK_RECORDS):
+    for _, group in groupby(offsets, key=block_key):
         in_block = list(group)
         ranges.append(range(in_block[0], in_block[-1] + step, step))
     return ranges

@@ -79,6 +79,23 @@ tests:
         expr: count by (alertname) (ALERTS{alertstate="firing"})
         exp_samples: [{labels: '{alertname="ReplicadCountScrapeFailing"}', value: 1}]
 
+  - name: an incomplete count is critical, and names the author if it can
+    interval: 1m
+    input_series:
+      - {series: 'replicad_count_incomplete{job="named"}', values: 0x4 1 0x10}
+      - {series: 'replicad_count_skipped_author{job="named",author="web-1"}', values: _x5 1 stale}
+      - {series: 'replicad_count_incomplete{job="unnamed"}', values: 0x4 1 0x10}
+    promql_expr_test:
+      - eval_time: 4m
+        expr: ALERTS
+        exp_samples: []
+      - eval_time: 8m
+        expr: count by (job, author) (ALERTS{alertname="ReplicadCountIncomplete",alertstate="firing",severity="critical"})
+        exp_samples: [{labels: '{job="named",author="web-1"}', value: 1}, {labels: '{job="unnamed"}', value: 1}]
+      - eval_time: 12m
+        expr: ALERTS
+        exp_samples: []
+
   - name: a wrong clock on a former master does not hide silence
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
@@ -26,7 +27,7 @@ async def scrape(query: str, groups: dict[str | None, int], *, stale: bool = Fal
         )
 
     options = count_options(make_mocked_request("GET", f"/v1/count?format=prometheus&{query}"))
-    return (await count_metrics(call, options)).decode()
+    return (await count_metrics(call, options, deadline=math.inf)).decode()
 
 
 @pytest.mark.parametrize("query", ["", "by=ip"])
@@ -57,7 +58,7 @@ async def test_slow_grouping_falls_back_to_the_total() -> None:
         return pb.CountResponse(explanation=pb.Explanation(query_version=2), total=7)
 
     options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=ip"))
-    text = await count_metrics(call, options, grouping_s=0)
+    text = await count_metrics(call, options, deadline=math.inf, grouping_s=0)
     assert samples_in(text.decode()) == {"count_records": 7, "count_truncated": 1, "count_shortened_labels": 0}
 
 
@@ -89,9 +90,9 @@ async def test_sums_rank_the_groups_and_survive_an_ungroupable_record() -> None:
         return response
 
     options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=a.ip&sum=a.n&top=1"))
-    samples = samples_in((await count_metrics(call, options)).decode())
+    samples = samples_in((await count_metrics(call, options, deadline=math.inf)).decode())
     assert (samples['count_group_value{second_value="",value="y"}'], samples["count_value"]) == (5, 6)
 
     events.append(event_with({"a": [{"n": 1}, {"n": 2}], "a.n": 3}))
-    samples = samples_in((await count_metrics(call, options)).decode())
+    samples = samples_in((await count_metrics(call, options, deadline=math.inf)).decode())
     assert samples == {"count_records": 4, "count_value": 12, "count_truncated": 1, "count_shortened_labels": 0}

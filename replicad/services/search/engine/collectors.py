@@ -9,7 +9,7 @@ from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import reduce
 from typing import NamedTuple, Self
@@ -111,11 +111,13 @@ class Grouping:
     time_field: str = TIME
     distinct: str = ""  # the field whose values each row lists
     sum: str = ""  # alternatively, the field whose values it adds up
+    ends_with_author: bool = False  # the node has appended the author to the requested ``by`` fields
 
     def __post_init__(self) -> None:
-        if len(self.by) > MAX_BY:
+        requested = self.by[:-1] if self.ends_with_author else self.by
+        if len(requested) > MAX_BY:
             raise BadRequest(f"by has {len(self.by)} fields; specify at most {MAX_BY}")
-        if self.measured and self.measured in self.by:
+        if self.measured and self.measured in requested:
             raise BadRequest("the field for distinct or sum is also in by; remove it from one of them")
         if self.measured in (*TIME_FIELDS, OFFSET_COLUMN, PAYLOAD_COLUMN):
             raise BadRequest(f"distinct and sum do not apply to {self.measured}; specify a payload field or a header")
@@ -312,6 +314,19 @@ class Tally(Aggregate):
         for key, addend in other._sums.items():
             self._add_sum(key, addend)
 
+    def with_values(self, suffix: tuple[str, ...]) -> Tally:
+        """Return a copy in which each row's values end with ``suffix``. Raises TooManyRows."""
+        other = Tally(self.grouping)
+        other.total = self.total
+        for (bucket_ms, values), count in self._counts.items():
+            other._increment((bucket_ms, values + suffix), count)
+        for (bucket_ms, values), value in self._distinct:
+            other._add_distinct((bucket_ms, values + suffix), value)
+        for (bucket_ms, values), addend in self._sums.items():
+            other._add_sum((bucket_ms, values + suffix), addend)
+        other._check_size()
+        return other
+
     def _increment(self, key: _RowKey, count: int) -> None:
         if key in self._counts:
             self._counts[key] += count
@@ -340,13 +355,47 @@ class Tally(Aggregate):
             distinct[key].append(text)
         for key, count in self._counts.items():
             bucket_ms, values = key
+            author = None
+            if self.grouping.ends_with_author:
+                author = values[-1]
+                values = values[:-1]
             value, second_value, *_ = (*values, None, None)
-            row = response.rows.add(time_ms=bucket_ms, value=value, second_value=second_value, count=count)
+            row = response.rows.add(
+                time_ms=bucket_ms, value=value, second_value=second_value, count=count, author=author
+            )
             if self.grouping.distinct:
                 row.distinct_values.extend(sorted(distinct[key]))
             elif self.grouping.sum:
                 total, row.not_numbers = self._sums.get(key, _Sum())
                 row.sum = sum_text(total)
+
+
+class AuthorTally(Tally):
+    """A tally for ``skip_costly``, which tracks each author's cost and leaves out records that cannot be grouped."""
+
+    def __init__(self, grouping: Grouping) -> None:
+        super().__init__(grouping)
+        self.cpu_s = defaultdict[str, float](float)
+        self._skipped_authors: frozenset[str] = frozenset()
+
+    def add(self, event: Event) -> bool:
+        if self.has_enough:
+            return False
+        # Group by the requested fields alone, because another field would change how array elements are paired.
+        author = (event.record.author,) if self.grouping.ends_with_author else ()
+        single = Tally(replace(self.grouping, by=self.grouping.by[:-1], ends_with_author=False))
+        try:
+            single.add(event)
+            self.merge(single.with_values(author))
+        except (BadRequest, TooManyRows):
+            self._skipped_authors |= {event.record.author}
+        return True
+
+    def write(self, response: pb.CountResponse) -> None:
+        super().write(response)
+        response.skip_costly = True
+        response.author_cpu_seconds.update(self.cpu_s)
+        response.skipped_authors.extend(sorted(self._skipped_authors))
 
 
 class FieldSummary(Collector):

@@ -32,7 +32,7 @@ from replicad.log.streams import without_stream
 from replicad.query.conditions import EVERYTHING, HasId, leaves_of
 from replicad.query.event import Event, time_fields_with
 from replicad.query.extract import with_extracted
-from replicad.services.search.engine.collectors import Aggregate, Collector, Tally, TimelineKeys
+from replicad.services.search.engine.collectors import Aggregate, AuthorTally, Collector, Tally, TimelineKeys
 from replicad.services.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
 from replicad.services.search.engine.planner import IndexQuery
 from replicad.services.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
@@ -48,6 +48,10 @@ CollectorT = TypeVar("CollectorT", bound=Collector)
 CALL_WORK = 48 << 20  # about 0.1 s
 BLOCK_WORK = 16 << 10  # the fixed cost of reading and prefiltering a block
 RECORD_WORK = 3 << 10  # the cost of decoding a record
+
+# What an author is charged for reading and prefiltering. The actual time also depends on records in other streams.
+READ_RECORD_S = 3e-6
+READ_BYTE_S = 5e-9
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +99,7 @@ class SearchState(Generic[CollectorT]):
         self.work = 0.0
         self._deadline = math.inf  # monotonic time; set only for stream-limited searches
         self._limits = limits
-        self._commit_size = commit_size
+        self.commit_size = commit_size
         self._time_fields = time_fields_with(query.settings.event_time)
         self._cut_keys = [leaf.id for leaf in leaves_of(query.condition) if isinstance(leaf, HasId) and is_cut(leaf.id)]
         self._first_offset = offsets.start
@@ -267,9 +271,10 @@ class SearchState(Generic[CollectorT]):
         offsets = self.candidates[: self._candidates_before(after_block)]
         records = self._decode(block, offsets[::step], prefilter)[::step]
         is_limited = self.query.streams.is_limited
+        offer = self._offer_timed if isinstance(self.collector, AuthorTally) else self._offer
         for record in records:
             must_pause = record is not records[0] and time.monotonic() >= pause_at
-            if must_pause or not self._offer(record):
+            if must_pause or not offer(record):
                 self._skip_to(record.offset)
                 return
             if is_limited and (self.collector.has_enough or self.is_late):
@@ -282,14 +287,23 @@ class SearchState(Generic[CollectorT]):
         """Return the records at these ascending offsets that pass the prefilter."""
         with parsing_block(block.first_offset):
             block_bytes = BlockBytes(block, self.query.streams, offsets)
+            if isinstance(self.collector, AuthorTally):
+                for author, size_bytes in block_bytes.block.author_sizes(block_bytes.included):
+                    self.collector.cpu_s[author] += READ_RECORD_S + READ_BYTE_S * size_bytes
             indexes = prefilter(block_bytes, block_bytes.included)
             if not indexes:
                 return []
             # Blocks are decoded by column, so including the records in between is cheaper than decoding each one.
             span = range(block.first_offset + indexes[0], block.first_offset + indexes[-1] + 1)
-            records = block_records(block_bytes.block.decode(span), self._commit_size)
+            records = block_records(block_bytes.block.decode(span), self.commit_size)
         self.work += RECORD_WORK * len(records)
         return [records[index - indexes[0]] for index in indexes]
+
+    def _offer_timed(self, record: Record) -> bool:
+        started_cpu = time.thread_time()
+        is_accepted = self._offer(record)
+        cast(AuthorTally, self.collector).cpu_s[record.author] += time.thread_time() - started_cpu
+        return is_accepted
 
     def _offer(self, record: Record) -> bool:
         """Pass the record to the collector if it matches. Return False if it must be left for the next request."""

@@ -44,7 +44,7 @@ class BlockBytes:
     def __init__(
         self, block: EncodedBlock, streams: Streams = ALL_STREAMS, offsets: Sequence[int] | None = None
     ) -> None:
-        self.included = _in_streams(block, streams)
+        self.included = in_streams(block, streams)
         if offsets is not None and len(offsets) < block.count:
             self.included = [index for index in self.included if block.first_offset + index in offsets]
         if len(self.included) < block.count:
@@ -85,14 +85,16 @@ Indexes = Sequence[int]  # ascending record positions within a block
 Prefilter = Callable[[BlockBytes, Indexes], Indexes]
 
 
-def _in_streams(block: EncodedBlock, streams: Streams) -> Indexes:
+def in_streams(block: EncodedBlock, streams: Streams) -> Indexes:
+    """Return the indexes of the records in these streams. Raises ValueError if the block is malformed."""
     if not streams.is_limited:
         return range(block.count)
     prefixes = tuple(map(str.encode, streams.id_prefixes))  # a cheap test that rules out most other IDs
+    is_conclusive = all(prefix.endswith(b":") for prefix in prefixes)
     return [
         index
         for index, record_id in enumerate(block.ids())
-        if record_id.startswith(prefixes) and streams.includes_id(record_id.decode())
+        if record_id.startswith(prefixes) and (is_conclusive or streams.includes_id(record_id.decode()))
     ]
 
 

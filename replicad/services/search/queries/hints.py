@@ -153,7 +153,7 @@ class HintFinder:
     async def _with_empty_stream_hint(self, parsed: ParsedRequest, share: Share) -> ParsedRequest:
         """Add a hint if the filter names an empty stream. Streams are implicit, so a typo cannot be rejected."""
         named = parsed.request.filter.streams
-        if named.is_limited:
+        if named.is_limited and not parsed.request.skip_costly:
             with suppress(Unavailable, OffsetExpired):  # see _unmet_needs
                 if stream := await self._recent_fields.first_empty_stream(named, share):
                     text = f"stream {stream} contains no committed records; check the stream name"

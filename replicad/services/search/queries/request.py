@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from replicad.config.principals import Principal
 from replicad.log.streams import Streams
@@ -14,13 +14,14 @@ from replicad.query.conditions import (
     HasId,
     HasValue,
     Leaf,
+    Not,
     all_of,
     flag,
     leaves_of,
     required_parts,
     signed_leaves_of,
 )
-from replicad.query.event import ASSUMED_YEAR, BUILTIN_FIELDS, EVENT_TIME, STREAM, UNDATED
+from replicad.query.event import ASSUMED_YEAR, AUTHOR, BUILTIN_FIELDS, EVENT_TIME, STREAM, UNDATED
 from replicad.query.extract import group_names
 from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
 from replicad.query.parser import parse_query
@@ -74,6 +75,13 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
     condition = condition_of(match)
     _authorize_condition(principal, condition)
     grouping = Grouping(request.by, request.every_ms, CLOCK_FIELDS[match.clock], request.distinct, request.sum)
+    if request.skip_costly:
+        # These conditions come first, so that the skipped records are never parsed.
+        condition = all_of([*(Not(HasValue(AUTHOR, Equals(name))) for name in request.skipped_authors), condition])
+        if request.only_author:
+            condition = all_of([HasValue(AUTHOR, Equals(request.only_author)), condition])
+        if grouping.by:
+            grouping = replace(grouping, by=(*grouping.by, AUTHOR), ends_with_author=True)
 
     query_leaves = list(leaves_of(parse_query(match.query))) if match.query else []
     hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
@@ -90,7 +98,8 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
     caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None, measured=grouping.measured)
-    if request.offsets:  # the search that found these offsets has already produced the hints
+    # The search that found the offsets has already produced the hints, and searches for hints skip no costly records.
+    if request.offsets or request.skip_costly:
         return ParsedRequest(
             request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all, ()
         )

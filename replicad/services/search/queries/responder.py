@@ -5,6 +5,7 @@ The explanation requires additional searches. These run first, before the respon
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from replicad.config.digests import EVENT_TIME_GROUP
@@ -20,6 +21,7 @@ from replicad.query.parser import MAX_QUERY_CHARS, query_regexes
 from replicad.query.regexes import check_regexes
 from replicad.services.reading.reader import LogReader
 from replicad.services.search.engine.collectors import (
+    AuthorTally,
     FieldSummary,
     PageFiller,
     Tally,
@@ -45,6 +47,8 @@ class SearchResponder:
         self._runtime = runtime
         self._pool = pool
         self._runner = SearchRunner(runtime, reader, index, pool, limits)
+        # With skip_costly, the caller can react to a costly author only between requests.
+        self._brief_runner = self._runner.with_limits(replace(limits, limited_s=limits.limited_s / 4))
         self.hints = HintFinder(runtime, self._runner, index, limits)
 
     async def parse(self, request: ReadRequest, principal: Principal, share: Share) -> ParsedRequest:
@@ -85,7 +89,8 @@ class SearchResponder:
         async def collect(collector: CollectorT) -> tuple[CollectorT, range]:
             # A timeline that continues had no exact match at first, so a later one must not hide the remaining records.
             has_id = bool(request.filter.id) and not (request.event_order and request.event_order.after)
-            return await self._runner.collect(
+            runner = self._brief_runner if request.skip_costly else self._runner
+            return await runner.collect(
                 collector,
                 parsed.condition,
                 explained.offsets,
@@ -99,7 +104,8 @@ class SearchResponder:
             )
 
         if isinstance(response, pb.CountResponse):
-            tally, left = await collect(Tally(parsed.grouping))
+            tally = AuthorTally(parsed.grouping) if request.skip_costly else Tally(parsed.grouping)
+            tally, left = await collect(tally)
             if parsed.streams.is_limited:
                 tally.sort()
             tally.write(response)

@@ -6,6 +6,7 @@ holds a database snapshot open. See :mod:`replicad.services.search.engine.execut
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
@@ -15,6 +16,7 @@ from typing import TypeVar
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.limits.quota import Quota, Share
 from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock
+from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import And, Condition, During, HasId, HasValue, Leaf, Or, leaves_of, required_parts
@@ -30,6 +32,7 @@ from replicad.services.search.index.documents import is_metadata_field
 from replicad.services.search.index.splits import Split
 from replicad.services.search.offsets import covering_ranges, cut_at_multiples, part_within
 from replicad.services.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
+from replicad.services.search.queries.backlog import MIN_RECORDS, BacklogAuthors, author_conditions
 from replicad.services.search.queries.threads import in_thread
 
 T = TypeVar("T")
@@ -51,13 +54,15 @@ class SearchRunner:
         self._pool = pool
         self._limits = limits
         self._slots = Quota(limits.principal_searches)
+        self._backlog = BacklogAuthors(runtime.store, index)
         # Lookups that crashed or hung twice. The following pages of the same query must not repeat them.
         self._fatal_lookups = deque[tuple[Split, IndexQuery]](maxlen=16)
 
     def with_limits(self, limits: SearchLimits) -> SearchRunner:
-        """Return an instance with other limits that shares this one's quota of concurrent searches."""
+        """Return an instance with other limits that shares this one's cache and quota of concurrent searches."""
         other = SearchRunner(self._runtime, self._reader, self._index, self._pool, limits)
         other._slots = self._slots
+        other._backlog = self._backlog
         return other
 
     async def collect(
@@ -162,7 +167,7 @@ class SearchRunner:
         """Advance the search with the index. If that fails, make it scan the affected split instead."""
         splits = [search.counting_split] if search.counting_split else self._index.coverage(search.remaining)
         if isinstance(splits, range):
-            search.set_candidates(splits, within=splits)
+            await self._look_up_unindexed(search, splits, share)
             return search
         search, broken = await self._look_up_in_child(search, splits, share.principal)
         if broken is None:
@@ -172,6 +177,21 @@ class SearchRunner:
             offsets, _ = part_within(search.remaining, broken.offsets.start, broken.offsets.stop)
             search.set_candidates(offsets, within=offsets)
         return search
+
+    async def _look_up_unindexed(self, search: SearchState[CollectorT], offsets: range, share: Share) -> None:
+        """Make unindexed records the next candidates, except for those of other streams and excluded authors."""
+        query = search.query
+        committed, _ = part_within(offsets, 0, search.commit_size)
+        if len(committed) < MIN_RECORDS or not (query.streams.is_limited or author_conditions(query.condition)):
+            uncommitted, _ = part_within(offsets, search.commit_size, MAX_INT64)
+            search.set_candidates(uncommitted or offsets, within=uncommitted or offsets)
+            return
+        started = time.monotonic()
+        find = partial(self._backlog.candidates, query, committed, self._limits)
+        candidates, prefix = await self._reader.read(share, offsets.start, find, size_of=lambda _: 0)
+        share.release_all()
+        search.set_candidates(candidates, within=prefix)
+        search.work += min(self._limits.second_work * (time.monotonic() - started), self._limits.call_work / 4)
 
     async def _look_up_in_child(
         self, search: SearchState[CollectorT], splits: list[Split], principal: str
@@ -202,7 +222,8 @@ class SearchRunner:
             # Candidates from an index usually match, and each one may require decompressing another block.
             candidates = candidates[: max(search.collector.missing_records, BLOCK_RECORDS)]
         first = candidates[0]
-        ranges = covering_ranges(candidates, step=search.remaining.step)
+        block_key = partial(self._backlog.block_key, search.query.streams)
+        ranges = covering_ranges(candidates, step=search.remaining.step, block_key=block_key)
         if search.remaining.step > 0:
             blocks = await self._reader.blocks(share, first, ranges)
         else:

@@ -37,6 +37,8 @@ def masked(value: Any) -> Any:
         is_clock = name == "time_ms" and "node" in value  # in a count response, time_ms is a bucket's start
         if name in _FIELDS or is_clock:
             fields[name] = f"<{name}>"
+        elif name == "author_cpu_seconds":  # a measurement, but its keys must not depend on other streams
+            fields[name] = sorted(field)
         elif name == "key_times_ms":  # undated records are sorted by their arrival time
             fields[name] = [time_ms if int(time_ms) < _YEAR_2025_MS else "<time>" for time_ms in field]
         elif name in ("next_cursor", "Replicad-Next-Cursor") and isinstance(field, str):

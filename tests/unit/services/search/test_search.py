@@ -285,7 +285,7 @@ def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
             log.add([(b"ab", {})] * 1000)
         assert 0 < left_by_one_call(log, Filter.of(text="a")) < 60_000  # all records pass the prefilter
         log.limits = SearchLimits(call_work=log.limits.call_work // 8)
-        assert 0 < left_by_one_call(log, Filter.of(author="nobody")) < 60_000  # none does
+        assert 0 < left_by_one_call(log, Filter.of(query="@author:nobody*")) < 60_000  # none does
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from tantivy import Query
 
 from replicad.config.principals import Principal
 from replicad.config.role import Role
+from replicad.config.tuning import Tuning
 from replicad.errors import BadRequest, Forbidden
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
@@ -181,6 +182,7 @@ def test_page_boundaries_do_not_depend_on_foreign_lengths(tmp_path: Path, is_ind
 
 def test_slow_request_stops_at_visible_record_or_fixed_offset(log: SearchedLog) -> None:
     log.limits = SearchLimits(limited_s=0, pause_s=0)
+    log.tuning = Tuning(read_bytes=1)
     ids = [f"{'billing' if offset == 70 else 'hr'}:{offset}" for offset in range(140)]
     log.add([(b" " * 5000, {})] * len(ids), ids=ids)
     pages = log.pages(pb.ListResponse, request(stream="billing"), range(len(ids)))
