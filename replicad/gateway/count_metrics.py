@@ -75,6 +75,7 @@ def _scrape_of(counts: Counts) -> Scrape:
 
 def _values(scrape: Scrape, options: CountOptions) -> Values:
     labels = {group: tuple(map(_label, group)) for group in scrape.records}
+    skipped: dict[tuple[str, ...], int] = {(author,): 1 for author in sorted(scrape.skipped_authors)}
     has_sum = bool(options.request.sum)
     return {
         "count_records": scrape.total,
@@ -84,7 +85,7 @@ def _values(scrape: Scrape, options: CountOptions) -> Values:
         "count_truncated": int(scrape.is_truncated),
         "count_shortened_labels": sum(len(text) > LABEL_CHARS for group in labels for text in group),
         "count_incomplete": int(scrape.is_incomplete) if options.skip_costly else None,
-        "count_skipped_author": {(author,): 1 for author in sorted(scrape.skipped_authors)} or None,
+        "count_skipped_author": skipped or None,
     }
 
 

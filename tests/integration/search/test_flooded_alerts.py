@@ -17,7 +17,7 @@ from replicad.client import Client
 from replicad.config.role import Role
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
-from tests.support.gateway import TOKEN, add_token, running_gateway, set_streams
+from tests.support.gateway import add_token, running_gateway, set_streams
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.results import all_posted
@@ -35,8 +35,8 @@ RECORDS = 300  # per flooder
 def test_scrapes_count_the_honest_host_and_name_the_flooders(tmp_path: Path) -> None:
     tokens_file = tmp_path / "tokens.yaml"
     tokens = {name: add_token(tokens_file, name, Role.WRITER) for name in (*FLOODERS, "honest")}
-    for name in tokens:
-        set_streams(tokens_file, tokens[name], "hosts")
+    for token in tokens.values():
+        set_streams(tokens_file, token, "hosts")
     for stream in ("hosts", "shop"):
         tokens[stream] = add_token(tokens_file, stream, Role.READER)
         set_streams(tokens_file, tokens[stream], stream)
@@ -54,7 +54,7 @@ def test_scrapes_count_the_honest_host_and_name_the_flooders(tmp_path: Path) -> 
         def scrape(job: Any, reader: str = "hosts") -> dict[str, float]:
             response = session.get(f"{gateway.url}/v1/count", params=job["params"], auth=("", tokens[reader]))
             response.raise_for_status()
-            return samples_in(response.text)
+            return dict(samples_in(response.text))
 
         def backlog_authors(observer: Client) -> list[str]:
             return [problem.text for problem in observer.status().problems if problem.reason == "index_behind"]
@@ -65,7 +65,9 @@ def test_scrapes_count_the_honest_host_and_name_the_flooders(tmp_path: Path) -> 
             url = f"{gateway.url}/services/collector/raw"
             session.post(url, body, auth=("", tokens["http"]), headers={"Content-Encoding": "gzip"}).raise_for_status()
         # Unlike the library, a plain channel does not switch to the master.
-        post = stack.enter_context(grpc.insecure_channel(cluster.node("node-2").address)).unary_unary(rpcs.POST.path)
+        post: Any = stack.enter_context(grpc.insecure_channel(cluster.node("node-2").address)).unary_unary(
+            rpcs.POST.path
+        )
         for number in range(RECORDS):
             request = pb.PostRequest(id=f"hosts:{number}", payload=COSTLY).SerializeToString()
             post(request, metadata=[("authorization", f"Bearer {tokens['worker']}")])

@@ -394,7 +394,10 @@ class AuthorTally(Tally):
     def write(self, response: pb.CountResponse) -> None:
         super().write(response)
         response.skip_costly = True
-        response.author_cpu_seconds.update(self.cpu_s)
+        # Small costs would show exactly which records were read, and thus where other streams made the index end.
+        for author, cpu_s in self.cpu_s.items():
+            if rounded_s := round(cpu_s, 2):
+                response.author_cpu_seconds[author] = rounded_s
         response.skipped_authors.extend(sorted(self._skipped_authors))
 
 

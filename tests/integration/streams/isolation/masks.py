@@ -13,7 +13,9 @@ from replicad.wire.evidence import is_evidence
 #: Protobuf fields, JSON fields and HTTP headers whose values are masked. Their presence is still compared.
 _FIELDS = frozenset({"time", "Date", "root", "key_id", "public_keys", "consistency_proof"})
 #: These fields are removed entirely, because protobuf omits a field whose value happens to be 0.
-_MEASUREMENTS = frozenset({"lag_ms", "uptime_ms", "heard_ms", "scrubbed_ms", "rss_bytes", "Content-Length"})
+_MEASUREMENTS = frozenset(
+    {"lag_ms", "uptime_ms", "heard_ms", "scrubbed_ms", "rss_bytes", "author_cpu_seconds", "Content-Length"}
+)
 _YEAR_2025_MS = 1_735_689_600_000
 #: Patterns to mask within text formats.
 _PARTS = {
@@ -37,8 +39,6 @@ def masked(value: Any) -> Any:
         is_clock = name == "time_ms" and "node" in value  # in a count response, time_ms is a bucket's start
         if name in _FIELDS or is_clock:
             fields[name] = f"<{name}>"
-        elif name == "author_cpu_seconds":  # a measurement, but its keys must not depend on other streams
-            fields[name] = sorted(field)
         elif name == "key_times_ms":  # undated records are sorted by their arrival time
             fields[name] = [time_ms if int(time_ms) < _YEAR_2025_MS else "<time>" for time_ms in field]
         elif name in ("next_cursor", "Replicad-Next-Cursor") and isinstance(field, str):

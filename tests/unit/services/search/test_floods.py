@@ -62,7 +62,7 @@ async def scrape(call: skip_costly.CountCall, *, within_s: float = 600) -> dict[
     query = urlencode(JOBS[0]["params"] | {"since": []}, doseq=True)
     options = count_options(make_mocked_request("GET", f"/v1/count?{query}"))
     text = await count_metrics(call, options, deadline=asyncio.get_running_loop().time() + within_s)
-    return samples_in(text.decode())
+    return dict(samples_in(text.decode()))
 
 
 def skipped(samples: dict[str, float]) -> list[str]:
@@ -154,8 +154,9 @@ def test_an_excluded_flood_is_decompressed_only_once(log: SearchedLog, query: st
     for _ in range(4):
         add(log, "honest", [GUESS])
         add(log, "bad", [" " * 70_000] * 9, stream=stream)
-    for _ in range(2):
-        with patch.object(blocks, "decode_row", wraps=blocks.decode_row) as decoded:
+    with patch.object(blocks, "decode_row", wraps=blocks.decode_row) as decoded:
+        for _ in range(2):
+            decoded.reset_mock()
             assert log.search(Filter(query=query), range(40)[::step]) == [0, 10, 20, 30][::step]
     assert {call.args[0] for call in decoded.call_args_list} == {0, 10, 20, 30}
 
