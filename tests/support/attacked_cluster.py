@@ -148,5 +148,5 @@ def attacked_cluster(directory: Path, disk_bytes: int = 0, /, **settings: object
         mark_new_cluster(cluster.master.data_dir, cluster=CLUSTER, node=cluster.master.name)
         stack.callback(cluster.stop)
         cluster.start()
-        gateway = stack.enter_context(running_gateway(directory, cluster.client_env()))
+        gateway = stack.enter_context(running_gateway(directory / "cluster", cluster.client_env()))
         yield AttackedCluster(cluster, gateway, tokens)
