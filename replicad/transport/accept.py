@@ -54,13 +54,15 @@ class FairQueue:
     def __len__(self) -> int:
         return self._shares.total
 
-    def put(self, peer: str, rpc: object) -> None:
-        """Add an RPC, unless its address has used up its share and its connection already has one waiting."""
+    def put(self, peer: str, rpc: object) -> bool:
+        """Add an RPC, or return False if its address has used up its share and its connection has one waiting."""
         host = host_of(peer)
         queue = self._by_host.setdefault(host, OrderedDict()).setdefault(peer, deque())
-        if not queue or self._shares.has_room(host, QUEUED_CALLS):
-            queue.append(rpc)
-            self._shares.acquire(host)
+        if queue and not self._shares.has_room(host, QUEUED_CALLS):
+            return False
+        queue.append(rpc)
+        self._shares.acquire(host)
+        return True
 
     def pop(self) -> tuple[str, object]:
         """Remove the next RPC, and return it with its peer."""
@@ -105,7 +107,9 @@ class _Acceptor:
         self._changed.set()
 
     def _enqueue(self, rpc: object) -> None:
-        self._queue.put(cygrpc._ServicerContext(rpc, None, None, None).peer(), rpc)
+        peer = cygrpc._ServicerContext(rpc, None, None, None).peer()
+        if not self._queue.put(peer, rpc):
+            self._should_serve(peer)  # only to count it as rejected
         self._changed.set()
 
     async def next_call(self) -> object:

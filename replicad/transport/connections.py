@@ -27,11 +27,11 @@ from replicad.security.guard import TRUSTED, host_of, ip_of
 ADDRESS_STRIKES = 500  # the bucket size
 CONNECTION_STRIKES = 200  # well above the number of RPCs that can be between accept.py and the gate
 STRIKES_PER_S = 100  # the drain rate, shared by all addresses; far below what even a slow node can reject
-#: The drain rate during probation. It admits two flooding connections per second, which honest ones may queue behind.
+#: The drain rate during probation. It is higher because honest connections may be queued behind flooding ones.
 PROBATION_STRIKES_PER_S = 500
 MAX_STRIKES = ADDRESS_STRIKES + 5 * PROBATION_STRIKES_PER_S  # an address recovers within seconds after a flood
 ABANDONED_STRIKES = 0.25  # an honest client may cancel all of its 1024 RPCs at once
-DROPPED_STRIKES = 0.05  # for an RPC that is still queued when its connection is closed, which is cheap to drop
+DROPPED_STRIKES = 0.2  # for an RPC that is still queued when its connection is closed, which is cheap to drop
 PROBATION_S = 30.0
 FORGET_S = 5.0  # RPCs can still be queued after their connection has closed
 

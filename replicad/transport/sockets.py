@@ -128,7 +128,10 @@ class Sockets:
                 file = os.fstat(int(name))
                 if stat.S_ISSOCK(file.st_mode):
                     descriptors[file.st_ino] = int(name)
-        self._sockets = {inode: known for inode, known in self._sockets.items() if inode in descriptors}
+        for inode in self._sockets.keys() - descriptors.keys():
+            connection = self._sockets.pop(inode).connection
+            if connection.address.probation_s:  # drop any RPCs that it has left in the queue
+                connection.is_closed = True
         async for inode in _gradually(sorted(descriptors.keys() - self._sockets.keys())):
             with suppress(OSError), _borrow_socket(descriptors[inode], inode) as borrowed:
                 self._inspect(borrowed, inode)

@@ -33,6 +33,7 @@ SLOW = pytest.mark.slow
         pytest.param("unfinished-health-checks", "node-1", "memory", marks=SLOW),
         pytest.param("unfinished-anonymous", "node-1", "", marks=SLOW),
         pytest.param("reader-flood", "node-1", "", marks=SLOW),
+        pytest.param("abandoned-flood", "node-1", "", marks=SLOW),
         pytest.param("writer-flood", "node-2", "", marks=SLOW),
         pytest.param("unknown-method-flood", "node-1", "flood", marks=SLOW),
     ],
@@ -40,7 +41,7 @@ SLOW = pytest.mark.slow
 async def test_attack_causes_no_failed_post_or_election(name: str, node: str, limit: str, tmp_path: Path) -> None:
     with attacked_cluster(tmp_path) as site:
         outcome = await site.attack(name, seconds=ATTACK_S, node=node, sources=SOURCES[:1])
-        assert f"event=limit_reached reason={limit}" in site.cluster.node(node).log_file.read_text()
+        assert not limit or f"event=limit_reached reason={limit}" in site.cluster.node(node).log_file.read_text()
     assert (outcome.failures, outcome.elections) == ([], 0)
     assert outcome.peak_mib < MEMORY_MIB
 
