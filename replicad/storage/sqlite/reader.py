@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import sqlite3
 import threading
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence, Sized
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -114,6 +115,7 @@ class LogReader:
         self._closed = False
         self.accepted_orders: Orders | None = None
         self._leaf_hashes = LeafHashCache()
+        self._read_ends: deque[Tree] = deque(maxlen=16)  # where recent verified reads stopped; one per worker is enough
         self._edited: set[range] = set()  # offset ranges of tampered batches awaiting repair
         # Prevents a truncation between an ID lookup's read of the waiting entries and its read of the database.
         self._lookup_lock = threading.Lock()
@@ -244,8 +246,10 @@ class LogReader:
             first = _head_at(connection, offsets.start, offsets.stop)
             if first is None:
                 return
+            tree = self._resumed_tree(connection, first.first_offset)
             try:
-                tree = _tree_before(connection, first, cache)
+                if tree is None:
+                    tree = _tree_before(connection, first, cache)
                 with closing(records_by_batch(connection, offsets.start, until=offsets.stop)) as stored:
                     for head, block in stored:
                         check_authorized(block, self.accepted_orders)
@@ -258,6 +262,22 @@ class LogReader:
                 if error.offsets and error.offsets.stop <= intact_state(connection).commit_size:
                     self._edited.add(error.offsets)
                 raise
+            finally:
+                if tree is not None:
+                    self._read_ends.append(tree)
+
+    def _resumed_tree(self, connection: sqlite3.Connection, size: int) -> Tree | None:
+        """Return the tree of an earlier read that stopped at the uncommitted offset ``size``, if it is still valid.
+
+        The leaf hash cache omits uncommitted records. While a majority lags, each read for a worker would therefore
+        rehash the whole backlog, and a burst of large posts would slow commits until other posts time out.
+        """
+        with suppress(CorruptionError, sqlite3.DatabaseError):  # _tree_before() handles these
+            for tree in self._read_ends.copy():  # another thread may add one
+                is_needed = tree.size == size and size > intact_state(connection).commit_size
+                if is_needed and tree.root() == log_end(connection, size).root:
+                    return tree.copy()
+        return None
 
     def _reject_edited(self, block: EncodedBlock) -> None:
         """Raise CorruptionError if the block is known to be tampered with, or was erased without an order."""
