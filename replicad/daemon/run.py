@@ -46,7 +46,6 @@ from replicad.transport import tls
 from replicad.transport.listeners import find_loopback_ports
 
 GIL_SWITCH_S = 0.0002  # maximum time the writer thread waits for the GIL; Python's default is 5 ms
-GC_OBJECTS = 20_000  # allocations between collections; most objects of an RPC are then freed before one runs
 
 _log = get_logger("replicad")
 
@@ -95,7 +94,6 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
         setup, machine, store, notifier, tuning=tuning, config_file=config_file, reload_requested=reload_requested
     )
     gc.freeze()  # exclude objects allocated during startup from future collections
-    gc.set_threshold(GC_OBJECTS)
     return await node.run()
 
 

@@ -18,6 +18,7 @@ Public methods belong to the documented API, as opposed to the internal API used
 from __future__ import annotations
 
 import asyncio
+import gc
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
@@ -58,6 +59,8 @@ QUERY_BYTES = 512 << 10
 PRINCIPAL_READ_BYTES = 64 << 20
 #: Per-principal limit on the size of unary posts in progress. Flow control holds back the rest at their senders.
 PRINCIPAL_POST_BYTES = 64 << 20
+#: Reference cycles in exceptions and forwarded RPCs keep requests alive, and Python's collector ignores their size.
+COLLECT_AFTER_BYTES = 64 << 20
 ABANDONED_S = 1.0  # an RPC that its client cancels sooner counts as part of a flood
 ANONYMOUS_REQUEST_S = 2.0  # timeout for receiving an unauthenticated request, which is small and holds a scarce slot
 SEND_ERROR_S = 1.0  # timeout for sending an error to a stalled client, after which the RPC is dropped
@@ -76,6 +79,7 @@ class Gate:
         self.limit_log = LimitLog(logger)
         self.limits = CallLimits(live, scheduler, self.limit_log)
         self.connections = Connections()
+        self._uncollected_bytes = 0
         self._post_quota = Quota(PRINCIPAL_POST_BYTES)
         self._read_quota = Quota(PRINCIPAL_READ_BYTES)
         tuning = live.tuning
@@ -241,6 +245,11 @@ class Gate:
             raise BadRequest(f"the client did not send its request within {wait_s:g} s") from exc
         if request is None:
             raise BadRequest("the client closed the RPC without sending a request")
+
+        self._uncollected_bytes += len(request)
+        if self._uncollected_bytes > COLLECT_AFTER_BYTES:
+            self._uncollected_bytes = 0
+            gc.collect()
 
         if len(request) > QUERY_BYTES and not (rpc.is_post or rpc.is_for_nodes):
             text = f"the request is {len(request)} bytes, but the limit is {QUERY_BYTES} bytes; send a smaller request"

@@ -8,14 +8,16 @@ from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import pytest
+import yaml
 from grpc import aio
 
 from replicad.net.listening import raise_file_limit
+from replicad.security.roles import hash_of, new_token
 from replicad.wire import rpcs
 from tests.support import rawhttp2
 from tests.support.attacked_cluster import SOURCES, AttackedCluster, attacked_cluster, peak_mib, stock_post
 from tests.support.hostile_clients import EMPTY_MESSAGE, LOG, Http2
-from tests.support.nodes import PATIENT
+from tests.support.nodes import PATIENT, reload
 
 ATTACK_S = 6.0
 MEMORY_MIB = 600  # the unit's limit is 1024 on a 2 GiB host
@@ -76,13 +78,18 @@ async def test_burst_of_health_checks_succeeds(site: AttackedCluster) -> None:
 
 @SLOW
 async def test_a_thousand_senders_behind_one_address_connect_at_once(site: AttackedCluster) -> None:
+    senders = {f"web-{number}": new_token() for number in range(1000)}
+    file = site.cluster.layout.directory.with_name("tokens.yaml")
+    entries = yaml.safe_load(file.read_text())["principals"]
+    entries += [{"name": name, "roles": ["writer"], "hash": hash_of(token)} for name, token in senders.items()]
+    file.write_text(yaml.safe_dump({"principals": entries}))
+    await reload(site.cluster, *site.cluster.running())
+    site.tokens |= senders
     async with AsyncExitStack() as stack:
-        logs = [
-            await stack.enter_async_context(site.stock_client("node-1", name)) for name in ["honest", "writer"] * 500
-        ]
+        logs = [await stack.enter_async_context(site.stock_client("node-1", name)) for name in senders]
         results = await asyncio.gather(*(stock_post(log, b"back") for log in logs), return_exceptions=True)
     assert set(results) == {None}
-    await asyncio.gather(*map(site.post_to_gateway, ["honest", "writer"] * 500))
+    await asyncio.gather(*map(site.post_to_gateway, senders))
 
 
 @SLOW
