@@ -22,7 +22,7 @@ from typing import Any
 
 import grpc
 from grpc import aio
-from grpc._cython import cygrpc  # type: ignore[import-untyped]
+from grpc._cython import cygrpc  # type: ignore[attr-defined]
 
 from replicad.limits.shares import Shares
 from replicad.process.logger import get_logger

@@ -130,8 +130,9 @@ async def test_server_uses_the_private_api_or_warns_and_works_without_it(
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     async with aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
+        unknown: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/no/method")
         with pytest.raises(aio.AioRpcError, match="UNIMPLEMENTED"):
-            await channel.unary_unary("/no/method")(b"")
+            await unknown(b"")
     await server.stop(None)
     assert peers == (["ipv4:127.0.0.1"] if is_supported else [])
     assert ("is not supported" in caplog.text) != is_supported
