@@ -25,6 +25,8 @@ from typing import NamedTuple
 from replicad.security.guard import TRUSTED, host_of, ip_of
 
 ADDRESS_STRIKES = 500  # the bucket size
+#: Per connection. nginx opens a connection for each RPC, so probation would hold up all of its clients.
+FREE_STRIKES = 2
 CONNECTION_STRIKES = 200  # well above the number of RPCs that can be between accept.py and the gate
 STRIKES_PER_S = 100  # the drain rate, shared by all addresses; far below what even a slow node can reject
 #: The drain rate during probation. It is higher because honest connections may be queued behind flooding ones.
@@ -98,8 +100,9 @@ class Connection:
     def strike(self, count: float = 1.0) -> None:
         """Add strikes, or withdraw them if ``count`` is negative."""
         if not (self.is_shared or self.is_from_node):
+            counted_before = max(FREE_STRIKES, self.strikes)
             self.strikes += count
-            self.address.strikes += count
+            self.address.strikes += max(FREE_STRIKES, self.strikes) - counted_before
 
     def call_started(self, principal: str) -> None:
         """Record that the gate has admitted an authenticated RPC, and withdraw the strike that it got on arrival."""

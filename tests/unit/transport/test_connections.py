@@ -64,6 +64,13 @@ def test_connection_of_a_proxy_survives_one_clients_flood() -> None:
     assert survives_flood(connections, HOSTILE)
 
 
+def test_proxy_with_one_connection_per_rpc_is_not_put_on_probation() -> None:
+    connections = Connections()
+    assert all(connections.should_serve(f"ipv4:192.0.2.1:{port}") for port in range(2 * ADDRESS_STRIKES))
+    connections.step(0.1)
+    assert not connections.has_probation
+
+
 def test_reused_port_starts_afresh_and_closed_connections_are_forgotten() -> None:
     connections = Connections()
     connections.of_socket(HOSTILE, 1, open_inodes=())
