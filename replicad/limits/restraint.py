@@ -28,6 +28,9 @@ USUAL_RANK = 3
 TOLERANCE = 3
 FADE_S = 7 * DAY_S  # the time constant for forgetting an excess, and a disk's former free space
 BURST_S = 3600  # how much unused allowance an author can save up
+#: Even a new author may write at a rate that would fill the disk in this time. Otherwise, another author's flood would
+#: silence an honest one that has recently imported a backlog.
+TRICKLE_S = 60 * DAY_S
 LOW_FRACTION = 0.2  # as in the ReplicadDiskLow alert
 #: A disk with less is always under pressure. The search index shrinks to make room here, which conceals the decline.
 LOW_BYTES = 512 << 20
@@ -46,14 +49,15 @@ class _Account:
     daily_bytes: list[int] = field(default_factory=list)  # oldest first
     allowance: float = 0.0  # bytes per second
 
-    def advance(self, now: float) -> None:
+    def advance(self, now: float, *, min_allowance: float = 0.0) -> None:
         if now // DAY_S > self.updated_at // DAY_S:
             self._end_day()
         elapsed_s = max(0.0, now - self.updated_at)
         self.updated_at = now
         allowed_bytes = self.allowance * elapsed_s
         self.excess_bytes = max(0.0, self.excess_bytes * math.exp(-elapsed_s / FADE_S) - allowed_bytes)
-        self.credit_bytes = min(self.credit_bytes + allowed_bytes, self.allowance * BURST_S)
+        allowance = max(self.allowance, min_allowance)
+        self.credit_bytes = min(self.credit_bytes + allowance * elapsed_s, allowance * BURST_S)
 
     def _end_day(self) -> None:
         # Skipping idle days preserves the usual volume across outages and clock jumps.
@@ -103,10 +107,13 @@ class Restraint:
         account = self._accounts.get(author)
         if account is None:
             account = self._accounts[author] = _Account(now)
-        account.advance(now)
+        limit_bytes = self._excess_limit(0)
+        account.advance(now, min_allowance=0.0 if limit_bytes == math.inf else limit_bytes / TRICKLE_S)
         account.today_bytes += size_bytes
         account.excess_bytes += size_bytes
         account.credit_bytes = max(0.0, account.credit_bytes) - size_bytes
+        if account.excess_bytes <= limit_bytes:  # only a restrained author runs into debt
+            account.credit_bytes = max(0.0, account.credit_bytes)
         if self.is_flooding(author):
             account.is_flooding_today = True
 
@@ -116,7 +123,7 @@ class Restraint:
         if limit_bytes == math.inf:
             return False
         account = self._accounts.get(author) or _Account(now)
-        account.advance(now)
+        account.advance(now, min_allowance=limit_bytes / TRICKLE_S)
         return account.excess_bytes + pending_bytes > limit_bytes and account.credit_bytes <= pending_bytes
 
     def is_flooding(self, author: str) -> bool:

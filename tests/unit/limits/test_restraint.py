@@ -116,7 +116,7 @@ def test_an_index_that_grows_and_shrinks_later_neither_frees_the_flooder_nor_sto
     for change_bytes in (-19 * GB, 5 * GB, -5 * GB):
         site.free_bytes += change_bytes
         site.run(0.5, shop=100 * MB)
-        assert site.post("host") == 0
+        assert site.post("host") <= 20 * MB  # an hour of the minimum rate, rounded up to one post
     assert set(site.rejected) == {"host"}
 
 
@@ -127,3 +127,15 @@ def test_the_smallest_disk_decides_between_measurements_unless_it_is_full() -> N
     assert site.post("host") == 8 * GB
     site.restraint.measured("b", free_bytes=0, size_bytes=10 * GB, now=site.now)
     assert site.post("host", GB) == GB
+
+
+def test_flood_does_not_silence_a_new_writer_that_has_imported_a_backlog() -> None:
+    restraint = Restraint()
+    restraint.measured("node-1", free_bytes=100 << 30, size_bytes=100 << 30, now=0)
+    restraint.wrote("importer", 30 << 30, now=0)
+    restraint.wrote("flooder", 75 << 30, now=1)
+    restraint.measured("node-1", free_bytes=19 << 30, size_bytes=100 << 30, now=1)
+    for now in range(2, 3600):
+        assert not restraint.must_wait("importer", pending_bytes=0, now=now)
+        restraint.wrote("importer", 2000, now=now)
+        assert restraint.must_wait("flooder", pending_bytes=0, now=now)
