@@ -123,7 +123,7 @@ def test_headers_count_towards_the_frame_size() -> None:
     headers = {f"k{index}": "v" * 4000 for index in range(60)}
     parts = list(frames_of([NewMessage(b"x", headers=headers)] * 6, IDS))
     assert [len(part.ids) for part in parts] == [4, 2]
-    assert sum(part.size_bytes for part in parts) == 4 * (1 + len(encode_headers(headers)))
+    assert sum(part.size_bytes for part in parts) == 6 * (1 + len(encode_headers(headers)))
 
 
 def test_large_messages_are_read_only_a_few_ahead() -> None:
