@@ -64,7 +64,7 @@ from replicad.storage.sqlite.state import (
     write_state,
 )
 from replicad.storage.sqlite.times import OpenSpans, plan_times, repair_times, stored_open_spans
-from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, plan_tiles, read_tree
+from replicad.storage.sqlite.tree import LargeLeaves, LeafHashCache, cut_tiles, plan_tiles, read_tree
 from replicad.storage.sqlite.writer import Writer
 from replicad.storage.store import (
     READ_THREADS,
@@ -106,6 +106,7 @@ class SqliteStore(LogReader):
                 schema version does not match.
             StorageError: The log is corrupt, or the disk is full or has failed.
         """
+        self._large_leaves = LargeLeaves()
         super().__init__(draft or database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
         self.memory_limit_bytes = 0
@@ -216,7 +217,9 @@ class SqliteStore(LogReader):
             if end.size != self._size:
                 text = f"the log has {self._size} records, but its last batch ends at offset {end.size}"
                 raise CorruptionError(text, offset=self._size - 1 if self._size else None)
-            tree = read_tree(connection, self._size)
+            tree = self._large_leaves.read_tree(
+                connection, self._size, cache=self._leaf_hashes, commit_size=self._state.commit_size
+            )
             record = epoch_record(connection, end.last_epoch)
             self._writable_entries(connection)
             erasure_offsets = self._erasure_offsets(connection)
@@ -255,6 +258,8 @@ class SqliteStore(LogReader):
         state = self._state_after(appends, commit_size)
         self._prepare_for_erased(appends)
         # Most appends are a single statement and need no explicit transaction.
+        for append in appends:
+            self._large_leaves.add(append.batch.first_offset, append.records.leaves, size_bytes=len(append.batch.body))
         writing = self._writer.writing if len(appends) <= MAX_BATCHES else self._writer.transaction
         with writing("append") as connection:
             if self._reserve.is_due(sum(len(append.batch.body) for append in appends)):

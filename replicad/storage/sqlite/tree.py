@@ -14,13 +14,14 @@ import sqlite3
 import threading
 import zlib
 from collections import OrderedDict
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
 from typing import NamedTuple
 
-from replicad.errors import RootMismatchError, TreeCorruptionError
+from replicad.errors import CorruptionError, RootMismatchError, TreeCorruptionError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.record import Records
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, edge_start, leaf_hashes, tile_levels
@@ -30,6 +31,7 @@ from replicad.storage.sqlite.state import StoredState, base_unless_expired, stor
 from replicad.storage.tiles import deleted_hashes, hash_in, partial_tiles, restore_tree, stored_hashes
 
 LARGE_RECORD_BYTES = 4096
+_SLOW_RECORD_BYTES = 64 << 10  # a tile of smaller records is hashed within about 0.1 s
 _CACHED_TILES = 64  # about 1 MB
 
 # The casts tolerate corrupt column types.
@@ -129,12 +131,63 @@ class LeafHashCache:
             hashes = self._tiles.get(start, [])
         if start + len(hashes) < stop:
             hashes = hashes + _computed_leaf_hashes(connection, start + len(hashes), stop)
+        self.put(start, hashes, commit_size=commit_size)
+        return hashes[: stop - start]
+
+    def put(self, start: int, hashes: list[bytes], *, commit_size: int) -> None:
+        """Cache the committed ones among a tile's leading hashes."""
         with self._lock:
             self._tiles[start] = hashes[: max(0, commit_size - start)]
             self._tiles.move_to_end(start)
             if len(self._tiles) > _CACHED_TILES:
                 self._tiles.popitem(last=False)
-        return hashes[: stop - start]
+
+
+class LargeLeaves:
+    """The leaf hashes of the large records in the last tile, for use by the writer thread.
+
+    Every role change loads the tree. Rehashing up to 255 MiB each time would take longer than the election timeout, so
+    a writer could prolong a failover for minutes.
+    """
+
+    def __init__(self) -> None:
+        self._hashes: dict[int, bytes] = {}  # by offset
+
+    def add(self, first_offset: int, leaves: Sequence[bytes], *, size_bytes: int) -> None:
+        """Remember consecutive records if they are large. ``size_bytes`` is their total size."""
+        if size_bytes > _SLOW_RECORD_BYTES * len(leaves):
+            tile_start = edge_start(first_offset, 0)
+            self._hashes = {offset: known for offset, known in self._hashes.items() if offset >= tile_start}
+            self._hashes.update(enumerate(leaf_hashes(leaves), first_offset))
+
+    def read_tree(self, connection: sqlite3.Connection, size: int, *, cache: LeafHashCache, commit_size: int) -> Tree:
+        """Like :func:`read_tree`, but without rereading the remembered records.
+
+        The verified hashes are also added to ``cache``, because a new master's first reads need them.
+        """
+        with suppress(CorruptionError):
+            tree = _restore_tree(connection, size, compute=self._leaf_hashes)
+            if tree.root() == log_end(connection, size).root:
+                start = edge_start(size, 0)
+                if any(start <= offset < size for offset in self._hashes):
+                    cache.put(start, self._leaf_hashes(connection, start, size), commit_size=commit_size)
+                return tree
+        self._hashes.clear()  # a truncation may have replaced the records
+        return read_tree(connection, size)
+
+    def _leaf_hashes(self, connection: sqlite3.Connection, start: int, stop: int) -> list[bytes]:
+        known = self._hashes.copy()
+        hashes = deleted_hashes(base_unless_expired(connection, needed_offset=stop), start, stop)
+        for is_known, group in groupby(range(start + len(hashes), stop), key=known.__contains__):
+            offsets = list(group)
+            if is_known:
+                hashes += [known[offset] for offset in offsets]
+                continue
+            for block in decoded_blocks(connection, offsets[0], offsets[-1] + 1):
+                leaves = block.records().leaves
+                self.add(block.first_offset, leaves, size_bytes=block.size_bytes)
+                hashes += leaf_hashes(leaves)
+        return hashes
 
 
 def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
@@ -154,7 +207,12 @@ def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
     return tree
 
 
-def _restore_tree(connection: sqlite3.Connection, size: int) -> Tree:
+def _restore_tree(
+    connection: sqlite3.Connection,
+    size: int,
+    *,
+    compute: Callable[[sqlite3.Connection, int, int], list[bytes]] = _computed_leaf_hashes,
+) -> Tree:
     """Like :func:`read_tree`, but the result is not guaranteed to match the signed root."""
     base = base_unless_expired(connection, needed_offset=size)
     if base and size == base.begin:
@@ -173,7 +231,7 @@ def _restore_tree(connection: sqlite3.Connection, size: int) -> Tree:
             return [hash_in(stored, index) for index in range(stop - start)]
         if start == stop:
             return []
-        return _computed_leaf_hashes(connection, start, stop)
+        return compute(connection, start, stop)
 
     try:
         tree = restore_tree(size, tile=last_tile, leaf_hashes=last_leaf_hashes)

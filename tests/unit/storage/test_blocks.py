@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -17,7 +18,8 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite import SqliteStore, tree
+from replicad.storage.sqlite.blocks import decoded_blocks
 from replicad.storage.verify import verify_directory
 from tests.support.memory_store import tile_in
 from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
@@ -123,3 +125,18 @@ def test_small_records_do_not_pay_for_a_huge_neighbor(store: SqliteStore, tmp_pa
     assert tile_in(store, 0, 1) is None
     store.close()
     assert verify_directory(tmp_path / "data", cluster=CLUSTER, keyring=log.key.keyring).fault is None
+
+
+def test_role_change_does_not_reread_large_records_and_survives_truncation(store: SqliteStore) -> None:
+    log = LogMaker()
+    first = log.append(3)
+    large = log.append(4, payload_bytes=100_000)
+    store.append([first, large], commit_size=0)
+    with patch.object(tree, "decoded_blocks", wraps=decoded_blocks) as reads:
+        assert store.load().tree.root() == large.batch.root
+    assert {call.args[1:] for call in reads.call_args_list} == {(0, 3)}
+
+    store.truncate(0)
+    replacement = LogMaker().append(9)
+    store.append([replacement], commit_size=0)
+    assert store.load().tree.root() == replacement.batch.root
