@@ -43,13 +43,13 @@ PAUSING_NODE = """
 import asyncio, pathlib, runpy
 from replicad.services.context import NodeContext
 
-async def append_later(self, messages, author, append=NodeContext.append_committed):
+async def append_later(self, messages, author, append=NodeContext.append_committed, **options):
     if messages.ids[0].startswith("replicad:erasure:"):
         paused = pathlib.Path(self.config.data_dir, "paused")
         paused.touch()
         while paused.exists():
             await asyncio.sleep(0.02)
-    await append(self, messages, author)
+    await append(self, messages, author, **options)
 
 NodeContext.append_committed = append_later
 runpy.run_module("replicad", run_name="__main__")

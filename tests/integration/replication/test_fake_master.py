@@ -57,7 +57,7 @@ class Scene:
     async def state(self) -> log_pb2.StatusResponse:
         """Return the fields of the status that must not change."""
         state = await self.worker.status()
-        measured = ("time_ms", "uptime_ms", "heard_ms", "rss_bytes", "progress")
+        measured = ("time_ms", "uptime_ms", "heard_ms", "rss_bytes", "disk_free_bytes", "disk_size_bytes", "progress")
         for name in (*measured, "state", "detail", "nodes", "master", "master_address"):
             state.ClearField(name)
         return state
