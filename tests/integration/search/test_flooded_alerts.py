@@ -75,7 +75,7 @@ def test_scrapes_count_the_honest_host_and_name_the_flooders(tmp_path: Path) -> 
 
         with ThreadPoolExecutor(len(jobs)) as pool:
             results = list(pool.map(scrape, jobs))
-        assert results[0]['count_group_value{second_value="ssh_login",value="192.0.2.66"}'] == 50, results[0]
+        assert results[0].get('count_group_value{second_value="ssh_login",value="192.0.2.66"}') == 50, results[0]
         for samples in results:
             assert (samples["count_records"], samples["count_incomplete"]) == (50, 1)
             skipped = {name.split('"')[1] for name in samples if name.startswith("count_skipped_author")}

@@ -371,10 +371,15 @@ class Tally(Aggregate):
 
 
 class AuthorTally(Tally):
-    """A tally for ``skip_costly``, which tracks each author's cost and leaves out records that cannot be grouped."""
+    """A tally for ``skip_costly``, which tracks each author's cost and leaves out records that cannot be grouped.
 
-    def __init__(self, grouping: Grouping) -> None:
+    If the caller ``may_defer`` authors, the request ends before a large record and reports its estimated cost. Finding
+    out by parsing it would take that time from each concurrent scrape, for each flooding author.
+    """
+
+    def __init__(self, grouping: Grouping, *, may_defer: bool) -> None:
         super().__init__(grouping)
+        self.may_defer = may_defer
         self.cpu_s = defaultdict[str, float](float)
         self._skipped_authors: frozenset[str] = frozenset()
 

@@ -52,6 +52,8 @@ RECORD_WORK = 3 << 10  # the cost of decoding a record
 # What an author is charged for reading and prefiltering. The actual time also depends on records in other streams.
 READ_RECORD_S = 3e-6
 READ_BYTE_S = 5e-9
+LARGE_BYTES = 128 << 10  # see AuthorTally
+PARSE_BYTE_S = 250e-9  # for JSON with many small values
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -253,19 +255,22 @@ class SearchState(Generic[CollectorT]):
             BadRequest: The collector cannot accept a record.
         """
         pause_at = time.monotonic() + max_s
+        # The deadline may have passed while this step was queued behind other searches. Without a minimum, each
+        # request would then advance by a single record.
+        end_at = max(self._deadline, time.monotonic() + min(max_s / 2, self._limits.limited_s))
         started_cpu = time.thread_time()
         # The prefilter works on entire blocks, so a crash in it could not be attributed to a record.
         prefilter = prefilter_of(EVERYTHING if self.reports_offsets else self.query.condition)
         for block in blocks:
             self.work += BLOCK_WORK + len(block.content)
             if block.first_offset <= self.candidates[0] < block.end:
-                self._evaluate_block(block, prefilter, pause_at)
+                self._evaluate_block(block, prefilter, pause_at=pause_at, end_at=end_at)
                 if self._is_full or not self.candidates or time.monotonic() >= pause_at:
                     break
         self.work += self._limits.second_work * (time.thread_time() - started_cpu)
         return self
 
-    def _evaluate_block(self, block: EncodedBlock, prefilter: Prefilter, pause_at: float) -> None:
+    def _evaluate_block(self, block: EncodedBlock, prefilter: Prefilter, *, pause_at: float, end_at: float) -> None:
         step = self.remaining.step
         after_block = block.end if step > 0 else block.first_offset - 1
         offsets = self.candidates[: self._candidates_before(after_block)]
@@ -277,7 +282,7 @@ class SearchState(Generic[CollectorT]):
             if must_pause or not offer(record):
                 self._skip_to(record.offset)
                 return
-            if is_limited and (self.collector.has_enough or self.is_late):
+            if is_limited and (self.collector.has_enough or time.monotonic() >= end_at):
                 self._move_to(record.offset + step)  # even the next candidate's offset can depend on other streams
                 self._is_full = True
                 return
@@ -300,9 +305,14 @@ class SearchState(Generic[CollectorT]):
         return [records[index - indexes[0]] for index in indexes]
 
     def _offer_timed(self, record: Record) -> bool:
+        tally = cast(AuthorTally, self.collector)
+        if tally.may_defer and len(record.payload) >= LARGE_BYTES and record.offset != self._first_offset:
+            tally.cpu_s[record.author] += PARSE_BYTE_S * len(record.payload)
+            self._is_full = True
+            return False
         started_cpu = time.thread_time()
         is_accepted = self._offer(record)
-        cast(AuthorTally, self.collector).cpu_s[record.author] += time.thread_time() - started_cpu
+        tally.cpu_s[record.author] += time.thread_time() - started_cpu
         return is_accepted
 
     def _offer(self, record: Record) -> bool:

@@ -18,7 +18,7 @@ from replicad.log.block import EncodedBlock
 from replicad.log.record import encode_headers
 from replicad.log.source_ids import name_of
 from replicad.log.streams import ALL_STREAMS, Streams
-from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Or
+from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Not, Or
 from replicad.query.event import AUTHOR, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
 from replicad.query.formats.layers import LINE_FIELDS
 from replicad.query.scanning import end_step
@@ -116,6 +116,8 @@ def prefilter_of(condition: Condition) -> Prefilter:
                 prefilter = partial(_in_headers, [encode_headers({field.removeprefix(HEADER_PREFIX): value})])
         case HasValue(field) if field == AUTHOR:
             prefilter = partial(_by_author, condition)
+        case Not(HasValue(field) as excluded) if field == AUTHOR:
+            prefilter = partial(_by_other_author, excluded)
         case HasValue(field, test):
             prefilter = _field_prefilter(field, test.needles())
         case HasField(field):
@@ -203,6 +205,10 @@ def _by_author(condition: HasValue, block: BlockBytes, indexes: Indexes) -> Inde
     authors = {arrivals[index].author for index in indexes}
     accepted = {author for author in authors if condition.test.accepts(author.decode())}
     return [index for index in indexes if arrivals[index].author in accepted]
+
+
+def _by_other_author(excluded: HasValue, block: BlockBytes, indexes: Indexes) -> Indexes:
+    return sorted(set(indexes).difference(_by_author(excluded, block, indexes)))
 
 
 def _by_time(times: range, block: BlockBytes, indexes: Indexes) -> Indexes:

@@ -104,7 +104,9 @@ class SearchResponder:
             )
 
         if isinstance(response, pb.CountResponse):
-            tally = AuthorTally(parsed.grouping) if request.skip_costly else Tally(parsed.grouping)
+            tally = Tally(parsed.grouping)
+            if request.skip_costly:
+                tally = AuthorTally(parsed.grouping, may_defer=not request.only_author)
             tally, left = await collect(tally)
             if parsed.streams.is_limited:
                 tally.sort()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -23,7 +24,7 @@ from replicad.gateway import skip_costly
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.requests import count_options
 from replicad.log.streams import Streams
-from replicad.services.search.engine.execution import SearchLimits
+from replicad.services.search.engine.execution import LARGE_BYTES, SearchLimits, SearchState
 from replicad.services.search.queries import backlog
 from replicad.storage.sqlite import blocks
 from replicad.v1 import log_pb2 as pb
@@ -100,6 +101,26 @@ async def test_a_late_scrape_skips_the_flooding_authors(log: SearchedLog, object
 
 
 @pytest.mark.parametrize("is_indexed", [False, True])
+async def test_large_records_are_deferred_before_they_are_parsed(log: SearchedLog, is_indexed: bool) -> None:
+    for author in ("bad-1", "bad-2"):
+        add(log, "honest", [GUESS])
+        add(log, author, [forged({"padding": " " * LARGE_BYTES})] * 2)
+    if is_indexed:
+        log.build()
+    totals = Counter[str]()
+
+    async def serve(request: pb.CountRequest) -> pb.CountResponse:
+        response = await log.serve_count(request)
+        totals[request.skip_costly.only_author] += response.total
+        return response
+
+    with patch.object(skip_costly, "SLOW_SHARE", 0):
+        assert (await scrape(serve))[GUESSES] == 6
+    assert is_indexed or totals["bad-1"] == totals["bad-2"] == 2
+    assert (await scrape(log.serve_count))[GUESSES] == 6, "without deferring anyone"
+
+
+@pytest.mark.parametrize("is_indexed", [False, True])
 @pytest.mark.parametrize(
     ("lines", "is_skipped"),
     [
@@ -138,6 +159,14 @@ async def test_a_scrape_that_runs_out_of_time_says_so_without_an_author(log: Sea
     assert (samples[GUESSES], samples["count_incomplete"], skipped(samples)) == (30, 1, [])
 
 
+async def test_a_request_that_was_queued_past_its_deadline_still_makes_progress(log: SearchedLog) -> None:
+    log.limits = SearchLimits(pause_s=60, limited_s=60)
+    add(log, "honest", [GUESS] * 50)
+    with patch.object(SearchState, "extend_deadline", lambda search, _: setattr(search, "_deadline", 0.0)):
+        response = await log.serve_count(pb.CountRequest(by=["source.ip"]))
+    assert response.total == 50
+
+
 async def test_a_node_that_ignores_skip_costly_returns_the_same_count(log: SearchedLog) -> None:
     async def previous_release(request: pb.CountRequest) -> pb.CountResponse:
         request.ClearField("skip_costly")
@@ -151,6 +180,7 @@ async def test_a_node_that_ignores_skip_costly_returns_the_same_count(log: Searc
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize(("query", "stream"), [("", "hr"), ("NOT @author:bad", "hosts")])
 def test_an_excluded_flood_is_decompressed_only_once(log: SearchedLog, query: str, stream: str, step: int) -> None:
+    log.limits = SearchLimits(pause_s=60, limited_s=60)  # after a pause, the last few records would be read directly
     for _ in range(4):
         add(log, "honest", [GUESS])
         add(log, "bad", [" " * 70_000] * 9, stream=stream)
