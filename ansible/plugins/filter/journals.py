@@ -8,6 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from ..module_utils.shapes import HostVars, Json
+from .nodes import is_true
 
 NAME_CHARS = 64  # maximum length of a principal's name
 JOURNAL_STREAM = "replicad_journal_stream"  # the host variable that selects the stream
@@ -35,9 +36,11 @@ def journal_principals(hosts: list[str], hostvars: HostVars, fleet_dir: str | Pa
     for host in sorted(hosts):
         file = journal_token_file(host, fleet_dir)
         if Path(file).exists():
-            principal = {"name": journal_name(host), "roles": ["writer"], "file": file}
+            principal: Json = {"name": journal_name(host), "roles": ["writer"], "file": file}
             if JOURNAL_STREAM in hostvars[host]:
                 principal["streams"] = [hostvars[host][JOURNAL_STREAM]]
+            if is_true(hostvars[host].get("replicad_journal_unrestrained", False)):
+                principal["unrestrained"] = True
             principals.append(principal)
     return principals
 

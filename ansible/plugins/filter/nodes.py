@@ -67,7 +67,7 @@ def _peer(host: str, role: str, variables: Variables, fleet_dir: Path) -> Peer:
         "address": f"{address}:{variables.get('replicad_port', PORT)}",
         "mutual_address": f"{address}:{variables.get('replicad_mutual_port', MUTUAL_PORT)}",
         "metrics_address": f"{address}:{variables.get('replicad_metrics_port', METRICS_PORT)}" if has_metrics else "",
-        "voter": _is_true(variables.get("replicad_voter", True)) and not known.get("stage"),
+        "voter": is_true(variables.get("replicad_voter", True)) and not known.get("stage"),
         "priority": int(variables.get("replicad_priority", PRIORITY)),
         "public_key": known.get("public_key", ""),
         "former_keys": known.get("former_keys", []),
@@ -85,7 +85,7 @@ def rolling_order(groups: Groups, without: str = "") -> list[str]:
 def leading_host(groups: Groups, hostvars: HostVars, without: str) -> str:
     """Return the first master-eligible host other than ``without``, or "" if there is no other host."""
     hosts = [host for group in (MASTER, WORKERS) for host in groups.get(group, ()) if host != without]
-    voters = [host for host in hosts if _is_true(hostvars[host].get("replicad_voter", True))]
+    voters = [host for host in hosts if is_true(hostvars[host].get("replicad_voter", True))]
     electable = [host for host in voters if int(hostvars[host].get("replicad_priority", PRIORITY))]
     return [*electable, *voters, *hosts, ""][0]
 
@@ -95,7 +95,7 @@ def gateways(groups: Groups, hostvars: HostVars) -> list[str]:
     found = []
     for host in groups.get("replicad_gateways", ()):
         variables = hostvars[host]
-        has_own_tls = variables.get("replicad_gateway_tls_certificate") or _is_true(
+        has_own_tls = variables.get("replicad_gateway_tls_certificate") or is_true(
             variables.get("replicad_gateway_plain_http")
         )
         if not has_own_tls and on_network(variables.get("replicad_gateway_listen_address", "::")):
@@ -108,7 +108,7 @@ def gateway_urls(groups: Groups, hostvars: HostVars, caller: str) -> dict[str, s
     urls = {}
     for host in groups.get("replicad_gateways", ()):
         variables = hostvars[host]
-        scheme = "http" if _is_true(variables.get("replicad_gateway_plain_http")) else "https"
+        scheme = "http" if is_true(variables.get("replicad_gateway_plain_http")) else "https"
         listen = variables.get("replicad_gateway_listen_address", "::")
         address = _address(host, variables) if listen in ("0.0.0.0", "::") else bracketed(listen)  # noqa: S104
         port = variables.get("replicad_gateway_port", GATEWAY_PORT)
@@ -229,7 +229,7 @@ def firewall_hint(tables: list[Json], port: int) -> str:
     )
 
 
-def _is_true(value: object) -> bool:
+def is_true(value: object) -> bool:
     return value if isinstance(value, bool) else str(value).lower() in ("true", "yes", "on", "1", "y", "t")
 
 

@@ -24,6 +24,9 @@ def test_only_hosts_of_the_group_that_have_a_token_may_write(tmp_path: Path) -> 
     assert found == [{"name": "journal-web-1", "roles": ["writer"], "file": f"{tmp_path}/journals/journal-web-1.token"}]
     limited = FILTERS["journal_principals"](["web-1"], {"web-1": {"replicad_journal_stream": "web"}}, tmp_path)
     assert limited == [found[0] | {"streams": ["web"]}]
+    for value, exemption in (("yes", {"unrestrained": True}), ("false", {})):  # as in an INI inventory
+        hostvars = {"web-1": {"replicad_journal_unrestrained": value}}
+        assert FILTERS["journal_principals"](["web-1"], hostvars, tmp_path) == [found[0] | exemption]
 
 
 def test_only_gateways_on_the_network_with_a_certificate_of_the_cluster_are_used() -> None:

@@ -15,6 +15,9 @@ argument_specs:
           for either all or none of the replicad_journals hosts. By default, entries do not belong to a stream, and the token
           can write to all streams.
         type: str
+      replicad_journal_unrestrained:
+        description: Set this in the inventory to let the host keep writing at any rate when disk space is low.
+        type: bool
       replicad_journal_ca:
         description: >-
           Path on the controller to the CA certificate used to verify replicad_journal_url. Defaults to the cluster CA. If
