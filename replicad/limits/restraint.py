@@ -12,7 +12,7 @@ An author is restrained, which means limited to its allowance, while both of the
 
 A flood thus leaves the others a fifth of the disk or half of what was free, whichever is less.
 
-Times are Unix times in seconds, because the state outlives the process. Authors are charged for uncompressed bytes.
+Times are Unix times in seconds, because the state outlives the process.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class _Marks(NamedTuple):
 
 
 class Restraint:
-    """Tracks the authors and the disks. Between measurements, it assumes that records do not compress."""
+    """Tracks the authors and the disks. Between measurements, it assumes that they fill by the charged bytes."""
 
     def __init__(self) -> None:
         self.written_bytes = 0  # by all authors

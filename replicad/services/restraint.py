@@ -10,11 +10,14 @@ import asyncio
 import shutil
 import time
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from pathlib import Path
+from typing import NamedTuple
+
+import zstandard
 
 from replicad.config.role import Role
 from replicad.core.health import Problem, Reason
@@ -23,6 +26,7 @@ from replicad.errors import PeerError, RateLimited, ServiceError
 from replicad.files import checksummed_json, replace_with_checksummed_json
 from replicad.limits.restraint import LOW_BYTES, Restraint
 from replicad.log.batch import Append
+from replicad.log.block import BLOCK_BYTES
 from replicad.log.record import ID_AT, ID_LENGTH_AT, SALT_BYTES
 from replicad.node.rate_limit import BATCH_OVERHEAD_BYTES
 from replicad.process.metric import Metric, Values
@@ -40,22 +44,51 @@ REPORT_S = 3600.0  # how long a principal is reported after its last rejection; 
 SHOWN_NAMES = 5
 MARK_BYTES = 1 << 20  # the precision with which a lag in records is converted to bytes
 MAX_MARKS = 4096
+INDEX_FACTOR = 8  # the size of the log and the search index, relative to the compressed payloads
+MIN_DISCOUNTED_BYTES = 4096
 
 
-def bytes_by_author(append: Append) -> dict[bytes, int]:
-    """Return each author's part of a batch's uncompressed size, including the overhead per record and per batch."""
+class Usage(NamedTuple):
+    """One author's part of a batch, including the overhead per record and per batch."""
+
+    raw_bytes: int
+    disk_bytes: int  # an estimate that includes the search index
+
+
+def usage_by_author(append: Append) -> dict[bytes, Usage]:
     records = append.records
     authors = [leaf[ID_AT + leaf[ID_LENGTH_AT] :] for leaf in records.leaves]
     if authors.count(authors[0]) == len(authors):
-        return {authors[0]: len(append.batch.body) + BATCH_OVERHEAD_BYTES}
-    sizes: dict[bytes, int] = {}
+        size_bytes = len(append.batch.body) + BATCH_OVERHEAD_BYTES
+        return {authors[0]: Usage(size_bytes, size_bytes - compression_discount(records.payloads))}
+    usages: dict[bytes, Usage] = {}
     start = 0
     for author, run in groupby(authors):
         end = start + len(list(run))
         fields = (*records.leaves[start:end], *records.payloads[start:end], *records.headers[start:end])
-        sizes[author] = sizes.get(author, BATCH_OVERHEAD_BYTES) + sum(map(len, fields)) + SALT_BYTES * (end - start)
+        size_bytes = sum(map(len, fields)) + SALT_BYTES * (end - start)
+        disk_bytes = size_bytes - compression_discount(records.payloads[start:end])
+        earlier = usages.get(author, Usage(BATCH_OVERHEAD_BYTES, BATCH_OVERHEAD_BYTES))
+        usages[author] = Usage(earlier.raw_bytes + size_bytes, earlier.disk_bytes + disk_bytes)
         start = end
-    return sizes
+    return usages
+
+
+def compression_discount(payloads: Sequence[bytes]) -> int:
+    """Return how many bytes of these payloads are not charged because they are extremely repetitive.
+
+    Ordinary logs get no discount, because the search index takes about as much space as compression saves. Only bytes
+    that were examined are discounted, so a repetitive start cannot disguise the rest.
+    """
+    content = memoryview(b"".join(payloads))
+    discount_bytes = 0
+    for start in range(0, len(content) - MIN_DISCOUNTED_BYTES, BLOCK_BYTES):  # the store compresses by block too
+        piece = content[start : start + BLOCK_BYTES]
+        disk_bytes = INDEX_FACTOR * len(zstandard.compress(piece, level=1))
+        if 2 * disk_bytes > len(piece):  # compressing such data is too slow for the event loop
+            break
+        discount_bytes += len(piece) - disk_bytes
+    return discount_bytes
 
 
 class RestraintService(Service):
@@ -108,11 +141,11 @@ class RestraintService(Service):
 
     def _charge(self, append: Append) -> None:
         marks_before = self._restraint.written_bytes // MARK_BYTES
-        for encoded, size_bytes in bytes_by_author(append).items():
+        for encoded, usage in usage_by_author(append).items():
             author = encoded.decode(errors="replace")
-            self._bytes[author] += size_bytes
+            self._bytes[author] += usage.raw_bytes
             # With the current time, catching up on several days would look like a flood.
-            self._restraint.wrote(author, size_bytes, now=append.batch.time_ms / 1000)
+            self._restraint.wrote(author, usage.disk_bytes, now=append.batch.time_ms / 1000)
         self._marks.extend([append.batch.end] * (self._restraint.written_bytes // MARK_BYTES - marks_before))
 
     def error_for(self, author: str, master: Master) -> RateLimited | None:

@@ -85,6 +85,9 @@ async def test_only_the_flooding_writer_waits(tmp_path: Path, route: str) -> Non
         async with gateway.client() as http, AsyncClient(addresses(cluster), token=TOKEN) as admin:
             await admin.post("all nodes are in sync", write_concern=3)
             epoch = (await admin.status()).epoch
+            async with RawLog(cluster.master.address, token=shop) as log:  # more than the flood leaves free
+                for number in range(90):
+                    await log.post(b" " * MIB, id=f"shop:{number}", w=3, timeout_s=PATIENCE_S)
             attack = None
             if route == "gateway":
                 line = base64.b85encode(os.urandom(56_000)) + b"\n"
@@ -110,7 +113,9 @@ async def test_only_the_flooding_writer_waits(tmp_path: Path, route: str) -> Non
                 assert free_bytes(node) > RESERVE_BYTES + 32 * MIB
             samples = samples_in(get(cluster.master.metrics_address, "/metrics")[1])
             assert samples['principal_restrained{principal="host"}'] == 1
-            assert samples['principal_bytes_total{principal="shop"}'] == pytest.approx(4 * len(PAYLOAD), rel=0.01)
+            assert samples['principal_bytes_total{principal="shop"}'] == pytest.approx(
+                90 * MIB + 4 * len(PAYLOAD), rel=0.001
+            )
             if attack is not None:
                 assert not attack.done(), "the gateway keeps retrying"
                 attack.cancel()
