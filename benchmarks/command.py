@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +27,20 @@ from replicad.cli.options import (
     epilog,
     size,
 )
+from replicad.client.ids import PROCESS_IDS
 from replicad.net import event_loop
 
 DEFAULT_DIR = Path("/var/tmp")  # noqa: S108 - /tmp is often in memory; the directory is private
 KIB = 1 << 10
 
 _OVER_HTTP = ("W8/1", "W8/64", "W9/batch")
+_UNARY_CALLERS = {"W7": 1, "W6/4": 4} | dict.fromkeys(("W6", "W6/tokens", "W6/restarted"), workloads.CALLERS)
+_NEEDS_OWN_CLUSTER = {
+    "W5": "stops a node",
+    "W6/tokens": "creates tokens",
+    "W6/restarted": "restarts the nodes",
+    **dict.fromkeys(_OVER_HTTP, "starts a gateway"),
+}
 
 
 class _Workload(click.Choice):  # type: ignore[type-arg,unused-ignore]  # generic in newer releases only
@@ -65,7 +74,9 @@ Workloads (every post is signed and synced to disk on a majority):
   W3  bulk posts, with batching
   W4  a read of the entire log from one node
   W5  time for a restarted worker to catch up on 200,000 missed messages
-  W6  like W2, using unary RPCs from a stock gRPC client to the master
+  W6  like W2, using unary RPCs from a stock gRPC client to the master;
+      W6/4 has 4 callers, W6/tokens uses 64 tokens, and W6/restarted posts
+      random IDs to a restarted cluster, so that each requires a lookup
   W7  like W1, using the same client as W6
   W8  HTTP posts from wrk to the gateway, over 1 and 64 connections
   W9  bulk posts of audit events (about 300 bytes, random IDs, two headers),
@@ -101,7 +112,7 @@ Examples:
 @click.option(
     "--seconds",
     type=duration,
-    default="5s",
+    default="10s",
     show_default=True,
     metavar="DURATION",
     help="Duration of W1, W2, W6, W7 and W8.",
@@ -145,16 +156,18 @@ def command(
     parent: Path,
     tls: bool,
 ) -> None:
-    """Run nine workloads with 100-byte and 1 KiB messages, which takes about three minutes.
+    """Run nine workloads with 100-byte and 1 KiB messages, which takes about ten minutes.
 
     By default, the benchmark starts a temporary three-node cluster on this machine. With --address, it uses an existing
     cluster and skips workloads that stop a node or start a gateway. The posted messages REMAIN in that cluster's log,
     so REPLICAD_ADDRESS is ignored to prevent accidents.
 
-    To run a different benchmark, pass one of the subcommands below as the first argument.
+    To run a different benchmark, pass one of the subcommands below as the first argument. To run any benchmark on the
+    packaged Python and libraries, begin with `--runtime FILE`, where FILE is a replicad-runtime package.
     """
+    families = set(names) - TITLES.keys()  # W8 and W9 stand for all of their variants
     plan = Plan(
-        names=tuple(name for name in TITLES if not names or name in names or name.partition("/")[0] in names),
+        names=tuple(name for name in TITLES if not names or name in names or name.partition("/")[0] in families),
         sizes=tuple(dict.fromkeys(sizes)) or (100, KIB),
         seconds=seconds,
         messages=messages,
@@ -166,43 +179,44 @@ def command(
 async def _bench(session: Session, plan: Plan, parent: Path, *, tls: bool) -> None:
     """Run all workloads in one event loop, because gRPC does not support a second one."""
     report = Report(session)
-    for size_bytes in plan.sizes:
-        with _rig(session, parent, report, tls=tls) as rig:
+    for size_bytes, name in product(plan.sizes, plan.names):
+        if reason := _why_skipped(name, is_temporary=not session.addresses):
+            report.skipped(name, reason)
+            continue
+        if name.startswith("W9") and size_bytes != plan.sizes[0]:  # W9 ignores the payload size, so run it only once
+            continue
+        # Each workload gets a new cluster, because it would otherwise pay for indexing the previous one's records.
+        with _rig(session, parent, report, tls=tls, writers=workloads.CALLERS if name == "W6/tokens" else 0) as rig:
             report.begin(rig.filesystem)
-            await _measure(rig, plan, size_bytes, report)
+            await _measure(name, rig, plan, size_bytes, report)
 
 
 @contextmanager
-def _rig(session: Session, parent: Path, report: Report, *, tls: bool) -> Iterator[Rig]:
+def _rig(session: Session, parent: Path, report: Report, *, tls: bool, writers: int) -> Iterator[Rig]:
     if session.addresses:
         yield Rig(node_addresses(session), None, None, "", (session.ca, session.certificate, session.key))
         return
     with ExitStack() as stack:
         with report.busy("starting a three-node cluster"):
-            rig = stack.enter_context(own_rig(parent, tls=tls))
+            rig = stack.enter_context(own_rig(parent, tls=tls, writers=writers))
         yield rig
 
 
-async def _measure(rig: Rig, plan: Plan, size_bytes: int, report: Report) -> None:
-    """Run all workloads with one payload size."""
+async def _measure(name: str, rig: Rig, plan: Plan, size_bytes: int, report: Report) -> None:
     payload = bytes(32 + n % 95 for n in range(size_bytes))
-    for name in plan.names:
-        if reason := _why_skipped(name, rig):
-            report.skipped(name, reason)
-            continue
-        if name.startswith("W9") and size_bytes != plan.sizes[0]:  # W9 ignores the payload size, so run it only once
-            continue
-        with report.busy(f"{name} {TITLES[name]}, {size_text(size_bytes)}"):
-            measured = await (_over_http if name in _OVER_HTTP else _drive)(name, rig, plan, payload)
-            rss_mib = await rig.rss_mib()
-        report.result(name, events.EVENT_BYTES if name.startswith("W9") else size_bytes, measured, rss_mib)
+    with report.busy(f"{name} {TITLES[name]}, {size_text(size_bytes)}"):
+        if name == "W6/restarted":
+            await rig.restart_with_random_ids()
+        if rig.cluster is not None:
+            await rig.warm_up()
+        measured = await (_over_http if name in _OVER_HTTP else _drive)(name, rig, plan, payload)
+        rss_mib = await rig.rss_mib()
+    report.result(name, events.EVENT_BYTES if name.startswith("W9") else size_bytes, measured, rss_mib)
 
 
-def _why_skipped(name: str, rig: Rig) -> str:
-    if name == "W5" and rig.cluster is None:
-        return "it stops a node, so it cannot be used with --address"
-    if name in _OVER_HTTP and rig.cluster is None:
-        return "it starts a gateway, so it cannot be used with --address"
+def _why_skipped(name: str, *, is_temporary: bool) -> str:
+    if name in _NEEDS_OWN_CLUSTER and not is_temporary:
+        return f"it {_NEEDS_OWN_CLUSTER[name]}, so it cannot be used with --address"
     if name in _OVER_HTTP and find_spec("aiohttp") is None:
         return "aiohttp is missing; run: pip install '.[gateway]'"
     return "wrk is missing; run: apt install wrk" if name.startswith("W8") and not wrk.is_installed() else ""
@@ -221,14 +235,15 @@ async def _with_stock_client(name: str, rig: Rig, plan: Plan, payload: bytes) ->
     async with rig.stock_channel() as (channel, token):
         if name == "W9/stream":
             return await events.through_post_stream(channel, token, plan.messages)
-        workload = workloads.many_callers if name == "W6" else workloads.one_at_a_time
-        return await workload(workloads.unary_post(channel, token, payload), seconds=plan.seconds)
+        new_id = workloads.random_id if name == "W6/restarted" else PROCESS_IDS.one
+        post = workloads.unary_post(channel, rig.writer_tokens or [token], payload, new_id=new_id)
+        return await workloads.many_callers(post, seconds=plan.seconds, callers=_UNARY_CALLERS[name])
 
 
 async def _drive(name: str, rig: Rig, plan: Plan, payload: bytes) -> Measured:
     if name == "W5":
         return await rig.catch_up(payload, messages=plan.missed)
-    if name in ("W9/stream", "W6", "W7"):
+    if name in ("W9/stream", *_UNARY_CALLERS):
         return await _with_stock_client(name, rig, plan, payload)
     if name == "W4":
         await _fill(rig, payload, plan.messages)

@@ -1,6 +1,6 @@
-"""``python -m benchmarks compare OLD [NEW]``: compare the performance of two checkouts.
+"""``python -m benchmarks compare OLD [NEW]``: compare the performance of two checkouts or packages.
 
-The default benchmark runs in each checkout alternately, because results drift with the machine's load. For each metric,
+This checkout's benchmark runs on each one alternately, because results drift with the machine's load. For each metric,
 the report shows both medians, and the median, lowest and highest new-to-old ratio.
 """
 
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -17,6 +16,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
+
+from benchmarks.runtime import Runtime, runtime_of
 
 ROOT = Path(__file__).resolve().parent.parent
 DEFAULT_ROUNDS = 5  # by chance, all five rounds agree in 1 of 16 comparisons
@@ -105,37 +106,34 @@ def checkout(what: str) -> Iterator[Path]:
             subprocess.run([*git, "remove", "--force", str(tree)], check=False)
 
 
-def bench(tree: Path, options: Sequence[str]) -> dict[Key, float]:
-    """Run the checkout's benchmarks. Raises CompareError."""
-    # The nodes that the benchmark starts must also run this checkout's code.
-    env = os.environ | {"PYTHONPATH": str(tree)}
-    command = [sys.executable, "-m", "benchmarks", "--output", "json", *options]
-    ran = subprocess.run(command, cwd=tree, env=env, stdout=subprocess.PIPE, text=True, check=False)
+def bench(runtime: Runtime, options: Sequence[str]) -> dict[Key, float]:
+    """Run the default benchmark. Raises CompareError."""
+    ran = runtime.run(["--output", "json", *options], stdout=subprocess.PIPE)
     if ran.returncode:
-        raise CompareError(f"the benchmark in {tree} failed with exit code {ran.returncode}")
+        raise CompareError(f"the benchmark failed with exit code {ran.returncode}")
     return figures(ran.stdout)
 
 
 def report(comparisons: Sequence[Comparison]) -> str:
-    lines = [f"{'WORKLOAD':8} {'SIZE':>6}  {'FIGURE':9} {'OLD':>12} {'NEW':>12}  {'RATIO':>6}  LOWEST-HIGHEST"]
+    lines = [f"{'WORKLOAD':12} {'SIZE':>6}  {'FIGURE':9} {'OLD':>12} {'NEW':>12}  {'RATIO':>6}  LOWEST-HIGHEST"]
     for each in comparisons:
         workload, size, metric = each.key
         lines.append(
-            f"{workload:8} {size:>6}  {metric:9} {each.old:>12,.2f} {each.new:>12,.2f}  {each.ratio:>6.3f}  "
+            f"{workload:12} {size:>6}  {metric:9} {each.old:>12,.2f} {each.new:>12,.2f}  {each.ratio:>6.3f}  "
             f"{each.lowest:.3f}-{each.highest:.3f}  {each.verdict}"
         )
     return "\n".join(lines)
 
 
-def run(trees: Sequence[Path], *, rounds: int, options: Sequence[str]) -> list[Comparison]:
+def run(runtimes: Sequence[Runtime], *, rounds: int, options: Sequence[str]) -> list[Comparison]:
     """Benchmark the two checkouts alternately, ``rounds`` times each. Raises CompareError."""
     pairs = []
     for number in range(rounds):
         print(f"round {number + 1} of {rounds} ...", file=sys.stderr, flush=True)
         if number % 2 == 0:
-            old, new = bench(trees[0], options), bench(trees[1], options)
+            old, new = bench(runtimes[0], options), bench(runtimes[1], options)
         else:
-            new, old = bench(trees[1], options), bench(trees[0], options)
+            new, old = bench(runtimes[1], options), bench(runtimes[0], options)
         pairs.append((old, new))
     return compare(pairs)
 
@@ -146,10 +144,10 @@ def main(argv: list[str]) -> int:
         description="Compare the speed and memory use of two checkouts.",
         epilog="Options after -- are passed to `python -m benchmarks`, for example: -- --workload W3 --size 100",
     )
-    parser.add_argument("old", metavar="OLD", help="baseline git revision or checkout directory")
     parser.add_argument(
-        "new", metavar="NEW", nargs="?", default=str(ROOT), help="revision or directory (default: this checkout)"
+        "old", metavar="OLD", help="baseline git revision, checkout directory or replicad-runtime package"
     )
+    parser.add_argument("new", metavar="NEW", nargs="?", default=str(ROOT), help="likewise (default: this checkout)")
     parser.add_argument("--rounds", type=int, default=DEFAULT_ROUNDS, help="number of rounds (default: %(default)s)")
     cut = argv.index("--") if "--" in argv else len(argv)
     options = parser.parse_args(argv[:cut])
@@ -157,8 +155,11 @@ def main(argv: list[str]) -> int:
         parser.error("--rounds must be at least 1")
     try:
         with ExitStack() as stack:
-            trees = [stack.enter_context(checkout(what)) for what in (options.old, options.new)]
-            print(report(run(trees, rounds=options.rounds, options=argv[cut + 1 :])))
+            runtimes = []
+            for what in (options.old, options.new):
+                source = Path(what) if what.endswith(".deb") else stack.enter_context(checkout(what))
+                runtimes.append(stack.enter_context(runtime_of(source)))
+            print(report(run(runtimes, rounds=options.rounds, options=argv[cut + 1 :])))
     except CompareError as error:
         print(f"compare: {error}", file=sys.stderr)
         return 1

@@ -26,8 +26,6 @@ from benchmarks.workloads import CONCERN
 from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.net import event_loop
 
-UNINDEXED = 1100  # tolerated lag, because a node may leave about a thousand of the newest records unindexed
-POLL_S = 0.1  # interval between index status checks
 SAMPLES = 20  # lag samples per steady-load run
 
 # Settings for --highest. The lag must stay above the threshold at which a node allocates more CPU time to indexing.
@@ -71,8 +69,7 @@ async def burst(parent: Path, events: Sequence[NewMessage]) -> Burst:
             async for results in client.post_many(events, write_concern=CONCERN):
                 assert all(isinstance(result, Posted) for result in results), results
             acknowledged_s = perf_counter() - started_at
-            while max(await _lags(rig, client)) > UNINDEXED:  # noqa: ASYNC110 - no RPC waits for indexing
-                await asyncio.sleep(POLL_S)
+            await rig.wait_for_index(client)
             indexed_s = perf_counter() - started_at
         assert rig.cluster is not None
         rig.cluster.stop()
@@ -144,16 +141,9 @@ async def _print_lags(rig: Rig, client: AsyncClient, seconds: float) -> None:
         size = (await client.status()).commit_size
         passed_s = perf_counter() - started_at
         rate = (size - previous_size) / (passed_s - previous_s)
-        print(f"{passed_s:7.0f} {size:11} {rate:9.0f} ", *await _lags(rig, client), flush=True)
+        print(f"{passed_s:7.0f} {size:11} {rate:9.0f} ", *await rig.index_lags(client), flush=True)
         previous_s = passed_s
         previous_size = size
-
-
-async def _lags(rig: Rig, client: AsyncClient) -> list[int]:
-    """Return each node's index lag, including committed records that it has not yet received."""
-    statuses = [await client.status(address) for address in rig.addresses]
-    commit_size = max(status.commit_size for status in statuses)
-    return [commit_size - (status.indexed or 0) for status in statuses]
 
 
 def _print_burst(result: Burst, events: int) -> None:

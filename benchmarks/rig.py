@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
 import signal
 import socket
@@ -19,16 +20,21 @@ from grpc import aio
 
 from benchmarks import workloads
 from benchmarks.workloads import Measured
-from replicad.client import AsyncClient
+from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.client.settings import make_settings
 from replicad.client.tls import ClientTls
 from replicad.dev import DevCluster, create, free_ports
 from replicad.dev.gateway import running_gateway
 from replicad.errors import OperatorError, ServiceError, Unavailable
+from replicad.security.roles import hash_of, new_token
 
 NODES = 3
 LISTEN_TIMEOUT_S = 60.0  # time allowed for a started node to open its port
 LISTEN_POLL_S = 0.005  # small relative to the time being measured
+UNINDEXED = 1100  # tolerated lag, because a node may leave about a thousand of the newest records unindexed
+POLL_S = 0.1  # interval between index status checks
+WARM_RECORDS = 1200  # enough to make each node start its indexing process
+OLD_RECORDS = 10_000
 MIB = 1 << 20
 _IN_MEMORY = ("tmpfs", "ramfs")
 
@@ -46,6 +52,7 @@ class Rig:
         None,
         None,
     )  # CA, certificate and key; None to use the environment
+    writer_tokens: tuple[str, ...] = ()  # each belongs to a different principal
 
     def client(self, *addresses: str) -> AsyncClient:
         """Return a client for ``addresses``, or for all nodes by default."""
@@ -95,6 +102,32 @@ class Rig:
                     continue
         return found
 
+    async def index_lags(self, client: AsyncClient) -> list[int]:
+        """Return each node's index lag, including committed records that it has not yet received."""
+        statuses = [await client.status(address) for address in self.addresses]
+        commit_size = max(status.commit_size for status in statuses)
+        return [commit_size - (status.indexed or 0) for status in statuses]
+
+    async def wait_for_index(self, client: AsyncClient) -> None:
+        while max(await self.index_lags(client)) > UNINDEXED:  # noqa: ASYNC110 - no RPC waits for indexing
+            await asyncio.sleep(POLL_S)
+
+    async def warm_up(self) -> None:
+        """Make the nodes start indexing, so that a measurement does not include that one-time cost."""
+        async with self.client() as client:
+            await workloads.bulk(client, b"", messages=WARM_RECORDS, warm_up=False)
+            await self.wait_for_index(client)
+
+    async def restart_with_random_ids(self) -> None:
+        """Put the log in the state of one in real use, where each random ID requires a lookup in the ID index."""
+        assert self.cluster is not None
+        async with self.client() as client:
+            messages = (NewMessage(b"", workloads.random_id()) for _ in range(OLD_RECORDS))
+            async for results in client.post_many(messages, write_concern="all"):
+                assert all(isinstance(result, Posted) for result in results), results
+        self.cluster.stop()
+        self.cluster.start()
+
     async def catch_up(self, payload: bytes, *, messages: int) -> Measured:
         """W5: measure how long a restarted worker takes to store the ``messages`` that it missed."""
         if self.cluster is None:
@@ -113,7 +146,9 @@ class Rig:
 
 
 @contextmanager
-def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] | None = None) -> Iterator[Rig]:
+def own_rig(
+    parent: Path, *, tls: bool = False, settings: Mapping[str, object] | None = None, writers: int = 0
+) -> Iterator[Rig]:
     """Run a new cluster in a temporary directory under ``parent``, cleaning up even if interrupted by a signal.
 
     Starting and stopping nodes deliberately blocks the event loop, so that no measurement runs in the meantime and no
@@ -124,6 +159,16 @@ def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] |
     except OSError as exc:
         raise OperatorError(f"{parent}: cannot create a directory: {exc.strerror}; choose another --dir") from exc
     try:
+        tokens = tuple(new_token() for _ in range(writers))
+        if tokens:
+            file = directory / "writers.yaml"
+            entries = [
+                {"name": f"writer-{number}", "roles": ["writer"], "hash": hash_of(token)}
+                for number, token in enumerate(tokens)
+            ]
+            file.touch(0o600)
+            file.write_text(json.dumps({"principals": entries}))
+            settings = {**(settings or {}), "tokens_file": str(file)}
         free = free_ports(3 * NODES)
         ports, mutual, metrics = free[:NODES], free[NODES : 2 * NODES] if tls else [], free[2 * NODES :]
         with (
@@ -135,7 +180,7 @@ def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] |
             cluster.start()
             addresses = tuple(node.address for node in cluster.nodes)
             files = (cluster.layout.ca_file or "", "", "")
-            yield Rig(addresses, cluster.layout.token, cluster, filesystem_of(directory), files)
+            yield Rig(addresses, cluster.layout.token, cluster, filesystem_of(directory), files, tokens)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 

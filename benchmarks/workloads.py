@@ -9,20 +9,19 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import repeat
+from itertools import cycle, repeat
 from math import ceil
 from time import perf_counter
+from uuid import uuid4
 
 from grpc import aio
 
 from replicad.client import AsyncClient, Posted
-from replicad.client.ids import PROCESS_IDS
 from replicad.v1.log_pb2 import PostRequest, PostResponse
 
 CALLERS = 64  # concurrency in W2 and W6
 CONCERN = "majority"
-WARM_UP_POSTS = 100  # for W1 and W7; about a tenth of a second
-WARM_UP_S = 0.5  # for W2 and W6
+WARM_UP_SHARE = 0.2  # of the measured time, for every system in the comparison
 WARM_UP_PART = 20  # W3 and W4 warm up with 1/20 of the messages
 PER_FRAME_S = 30.0  # generous, so that slow clusters can be measured
 
@@ -54,31 +53,26 @@ def library_post(client: AsyncClient, payload: bytes) -> Post:
     return partial(client.post, payload, write_concern=CONCERN)
 
 
-def unary_post(channel: aio.Channel, token: str, payload: bytes) -> Post:
-    """Return a function that posts like a stock gRPC client, with one replicad.v1.Log/Post RPC per message."""
+def unary_post(channel: aio.Channel, tokens: Sequence[str], payload: bytes, *, new_id: Callable[[], str]) -> Post:
+    """Return a function that posts like a stock gRPC client, with one Post RPC per message and each token in turn."""
     method = channel.unary_unary("/replicad.v1.Log/Post", PostRequest.SerializeToString, PostResponse.FromString)
-    metadata = (("authorization", f"Bearer {token}"),) if token else ()
-    return lambda: method(PostRequest(id=PROCESS_IDS.one(), payload=payload, write_concern=CONCERN), metadata=metadata)
+    metadata = cycle((("authorization", f"Bearer {token}"),) if token else () for token in tokens)
+    return lambda: method(PostRequest(id=new_id(), payload=payload, write_concern=CONCERN), metadata=next(metadata))
+
+
+def random_id() -> str:
+    return str(uuid4())
 
 
 async def one_at_a_time(post: Post, *, seconds: float) -> Measured:
     """W1 and W7: one client, one message in flight."""
-    for _ in range(WARM_UP_POSTS):
-        await post()
-    latencies: list[float] = []
-    started_at = now = perf_counter()
-    while now - started_at < seconds:
-        await post()
-        then = perf_counter()
-        latencies.append(then - now)
-        now = then
-    return Measured(len(latencies), now - started_at, sorted(latencies))
+    return await many_callers(post, seconds=seconds, callers=1)
 
 
-async def many_callers(post: Post, *, seconds: float) -> Measured:
-    """W2 and W6: CALLERS concurrent callers in one process, each posting sequentially."""
+async def many_callers(post: Post, *, seconds: float, callers: int = CALLERS) -> Measured:
+    """W2 and W6: concurrent callers in one process, each posting sequentially."""
     latencies: list[float] = []
-    started_at = perf_counter() + WARM_UP_S
+    started_at = perf_counter() + WARM_UP_SHARE * seconds
     ended = started_at + seconds
 
     async def caller() -> None:
@@ -90,9 +84,9 @@ async def many_callers(post: Post, *, seconds: float) -> Measured:
             if then >= started_at:
                 latencies.append(then - now)
 
-    async with asyncio.TaskGroup() as callers:
-        for _ in range(CALLERS):
-            callers.create_task(caller())
+    async with asyncio.TaskGroup() as tasks:
+        for _ in range(callers):
+            tasks.create_task(caller())
     return Measured(len(latencies), perf_counter() - started_at, sorted(latencies))
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import math
 import shutil
 import subprocess
 import tempfile
 import time
 from collections.abc import Mapping
 
-from benchmarks.workloads import Measured
+from benchmarks.workloads import WARM_UP_SHARE, Measured
 from replicad.errors import OperatorError
 
 UNIQUE = "@UNIQUE@"  # header or body placeholder for 24 digits that are unique per request and valid base64
@@ -41,7 +42,7 @@ def post(url: str, headers: Mapping[str, str], body: str, *, connections: int, s
     The duration is rounded to whole seconds for wrk. The result holds latency percentiles 1 to 100 rather than
     individual samples.
     """
-    _run(url, headers, body, connections, 1)
+    _run(url, headers, body, connections, math.ceil(WARM_UP_SHARE * seconds))
     return _run(url, headers, body, connections, max(1, round(seconds)))
 
 

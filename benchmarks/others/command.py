@@ -107,7 +107,7 @@ def main(argv: list[str]) -> int:
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME", help=f"systems to compare: {', '.join(names)} (default: all)")
     add("--rounds", type=int, default=3, help="number of rounds (default: %(default)s)")
-    add("--seconds", type=float, default=5.0, help="duration of each timed workload (default: %(default)s)")
+    add("--seconds", type=float, default=10.0, help="duration of each timed workload (default: %(default)s)")
     add("--events", type=int, default=200_000, help="events to post in W9 (default: %(default)s)")
     add("--records", type=int, default=1_000_000, help="records to search in W10 (default: %(default)s)")
     add("--opensearch", type=Path, metavar="PREFIX", help="add OpenSearch from this conda environment to W10")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import time
 from collections.abc import Iterator, Sequence
@@ -14,6 +15,7 @@ from typing import NamedTuple
 from benchmarks.events import CONNECTIONS, in_batches, new_events, payload_of
 from benchmarks.indexing import DiskUsage
 from benchmarks.others.system import CALLERS, BenchmarkError, Measures, Result, Size, result_of, run, wait_until
+from benchmarks.workloads import WARM_UP_SHARE
 from replicad.dev import free_ports
 
 _WORDS = "to_tsvector('simple', payload)"
@@ -115,7 +117,7 @@ def _programs() -> Path | None:
 
 def _measure(pgbench: Sequence[str], work: Path, size: Size) -> Result:
     whole_s = max(1, round(size.seconds))  # pgbench accepts only whole seconds
-    run([*pgbench, "-T", "1", "postgres"], user=_USER)  # warm-up
+    run([*pgbench, "-T", str(math.ceil(WARM_UP_SHARE * size.seconds)), "postgres"], user=_USER)
     run([*pgbench, "-T", str(whole_s), "-l", "--log-prefix", str(work / "latencies"), "postgres"], user=_USER)
     latencies_s: list[float] = []
     for log in work.glob("latencies.*"):

@@ -15,13 +15,14 @@ from benchmarks.others.system import CONNECTIONS, PAYLOAD, Measures, Result, Siz
 from replicad.net import event_loop
 
 _BENCH = (sys.executable, "-m", "benchmarks", "--output", "json", "--size", str(len(PAYLOAD)))
-_ROOT = Path(__file__).resolve().parents[2]
+_ROOT = Path(__file__).parents[2]  # not resolved, because with --runtime, it must not be the checkout
 #: Maps each (workload, client) pair in the comparison to a `python -m benchmarks` workload.
 _WORKLOADS = {
     ("W1", "library"): "W1",
     ("W1", "gRPC for Python, unary"): "W7",
     ("W2", "library"): "W2",
     ("W2", "gRPC for Python, unary"): "W6",
+    ("W2", "gRPC for Python, unary, restarted"): "W6/restarted",
     **{(name, "wrk"): name for name in CONNECTIONS if wrk.is_installed()},
     ("W9", "library"): "W9/library",
     ("W9", "gRPC for Python, PostStream"): "W9/stream",

@@ -21,6 +21,7 @@ _TITLES = {
     ("W1", "gRPC for Python, unary"): "W7: sequential posts, stock gRPC",
     ("W2", "library"): "W2: 64 concurrent posts",
     ("W2", "gRPC for Python, unary"): "W6: 64 concurrent posts, stock gRPC",
+    ("W2", "gRPC for Python, unary, restarted"): "W6: the same with ID lookups",
     ("W8/1", "wrk"): "W8: HTTP, 1 connection",
     ("W8/64", "wrk"): "W8: HTTP, 64 connections",
     ("W9", "library"): "W9: bulk events",

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Protocol
 
 from benchmarks.indexing import DiskUsage
+from benchmarks.workloads import WARM_UP_SHARE
 
 START_S = 30.0
 STOP_S = 10.0
@@ -75,9 +76,9 @@ def result_of(latencies_s: Sequence[float], seconds: float) -> Result:
 
 
 async def closed_loop(posts: Sequence[Callable[[], Awaitable[None]]], seconds: float) -> Result:
-    """Measure concurrent callers that each post back to back, after a warm-up of ``seconds / 5``."""
+    """Measure concurrent callers that each post back to back, after a warm-up."""
     latencies_s: list[float] = []
-    started_at = time.perf_counter() + seconds / 5
+    started_at = time.perf_counter() + WARM_UP_SHARE * seconds
     end = started_at + seconds
 
     async def call(post: Callable[[], Awaitable[None]]) -> None:

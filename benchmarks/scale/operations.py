@@ -13,9 +13,9 @@ from pathlib import Path
 from time import perf_counter
 
 from benchmarks import workloads
-from benchmarks.indexing import UNINDEXED, disk_usage
+from benchmarks.indexing import disk_usage
 from benchmarks.others.system import BenchmarkError
-from benchmarks.rig import MIB
+from benchmarks.rig import MIB, UNINDEXED
 from benchmarks.scale.dataset import DAYS, payloads, random_id
 from benchmarks.search.usage import Meter
 from replicad.client import AsyncClient, NewMessage, Posted, Status

@@ -14,9 +14,10 @@ from pathlib import Path
 
 import yaml
 
-from benchmarks.indexing import UNINDEXED, disk_usage
+from benchmarks.indexing import disk_usage
 from benchmarks.mixed_events import json_text
 from benchmarks.others.system import BenchmarkError, run
+from benchmarks.rig import UNINDEXED
 from benchmarks.search.dataset import Dataset
 from benchmarks.search.engine import Indexing, Reply, Session, progress, spooled
 from benchmarks.search.queries import LIMIT, Query

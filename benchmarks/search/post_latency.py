@@ -17,8 +17,8 @@ from itertools import cycle
 from pathlib import Path
 from threading import Event
 
-from benchmarks.indexing import UNINDEXED
 from benchmarks.mixed_events import json_text, mixed_events
+from benchmarks.rig import UNINDEXED
 from benchmarks.search.dataset import Dataset
 from benchmarks.search.engine import prepare, progress
 from benchmarks.search.node import POLL_S, Node

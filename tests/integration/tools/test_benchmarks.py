@@ -29,18 +29,20 @@ def test_every_subcommand_is_listed_and_has_help() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
-    names = ["W1", "W2", "W3", "W4", "W5", "W6", "W7", *["W8/64"] * wrk.is_installed()]
+    names = ["W1", "W2", "W3", "W4", "W5", "W6", "W6/tokens", "W6/restarted", "W7", *["W8/64"] * wrk.is_installed()]
     names += ["W9/library", "W9/stream", "W9/batch"]
-    chosen = [f"--workload={name}" for name in names]
-    lines = CommandLine({}, module="benchmarks").objects(*SMALL, *chosen, "--size", "100", "--dir", str(tmp_path))
+    cli = CommandLine({}, module="benchmarks")
+    options = (*SMALL, "--size", "100", "--dir", str(tmp_path))
+    lines = [line for name in names for line in cli.objects(*options, "--workload", name)]
     assert [line["workload"] for line in lines] == names
     assert [line["messages"] for line in lines[-2:]] == [2000, 2000]
     for line in lines:
         assert line["size"] == (300 if line["workload"].startswith("W9") else 100)
         assert line["msg_per_s"] > 0
         assert set(line["rss_mib"]) == {"node-1", "node-2", "node-3"}
-        waited_for = line["workload"] in ("W1", "W2", "W6", "W7", "W8/64")
+        waited_for = line["workload"].startswith(("W1", "W2", "W6", "W7", "W8"))
         assert (line["p50_ms"] is not None) is waited_for
         if waited_for:
             assert 0 < line["p50_ms"] <= line["p99_ms"]

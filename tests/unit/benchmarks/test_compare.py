@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.compare import ROOT, Figures, checkout, compare, figures, report
+from benchmarks.runtime import runtime_of
 
 
 def line(workload: str = "W1", **changed: object) -> str:
@@ -94,3 +95,11 @@ def test_unknown_checkout_or_revision_is_rejected_with_a_message(tmp_path: Path)
     assert ran.returncode == 1
     assert "neither a checkout directory nor a git revision" in ran.stderr
     assert "Traceback" not in ran.stderr
+
+
+def test_the_benchmark_imports_the_other_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(ROOT)
+    (tmp_path / "replicad").mkdir()
+    (tmp_path / "replicad/__init__.py").write_text("raise SystemExit(42)")
+    with runtime_of(tmp_path) as runtime:
+        assert runtime.run(["--help"]).returncode == 42
