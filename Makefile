@@ -112,6 +112,7 @@ test-cluster: $(READY)  ## run the integration tests with real clusters
 	$(PY) $(PYTEST) tests/integration $(ARGS)
 
 test-deb: $(READY) deb  ## test the Debian packages on one host with Debian 12; needs root
+	scripts/apt_install.sh strace
 	packaging/make-test-images.sh bookworm
 	$(PY) -m pytest -m packaging -k bookworm $(ONE_HOST_TESTS) $(ARGS)
 
@@ -152,6 +153,7 @@ test-runtime: $(READY) deb  ## run the tests of `make check` (or ARGS) on the bu
 	scripts/test_runtime.sh $(VENV) $(ARGS)
 
 test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 11, 12 and 13; needs root and micromamba
+	scripts/apt_install.sh strace
 	scripts/install_engines.sh minio
 	packaging/make-test-images.sh $(RELEASES)
 	! packaging/previous-release.sh >/dev/null || packaging/build-previous.sh

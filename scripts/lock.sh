@@ -42,7 +42,7 @@ lock ansible "Ansible and its test tools." --group ansible --constraint requirem
 lock release "Tools that build a release." --group release
 
 # apt and the upgrade playbook compare versions, so rebuilt packages need a new revision or hosts would ignore them.
-bundled() { cat requirements/runtime/{conda.json,main.txt,archive.txt}; }
+bundled() { cat requirements/runtime/{conda.json,sqlite.txt,main.txt,archive.txt}; }
 before=$(bundled)
 packaging/runtime/lock.sh
 [ "$(bundled)" = "$before" ] || packaging/new-revision.sh "Update the bundled dependencies."

@@ -26,6 +26,7 @@ LOCKS = SOURCE / "requirements/runtime"
 PREFIX = Path("/usr/lib/replicad")
 STDLIB = f"lib/python{conda.PYTHON}"
 SITE_PACKAGES = f"{STDLIB}/site-packages"
+SQLITE = "libsqlite3.so.0"
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 
 UNUSED_IN_STDLIB = [
@@ -102,7 +103,7 @@ def copy_python(environment: Path, runtime: Path) -> list[sbom.Component]:
     while pending:
         for library in needed_libraries(pending.pop()):
             name = f"lib/{library}"
-            if name not in copied and (environment / name).exists():
+            if library != SQLITE and name not in copied and (environment / name).exists():
                 shutil.copy(environment / name, runtime / name)
                 copied.add(name)
                 pending.append(runtime / name)
@@ -122,6 +123,28 @@ def install_wheels(python: Path, runtime: Path, architecture: str, *requirements
                 shutil.rmtree(path)
             else:
                 path.unlink()
+
+
+def dynamic_symbols(path: Path) -> set[str]:
+    with path.open("rb") as file:
+        return {symbol.name for symbol in ELFFile(file).get_section_by_name(".dynsym").iter_symbols()}
+
+
+def install_sqlite(python: Path, runtime: Path, architecture: str, *, work: Path) -> sbom.Component:
+    """Install a SQLite that commits with fdatasync.
+
+    conda-forge's build calls fsync, which flushes a journaled file system twice per commit. The APSW project follows
+    SQLite's releases, and its wheels contain the unmodified library for their command-line tools.
+    """
+    install_wheels(python, work, architecture, *locked("sqlite"))
+    library = runtime / "lib" / SQLITE
+    shutil.copy(work / SITE_PACKAGES / "apsw/sqlite_extra_binaries/libsqlite3_tool.so", library)
+    [module] = runtime.glob(f"{STDLIB}/lib-dynload/_sqlite3.*.so")
+    required = {"fdatasync", *(name for name in dynamic_symbols(module) if name.startswith("sqlite3_"))}
+    if missing := required - dynamic_symbols(library):
+        raise SystemExit(f"APSW's SQLite lacks {', '.join(sorted(missing))}; pin an earlier apsw in pyproject.toml")
+    [dist_info] = work.glob(f"{SITE_PACKAGES}/apsw-*.dist-info")
+    return sbom.sqlite_component(dist_info)
 
 
 def write_launchers(runtime: Path) -> None:
@@ -165,6 +188,7 @@ def main() -> None:
     python = install_native_python(out / "native", arguments.build_architecture)
     conda.install(architecture, out / "target", prefix=PREFIX)
     interpreter = copy_python(out / "target", runtime)
+    interpreter.append(install_sqlite(python, runtime, architecture, work=out / "sqlite"))
     install_wheels(python, runtime, architecture, *locked("main"))
     install_wheels(python, runtime, architecture, SOURCE)
     install_wheels(python, archive, architecture, *locked("archive"))

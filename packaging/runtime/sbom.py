@@ -12,7 +12,6 @@ from pathlib import Path
 # Vulnerability databases do not index conda packages, so scanners need the upstream vendor and product.
 CPE_PRODUCTS = {
     "bzip2": "bzip:bzip2",
-    "icu": "unicode:international_components_for_unicode",
     "libexpat": "libexpat_project:libexpat",
     "libffi": "libffi_project:libffi",
     "liblzma": "tukaani:xz",
@@ -42,7 +41,7 @@ def conda_component(record: dict) -> Component:
     version = record["version"]
     extra_fields = {"hashes": [{"alg": "SHA-256", "content": record["sha256"]}]}
     if name in CPE_PRODUCTS:
-        extra_fields["cpe"] = f"cpe:2.3:a:{CPE_PRODUCTS[name]}:{version}:*:*:*:*:*:*:*"
+        extra_fields["cpe"] = _cpe(name, version)
     package = Path(record["extracted_package_dir"])
     licenses = _files(package / "info/licenses") | _files(package / "share/licenses")
     purl = f"pkg:conda/{name}@{version}?build={record['build']}&channel=conda-forge&subdir={record['subdir']}"
@@ -59,6 +58,17 @@ def wheel_component(dist_info: Path) -> Component:
     license_name = metadata.get("License-Expression") or ", ".join(classifiers) or metadata.get("License", "")
     licenses = _files(dist_info / "licenses") or _files(dist_info, "LICEN*") | _files(dist_info, "NOTICE*")
     return Component(name, version, f"pkg:pypi/{name}@{version}", license_name.partition("\n")[0], licenses)
+
+
+def sqlite_component(apsw_dist_info: Path) -> Component:
+    """Describe the SQLite library from an APSW wheel, whose version is SQLite's followed by a release number."""
+    wheel = wheel_component(apsw_dist_info)
+    version, _, _ = wheel.version.rpartition(".")
+    return Component("libsqlite", version, wheel.purl, PUBLIC_DOMAIN, {}, {"cpe": _cpe("libsqlite", version)})
+
+
+def _cpe(name: str, version: str) -> str:
+    return f"cpe:2.3:a:{CPE_PRODUCTS[name]}:{version}:*:*:*:*:*:*:*"
 
 
 def _files(directory: Path, pattern: str = "*") -> dict[Path, Path]:

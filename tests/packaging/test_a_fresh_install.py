@@ -8,9 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from replicad.client import Client
 from tests.packaging.cluster import PYTHON
 from tests.packaging.lab import Host, properties
 from tests.packaging.user import native_debs
+from tests.support.nodes import TOKEN, running_cluster
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
@@ -57,6 +60,31 @@ def test_sbom_and_licenses_cover_the_bundled_components(fresh: Host) -> None:
     code = "import sqlite3, ssl, sys; print(sys.version, ssl.OPENSSL_VERSION, sqlite3.sqlite_version)"
     reported = fresh.output(f"{PYTHON} -c '{code}'").split()
     assert {versions["python"], versions["openssl"], versions["libsqlite"]} <= set(reported)
+
+
+def test_each_commit_calls_fdatasync_once(fresh: Host, tmp_path: Path) -> None:
+    """On a journaled file system, fsync would flush the disk a second time to store the file's timestamp."""
+    posts = 100
+    trace = tmp_path / "trace"
+    strace = ("strace", "--daemonize", "--follow-forks", "--decode-fds", "--trace=fsync,fdatasync", f"--output={trace}")
+    node = (*strace, f"{fresh.root}{PYTHON}", "-IB", "-m", "replicad")
+    with (
+        running_cluster(tmp_path / "cluster", nodes=1, command=node) as cluster,
+        Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
+    ):
+        for _ in range(posts):
+            client.post("durable")
+    calls = re.findall(r"(\w+)\(\d+<\S+/log.db-wal>", trace.read_text())
+    assert posts <= calls.count("fdatasync") < 1.5 * posts
+    assert calls.count("fsync") < 5  # only while the log is being created
+
+
+def test_sqlite_connections_are_thread_safe(fresh: Host) -> None:
+    code = (
+        "import ctypes, sqlite3; library = ctypes.CDLL('libsqlite3.so.0'); handle = ctypes.c_void_p();"
+        "library.sqlite3_open(b':memory:', ctypes.byref(handle)); print(bool(library.sqlite3_db_mutex(handle)))"
+    )
+    assert fresh.output(f'{PYTHON} -c "{code}"') == "True"
 
 
 def test_commands_ignore_user_installed_modules(fresh: Host) -> None:

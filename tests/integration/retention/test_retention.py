@@ -384,10 +384,14 @@ def test_file_size_is_stable_for_a_week(tmp_path: Path, ids: str) -> None:
             swept = f"below offset {begin} is free" if begin else ""
             for node in nodes:
                 eventually_true(lambda n=node, text=swept: text in "".join(log_lines(n)), what="the sweep")  # type: ignore[misc]
-            with closing(sqlite3.connect(f"file:{nodes[1].data_dir / 'log.db'}?mode=ro", uri=True)) as database:
-                (all_pages,) = database.execute("PRAGMA page_count").fetchone()
+            uri = f"file:{nodes[1].data_dir / 'log.db'}?mode=ro"
+            with closing(sqlite3.connect(uri, uri=True)) as database, closing(sqlite3.connect(":memory:")) as copy:
+                database.backup(copy)
+                (all_pages,) = copy.execute("PRAGMA page_count").fetchone()
+                (free_pages,) = copy.execute("PRAGMA freelist_count").fetchone()
                 # A bucket of ids forgets dropped records at its next turn, which is 262,144 records later.
-                (bucket_pages,) = database.execute("SELECT count(*) FROM dbstat WHERE name = 'id_buckets'").fetchone()
+                copy.execute("DROP TABLE id_buckets")
+                bucket_pages = copy.execute("PRAGMA freelist_count").fetchone()[0] - free_pages
             pages.append(all_pages - bucket_pages)
         print(pages)
         assert pages[-1] < 1.05 * pages[6] < 5 * pages[0]
