@@ -61,10 +61,6 @@ class Tuning:
     frame_bytes: int = 4 << 20
     #: Maximum number of posts awaiting a response, or None to use the master state machine's limit.
     waiting_posts: int | None = None
-    #: How long a batch waits for partially received unary posts. Enough for about 20 posts.
-    gather_s: float = 0.01
-    #: How long concurrent unary posts wait for the previous batch to commit, so that they can share the next one.
-    hold_s: float = 0.1
     #: The burst allowed by rate limits, in seconds at the full rate. A client that posts once per second can thus be a
     #: second late without being rejected.
     burst_s: float = 2.0

@@ -72,8 +72,9 @@ class Post:
     deadline: float
     expected_size: int | None  # for a conditional post, the offset at which a new message must be stored
     arrived_at: float
-    hold_until: float
+    has_more: bool
     error_if_new: ServiceError | None = None
+    only_new: bool = False
     queried_ids: Sequence[str] = ()  # IDs currently being looked up on disk
     looked_up: set[str] = field(default_factory=set)  # IDs whose lookup has completed
     on_disk: dict[str, int] = field(default_factory=dict)  # offsets of the IDs that were found
@@ -113,7 +114,7 @@ class Posts:
         # Stage 2: new messages that have not been batched yet.
         self._queue: deque[Part] = deque()
         self._queued_bytes = 0
-        self.hold_until = 0.0  # the earliest Submit.hold_until among the posts that depend on the queue
+        self.has_more = False  # Submit.has_more of the post that was queued last
 
         # Stage 3: posts waiting for their write concern, including posts whose messages are still queued.
         self._admitted: dict[int, Post] = {}  # by ticket
@@ -134,8 +135,9 @@ class Posts:
             submit.deadline,
             submit.expected_size,
             now,
-            submit.hold_until,
+            submit.has_more,
             submit.error_if_new,
+            submit.only_new,
         )
         if post.expected_size is None and self.ids.all_new(submit.messages.ids):
             return self._admit_all(post)
@@ -157,7 +159,7 @@ class Posts:
     def _enqueue(self, messages: Messages, post: Post) -> None:
         """Assign offsets to a post's new messages and queue them for the next batch."""
         author = post.author
-        self.hold_until = min(self.hold_until, post.hold_until) if self._queue else post.hold_until
+        self.has_more = post.has_more
         self.ids.add(messages.ids, self.next_offset)
         self.next_offset += len(messages)
         self._queue.append(Part(messages, author))
@@ -196,13 +198,16 @@ class Posts:
             self._release(post)
             return self._admit_all(post)
 
+        if post.only_new:
+            self._release(post)
+            return [Respond(post.ticket, FrameResult(error=Unavailable("not all IDs are new; post them separately")))]
+
         unread = sorted(set(offsets.values()) - post.contents.keys())
         if not unread:
             self._release(post)
             return self._admit_each(post, offsets)
         needed_size = unread[-1] + 1
         if needed_size > stored_size:
-            self.hold_until = min(self.hold_until, post.hold_until)
             self._parked.append(_ParkedPost(needed_size, post))
             self._parked_deadline = min(self._parked_deadline, post.deadline)
             return []
@@ -321,7 +326,7 @@ class Posts:
             return []
         self._release(post)
         has_found_none = bool(post.queried_ids) and not in_record and not self._known_offsets(post)
-        error = Unavailable(text) if has_found_none else OutcomeUnknown(text)
+        error = Unavailable(text) if has_found_none or post.only_new else OutcomeUnknown(text)
         return [Respond(ticket, FrameResult(error=error))]
 
     # --- the queue ---------------------------------------------------------------------------------

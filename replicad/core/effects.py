@@ -319,10 +319,10 @@ class Submit:
     nodes: int  # the write concern
     deadline: float  # on the same clock as `now`
     expected_size: int | None = None  # for a single-message post, the offset at which a new message must be stored
-    more_until: float = 0.0  # how long the batch may wait for another incoming post, as a deadline; 0.0 if none
-    hold_until: float = 0.0  # likewise, how long it may wait for the previous batch to commit
+    has_more: bool = False  # other posts follow at once, so leave the batch to the next Tick
     error_if_new: ServiceError | None = None  # rejects the entire post if it contains a new message
     uses_reserve: bool = False  # accept the post even if only the disk reserve is left
+    only_new: bool = False  # reject the entire post, without comparing any content, unless all of its IDs are new
 
 
 @dataclass(frozen=True, slots=True)

@@ -154,8 +154,8 @@ class Master:
 
         self._now = 0.0
         self._wall_ms = 0
-        self._gather_until = NEVER  # deadline for an incoming post to join the next batch; NEVER if not waiting
         self._committed_at = 0.0  # when the commit size last advanced or was equal to the tip
+        self._is_batch_deferred = False  # see Submit.has_more
         self._commit_unsent_since = NEVER  # since when a new commit size has been waiting to be sent
         self._hand_over_at = NEVER  # when to attempt a switchover if the disk is still full
         self._handlers = self._handlers_by_event()
@@ -217,9 +217,8 @@ class Master:
 
         # Many kinds of event can unblock the following steps, so attempt them after every event.
         self._shrink_backlog()
-        if self._gather_until <= now:
-            self._gather_until = NEVER
-        if self.posts.queued and self._gather_until == NEVER and not self._is_holding():
+        self._is_batch_deferred = self.posts.has_more and self.posts.queued and isinstance(event, Submit | IdsFound)
+        if self.posts.queued and not self._is_batch_deferred:
             self._build_batches(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
             effects += self._reject_queued(self._full_error())
@@ -233,8 +232,7 @@ class Master:
         """Return when the next :class:`Tick` is due."""
         return min(
             self.posts.next_deadline(),
-            self._gather_until,
-            self.posts.hold_until if self._is_holding() else NEVER,
+            self._now if self._is_batch_deferred else NEVER,
             self._writes.retry_at,
             self._hand_over_at,
             self._commit_unsent_since + self.settings.announce_s,
@@ -310,7 +308,6 @@ class Master:
             )
         if error is not None:
             return [Respond(event.ticket, FrameResult(error=error))]
-        self._gather_until = min(self._gather_until, event.more_until)
         return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
 
     def _no_space_for(self, post: Submit) -> ServiceError | None:
@@ -443,10 +440,6 @@ class Master:
             return
         is_stuck = self._now >= self._committed_at + settings.unhealthy_s or self.reachable < settings.commit_quorum
         self.posts.backlog.committed(log.stored_size if is_stuck else log.commit_size, self._now)
-
-    def _is_holding(self) -> bool:
-        """Return whether the queued posts are waiting for the previous batch to commit, so that more can join them."""
-        return self._now < self.posts.hold_until and self.posts.queued and self.log.commit_size < self.log.tip
 
     def _build_batches(self, effects: list[Effect]) -> None:
         """Build batches from the queued messages and append the resulting effects to ``effects``.

@@ -3,17 +3,24 @@
 The state machine reads either to replicate data (batches, a Merkle root or the log base) or to check a post for
 duplicates. If a read encounters corrupt records, it is retried, because the scrub may repair them in the meantime. If
 the node changes roles during a read, the result is discarded.
+
+Looking up an ID costs far less than handing the read to a thread and back, so concurrent single-message posts share
+one read. They share nothing else: each is admitted, charged and answered separately. The first lookup starts at once,
+and the others collect while it runs.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections import OrderedDict, deque
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 
 from replicad.core.effects import (
     BatchesRead,
     Event,
     FindIds,
+    IdsFound,
     PeerRead,
     Read,
     ReadBatches,
@@ -30,7 +37,28 @@ from replicad.node.rate_limit import Bucket
 from replicad.node.reads import perform_read
 
 CATCH_UP_BURST_S = 0.25  # a larger read is allowed, but delays subsequent reads
+SHARED_LOOKUPS = 32  # per read; each duplicate among them decompresses a block, which delays the others
 REPAIR_WAIT_S = 5.0  # how long a duplicate check waits for a corrupt record; longer than a repair takes
+
+
+class LookupQueue:
+    """Single-ID lookups that are waiting for a read. Authors take turns, so that a flood delays only its own posts."""
+
+    def __init__(self) -> None:
+        self._by_author: OrderedDict[str, deque[FindIds]] = OrderedDict()
+
+    def put(self, author: str, lookup: FindIds) -> None:
+        self._by_author.setdefault(author, deque()).append(lookup)
+
+    def take(self) -> list[FindIds]:
+        """Remove the lookups for the next read."""
+        lookups: list[FindIds] = []
+        while self._by_author and len(lookups) < SHARED_LOOKUPS:
+            author, queue = self._by_author.popitem(last=False)
+            lookups.append(queue.popleft())
+            if queue:
+                self._by_author[author] = queue
+        return lookups
 
 
 class MachineReads:
@@ -44,6 +72,7 @@ class MachineReads:
         self.batches_read = 0  # batches read for peers since startup
         self._catch_up: Bucket | None = None  # None if unlimited
         self._corrupt_since: dict[int, float] = {}  # by ticket: when the post first hit a corrupt record
+        self._lookups: dict[Master, LookupQueue] = {}  # present while a task is serving the queue
         self._tasks: set[asyncio.Task[None]] = set()  # strong references that prevent garbage collection
 
     def set_catch_up_rate(self, rate: int) -> None:
@@ -65,6 +94,38 @@ class MachineReads:
                 return
         self.read(effect)
 
+    def find_ids(self, effect: FindIds) -> None:
+        """Start an ID lookup."""
+        master = self._host.machine
+        if len(effect.ids) > 1 or not isinstance(master, Master):
+            self.read(effect)
+            return
+        if master not in self._lookups:
+            self._lookups[master] = LookupQueue()
+            self._start(self._serve_lookups(master))
+        self._lookups[master].put(master.posts.author_of(effect.ticket), effect)
+
+    async def _serve_lookups(self, master: Master) -> None:
+        host = self._host
+        while host.is_current(master) and (lookups := self._lookups[master].take()):
+            ids = list({lookup.ids[0] for lookup in lookups})
+            try:
+                offsets = await host.disk.read(partial(host.store.find_ids, ids))
+            except Exception:  # repeat them separately, so that only the affected post handles the error
+                offsets = None
+            for lookup in lookups:
+                if not host.is_current(master):
+                    break
+                if offsets is None:
+                    self.read(lookup)
+                    continue
+                self._corrupt_since.pop(lookup.ticket, None)
+                known = {message_id: offsets[message_id] for message_id in lookup.ids if message_id in offsets}
+                # Waiting for the author's turn would hold up the other authors, so its next post waits instead.
+                with host.cpu_scheduler.of(master.posts.author_of(lookup.ticket)):
+                    host.feed(IdsFound(lookup.ticket, known))
+        del self._lookups[master]
+
     def read(self, effect: Read) -> None:
         """Start a disk read. If it is on behalf of a post, charge it to the time slice of the post's author."""
         host = self._host
@@ -73,7 +134,10 @@ class MachineReads:
         if isinstance(effect, FindIds | ReadContent) and isinstance(machine, Master):
             author = machine.posts.author_of(effect.ticket)
         reading = host.disk.read(lambda: perform_read(host.store, effect), author)
-        task = self._loop.create_task(self._feed_result(reading, machine, effect, author))
+        self._start(self._feed_result(reading, machine, effect, author))
+
+    def _start(self, work: Coroutine[None, None, None]) -> None:
+        task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

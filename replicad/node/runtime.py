@@ -264,7 +264,7 @@ class Runtime:
             ReadBatches: self._reads.read_batches,
             ReadRoot: self._reads.read,
             ReadBase: self._reads.read,
-            FindIds: self._reads.read,
+            FindIds: self._reads.find_ids,
             ReadContent: self._reads.read,
             Send: self._send,
             Hangup: self._hang_up,
@@ -513,10 +513,10 @@ class Runtime:
         deadline: float,
         on_result: Callable[[FrameResult], None],
         expected_size: int | None = None,
-        more_until: float = 0.0,
-        hold_until: float = 0.0,
+        has_more: bool = False,
         error_if_new: ServiceError | None = None,
         uses_reserve: bool = False,
+        only_new: bool = False,
     ) -> int:
         """Submit a post to the master and return a ticket that can be used to withdraw it.
 
@@ -531,10 +531,10 @@ class Runtime:
                 nodes,
                 deadline,
                 expected_size,
-                more_until,
-                hold_until,
+                has_more,
                 error_if_new,
                 uses_reserve,
+                only_new,
             )
         )
         return ticket

@@ -91,8 +91,6 @@ class Gate:
             log=logger,
         )
         self.open_streams = OpenStreams(self.access.recheck, stalled_s=tuning.stalled_client_s)
-        #: Called in a unary post's task before the request is read, so that the next batch can wait for the message.
-        self.on_post_arriving: Callable[[], None] = lambda: None
 
         live.on_replaced(self.open_streams.check)  # a reload may have revoked a token
         scheduler.on_long_wait = self.limit_log.report_slowdown
@@ -186,7 +184,6 @@ class Gate:
         estimate_bytes = min(self._live.config.limits.payload_bytes, PRINCIPAL_POST_BYTES // 4)
         with closing(self._post_quota.share(call.principal.name)) as share:
             await share.acquire(estimate_bytes)
-            self.on_post_arriving()
             call.request = await self._read_request(call)
             share.adjust(len(call.request) - estimate_bytes)
             return await handler(call)

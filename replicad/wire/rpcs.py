@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import KW_ONLY, dataclass
 from enum import Enum, auto
+from functools import cached_property
 from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -69,33 +70,33 @@ class Rpc(Generic[RequestT, ResponseT]):
     _: KW_ONLY
     is_forwarded: bool = False
 
-    @property
+    @cached_property
     def name(self) -> str:
         """The method name used in audit records. A public method and its internal counterpart share a name."""
         method = self.path.rpartition("/")[2]
         return f"Replication.{method}" if self.is_for_nodes else method
 
-    @property
+    @cached_property
     def is_read(self) -> bool:
         """Whether requests are audited as reads. True by default, so that a new method cannot escape auditing."""
         return not (self.is_post or self.needs_no_token or self.is_for_nodes or self in _WITHOUT_RECORDS)
 
-    @property
+    @cached_property
     def is_public(self) -> bool:
         """Whether the method is part of the stable, language-independent API."""
         return self.path.startswith(f"{_PUBLIC}/")
 
-    @property
+    @cached_property
     def needs_no_token(self) -> bool:
         """Whether the method allows unauthenticated callers, as health checks do."""
         return self.roles == _ANYONE
 
-    @property
+    @cached_property
     def is_for_nodes(self) -> bool:
         """Whether the method is restricted to cluster nodes."""
         return self.roles == _NODES
 
-    @property
+    @cached_property
     def is_post(self) -> bool:
         """Whether the method appends client messages to the log."""
         return self.roles == _WRITERS

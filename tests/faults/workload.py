@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import random
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from itertools import count
 
-from replicad.client import AsyncClient, Status
+from replicad.client import AsyncClient, Posted, Status
 from replicad.client.connection import Connections, read_response
 from replicad.core.health import Reason
-from replicad.errors import NotFound, OffsetExpired, ServiceError, VerificationError
+from replicad.errors import NotFound, OffsetExpired, OutcomeUnknown, ServiceError, VerificationError
 from replicad.log.receipt import parse_receipt
+from replicad.v1.log_pb2 import PostRequest, PostResponse
 from replicad.wire import rpcs
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
@@ -24,6 +26,8 @@ from tests.faults.searches import EVENT_PREFIX, QUERIES, Search, event_payload
 POSTERS: tuple[str | int, ...] = (
     ("majority",) * 8 + (1,) * 2 + ("all",) * 2
 )  # a post with w=all blocks while any node is down
+UNARY_POSTERS: tuple[str | int, ...] = (*["majority"] * 5, 1, "all")
+UNARY_S = 3.0
 POST_S = 20.0  # outlasts most faults, so that the client library's retries are tested too
 PACE_S, BURST_PACE_S = 8.0, 0.02  # mean interval between posts, per poster
 STEADY_S = 0.2  # interval of the steady poster, which sets the resolution of outage measurements
@@ -63,7 +67,9 @@ class Workload:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._post_steadily(clients[0]))
                 for number, concern in enumerate(POSTERS):
-                    group.create_task(self._post_in_bursts(clients[number % 2], concern))
+                    group.create_task(self._post_in_bursts(partial(self.post, clients[number % 2], concern)))
+                for concern in UNARY_POSTERS:
+                    group.create_task(self._post_in_bursts(partial(self._post_unary, connections, concern)))
                 for name in self._cluster.names:
                     group.create_task(self._read_linearizably(connections, name))
                 tail = group.create_task(self._tail(clients[0]))
@@ -80,20 +86,42 @@ class Workload:
 
     async def post(self, client: AsyncClient, concern: str | int, *, size_bytes: int = 0) -> bool:
         """Post a message, record the outcome, and return whether it was acknowledged."""
-        loop, history, rng = asyncio.get_running_loop(), self.history, self._rng
+        message_id, payload = self._new_message(size_bytes)
+        return await self._record(message_id, concern, client.post(payload, id=message_id, write_concern=concern))
+
+    async def _post_unary(self, connections: Connections, concern: str | int) -> None:
+        """Post like a stock gRPC client: to any node, with one RPC and without retries."""
+        message_id, payload = self._new_message()
+        address = self._cluster.nodes[self._rng.choice(list(self._cluster.names))].address
+        request = PostRequest(id=message_id, payload=payload, write_concern=str(concern))
+
+        async def call() -> PostResponse:
+            try:
+                return await connections.to(address).call(rpcs.POST, request, timeout_s=UNARY_S)
+            except ServiceError as error:
+                if error.from_node:
+                    raise
+                raise OutcomeUnknown(error.message) from error
+
+        await self._record(message_id, concern, call())
+
+    def _new_message(self, size_bytes: int = 0) -> tuple[str, bytes]:
+        """Return an ID and a payload."""
+        rng = self._rng
         if size_bytes or rng.random() < 0.5:
-            message_id = f"post-{next(self._numbers)}"
-            payload = rng.randbytes(size_bytes or rng.choice((10, 100, 1000)))
-        else:
-            message_id = f"{EVENT_PREFIX}{next(self._numbers)}"
-            payload = event_payload(message_id)
-        history.began(message_id)
+            return f"post-{next(self._numbers)}", rng.randbytes(size_bytes or rng.choice((10, 100, 1000)))
+        message_id = f"{EVENT_PREFIX}{next(self._numbers)}"
+        return message_id, event_payload(message_id)
+
+    async def _record(self, message_id: str, concern: str | int, post: Awaitable[Posted | PostResponse]) -> bool:
+        self.history.began(message_id)
         try:
-            posted = await client.post(payload, id=message_id, write_concern=concern)
+            posted = await post
         except ServiceError as error:
-            history.failed(message_id, error)
+            self.history.failed(message_id, error)
             return False
-        history.acknowledged(message_id, posted.offset, by_majority=concern != 1, now=loop.time())
+        now = asyncio.get_running_loop().time()
+        self.history.acknowledged(message_id, posted.offset, by_majority=concern != 1, now=now)
         return True
 
     async def search(self, name: str, client: AsyncClient) -> None:
@@ -123,9 +151,9 @@ class Workload:
             await self.post(client, "majority")
             await asyncio.sleep(STEADY_S)
 
-    async def _post_in_bursts(self, client: AsyncClient, concern: str | int) -> None:
+    async def _post_in_bursts(self, post: Callable[[], Awaitable[object]]) -> None:
         while not self._over.is_set():
-            await self.post(client, concern)
+            await post()
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._rng.uniform(0, 2 * PACE_S)):
                     await self._burst.wait()

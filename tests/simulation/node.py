@@ -486,10 +486,16 @@ class Node:
     def submit(self, attempt: Attempt, told: Callable[..., None]) -> None:
         """Submit a client's frame to this master, and call ``told`` with the result."""
         self._tickets += 1
-        more_until = self.world.now + 0.01 if self.cluster.profile.announces and self.world.chance(0.7) else 0.0
-        hold_until = more_until + 0.01 if more_until else 0.0
+        is_unary = self.cluster.profile.unary and self.world.chance(0.7)
+        is_group = is_unary and self.world.chance(0.5)
         submit = Submit(
-            self._tickets, attempt.frame(), "anonymous", attempt.nodes, attempt.deadline, None, more_until, hold_until
+            self._tickets,
+            attempt.frame(),
+            "anonymous",
+            attempt.nodes,
+            attempt.deadline,
+            has_more=is_unary,
+            only_new=is_group,
         )
         for message in attempt.messages:
             message.posted()

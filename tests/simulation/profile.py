@@ -55,7 +55,7 @@ class Profile:
     drill: str = ""  # the drill to run instead of random faults, or ANY_DRILL
     spare_nodes: int = 0  # extra hosts that are not in the initial config
     automatic: bool = False  # automatic rather than manual failover
-    announces: bool = False  # most posts announce that another will follow, whether or not it does
+    unary: bool = False  # most frames are submitted like concurrent unary posts, alone or as a group
     keep_s: float = NEVER  # the retention.keep setting
 
     @property
@@ -76,7 +76,7 @@ def draw(rng: random.Random, *, nodes: int | None = None, fault_mix: str = MIXED
     if fault_mix not in (MIXED, *FAULT_MIXES) and (nodes or 3) >= 3:
         return _without_faults(profile, nodes or rng.choice((3, 3, 4, 5, 5)), drill=fault_mix)
     profile = FAULT_MIXES[fault_mix](rng, profile) if fault_mix in FAULT_MIXES else profile
-    return replace(profile, automatic=profile.nodes >= 3 and rng.random() < 0.5, announces=rng.random() < 0.3)
+    return replace(profile, automatic=profile.nodes >= 3 and rng.random() < 0.5, unary=rng.random() < 0.3)
 
 
 def _without_faults(profile: Profile, nodes: int, *, drill: str) -> Profile:

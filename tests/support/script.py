@@ -223,13 +223,11 @@ class MasterScript(Script):
         return self.submit(messages(*ids, payloads=payloads), w=w, timeout_s=timeout_s)
 
     def submit(
-        self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0, more_until: float = 0.0, hold_until: float = 0.0
+        self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0, has_more: bool = False, only_new: bool = False
     ) -> list[str]:
         self._tickets += 1
         return self.feed(
-            Submit(
-                self._tickets, batch, "anonymous", w, self.now + timeout_s, more_until=more_until, hold_until=hold_until
-            )
+            Submit(self._tickets, batch, "anonymous", w, self.now + timeout_s, has_more=has_more, only_new=only_new)
         )
 
     def confirm(self, ticket: int) -> list[str]:

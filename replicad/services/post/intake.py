@@ -14,13 +14,13 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any
 
 from replicad.config.live import LiveConfig
 from replicad.core.backlog import PACE_S
 from replicad.core.guesses import CONFLICT_S
 from replicad.core.write_concern import resolve
 from replicad.errors import (
+    Applied,
     Forbidden,
     ServiceError,
     TooLarge,
@@ -45,9 +45,6 @@ from replicad.wire.posts import PostFrame
 QUEUE_BYTES = 64 << 20  # accepted but uncommitted bytes before posts block; 0.5 s of disk writes at 128 MiB/s
 MAX_TIMEOUT_S = 3600.0  # the longest timeout that a client can request
 
-#: Fewer concurrent unary posts are replicated independently, because grouping them would save little.
-MIN_GROUPED_POSTS = 4
-
 # A frame counts as one pending post, plus one per WEIGHT_MESSAGES messages and one per WEIGHT_BYTES bytes.
 WEIGHT_MESSAGES = 8  # each message may produce a separate error
 WEIGHT_BYTES = 16 << 10  # applies to requests that stay in memory until they complete
@@ -62,6 +59,17 @@ class RateLimits:
         self._limit_log = gate.limit_log
         self._rates = Rates()
 
+    def apply_to(self, author: str) -> bool:
+        """Return whether the author is subject to any rate limit."""
+        return self._rates_of(author) != (Rate(), Rate())
+
+    def _rates_of(self, author: str) -> tuple[Rate, Rate]:
+        """Return the individual and the total limit."""
+        limits = self._live.config.limits
+        principal = self._access.principals.names.get(author, ANONYMOUS)
+        individual = Rate(principal.rate or limits.principal_rate, principal.rate_bytes or limits.principal_bytes)
+        return individual, Rate(limits.total_rate, limits.total_bytes)
+
     def check(self, author: str, message_count: int) -> None:
         """Raise RateLimited if the message count alone would exceed a limit. Does not consume any quota."""
         self._admit(author, message_count=message_count, size_bytes=0, take=False)
@@ -72,12 +80,12 @@ class RateLimits:
 
     def _admit(self, author: str, *, message_count: int, size_bytes: int, take: bool) -> None:
         """Raise RateLimited if these amounts exceed a limit. Otherwise, consume the quota if ``take`` is set."""
-        limits = self._live.config.limits
+        individual, total = self._rates_of(author)
         principal = self._access.principals.names.get(author, ANONYMOUS)
         wait_s, limit = self._rates.admit(
             author,
-            individual=Rate(principal.rate or limits.principal_rate, principal.rate_bytes or limits.principal_bytes),
-            total=Rate(limits.total_rate, limits.total_bytes),
+            individual=individual,
+            total=total,
             burst_s=self._live.tuning.burst_s,
             individual_burst_s=principal.burst_s,
             messages=message_count,
@@ -89,32 +97,6 @@ class RateLimits:
         if wait_s:
             text = f"rate limit reached: {limit}; try again in {wait_s:.3g} s"
             raise self._limit_log.rejection("rate", text, principal=author, retry_after_s=wait_s)
-
-
-class _Arrivals:
-    """Tracks whether another unary post is about to arrive, so that the master can delay its next batch.
-
-    gRPC accepts one RPC at a time. If each post immediately became a batch, processing that batch would delay the next
-    RPC, and concurrent posts would never be batched together.
-    """
-
-    def __init__(self, live: LiveConfig) -> None:
-        self._live = live
-        self._newest_call: asyncio.Task[Any] | None = None
-        self.expected_until = 0.0  # loop time; in the past if no post is expected
-
-    def call_started(self) -> None:
-        """Record that the current task is about to read a unary post."""
-        self._newest_call = asyncio.current_task()
-        self.expected_until = asyncio.get_running_loop().time() + self._live.tuning.gather_s
-
-    def frame_arrived(self) -> None:
-        """Record that the current task has received its post.
-
-        If no other unary RPC has started in the meantime, the master no longer needs to delay its next batch.
-        """
-        if self._newest_call is asyncio.current_task():
-            self.expected_until = 0.0
 
 
 class Intake:
@@ -133,9 +115,6 @@ class Intake:
         self._delayed = Shares()  # number of results delayed by the throttle, by author
         self._waiting_limit = node.tuning.waiting_posts or node.runtime.machine.settings.waiting_frames
         self._line_by_author: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # frames wait in order
-        self.unary_posts = 0  # in progress
-        self._arrivals = _Arrivals(node.live)
-        gate.on_post_arriving = self._arrivals.call_started
 
     def new_results(self, author: str) -> PostResults:
         """Create the result buffer for a new RPC. The caller must close it."""
@@ -157,6 +136,10 @@ class Intake:
                 self._limit_log.reached("backlog", text, principal=author)
             await self._runtime.cpu_scheduler.of(author).wait()
 
+    def has_room(self, author: str, post_count: int) -> bool:
+        """Return whether this many more posts from the author are certain to be within the limit on pending posts."""
+        return self._waiting.has_room(author, self._waiting_limit - 2 * post_count)  # a share is more than half
+
     def admit(self, results: PostResults, message_count: int) -> None:
         """Raise RateLimited if a frame's message count alone is enough to exceed a limit."""
         author = results.author
@@ -168,7 +151,16 @@ class Intake:
             raise self._limit_log.rejection("waiting_posts", text, principal=author, retry_after_s=0.1)
         self.rate_limits.check(author, message_count)
 
-    def submit(self, call: Call, frame: PostFrame, results: PostResults, *, kept_bytes: int = 0) -> int | None:
+    def submit(
+        self,
+        call: Call,
+        frame: PostFrame,
+        results: PostResults,
+        *,
+        kept_bytes: int = 0,
+        has_more: bool = False,
+        is_group: bool = False,
+    ) -> int | None:
         """Submit a frame to the master or reject it. In either case, the result is added to ``results``.
 
         Args:
@@ -176,11 +168,13 @@ class Intake:
             frame: The decoded messages and their options.
             results: The RPC's result buffer.
             kept_bytes: The request size, if the RPC keeps the request in memory until it completes.
+            has_more: Whether other frames are about to be submitted, and should share its batch.
+            is_group: Whether the frame combines unary posts (:mod:`~replicad.services.post.unary`). If it is rejected,
+                they are counted in the metrics when they are submitted individually.
 
         Returns:
             The runtime's ticket for the frame, or None if it was rejected.
         """
-        self._arrivals.frame_arrived()
         message_count = len(frame.messages)
         defaults = self._node.config.write_concern
         concern = frame.write_concern or defaults.default
@@ -195,18 +189,21 @@ class Intake:
         except ServiceError as error:
             if isinstance(error, Forbidden):
                 _trace_denial(call, frame.messages.ids)
-            self.reject(results, error, sequence=frame.sequence, message_count=message_count)
+            self.reject(results, error, sequence=frame.sequence, message_count=0 if is_group else message_count)
             return None
         if rejection is not None:
             _trace_denial(call, [frame.messages.ids[index] for index in rejection.rejected])
 
         started_at = time.monotonic()
         label = str(nodes) if concern.isdigit() else concern  # "2" and "002" must map to the same metric series
-        weight = 1 + message_count // WEIGHT_MESSAGES + kept_bytes // WEIGHT_BYTES
+        weight = message_count if is_group else 1 + message_count // WEIGHT_MESSAGES + kept_bytes // WEIGHT_BYTES
         pending = results.expect(frame.sequence, weight=weight)
         restrained = self._restraint.error_for(results.author, master)
 
         def on_result(result: FrameResult) -> None:
+            if is_group and result.error is not None and result.error.applied is Applied.NO:
+                results.completed(pending, result)
+                return
             duration_s = time.monotonic() - started_at
             if restrained is not None and result.error is restrained:
                 self._restraint.rejected(results.author, restrained)
@@ -232,21 +229,11 @@ class Intake:
             deadline=asyncio.get_running_loop().time() + min(timeout_s, MAX_TIMEOUT_S),
             on_result=on_result,
             expected_size=frame.expected_size,
-            more_until=self._arrivals.expected_until,
-            hold_until=self._hold_until(call, needs_majority=nodes >= master.settings.commit_quorum),
+            has_more=has_more,
             error_if_new=restrained,
+            only_new=is_group,
         )
         return pending.ticket
-
-    def _hold_until(self, call: Call, *, needs_majority: bool) -> float:
-        """Return the deadline until which a post may wait for the previous batch to commit, or 0.0 if it must not.
-
-        When CPUs are scarce, gRPC delivers the next RPC too late for _Arrivals to notice it. Each post would then pay
-        for its own signature, messages and fsyncs, which delays the next RPC even more.
-        """
-        if call.rpc is rpcs.POST and needs_majority and self.unary_posts >= MIN_GROUPED_POSTS:
-            return asyncio.get_running_loop().time() + self._node.tuning.hold_s
-        return 0.0
 
     def reject(self, results: PostResults, error: ServiceError, *, sequence: int, message_count: int) -> None:
         """Report ``error`` as the result of frame number ``sequence``, and update the error metrics."""

@@ -8,9 +8,8 @@ Handlers do their work in the caller's time slice, so that it is charged to the 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, closing
+from contextlib import aclosing
 
 from replicad.config.role import Role
 from replicad.errors import (
@@ -25,6 +24,7 @@ from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext, master_changed
 from replicad.services.post.intake import QUEUE_BYTES, Intake
 from replicad.services.post.stream import PostStream
+from replicad.services.post.unary import UnaryPosts
 from replicad.services.restraint import RestraintService
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
@@ -34,8 +34,6 @@ from replicad.v1.log_pb2 import PostResponse
 from replicad.wire import public, rpcs
 from replicad.wire.posts import Admit, PostFrame, decode_post_frame, encode_post_results
 from replicad.wire.v1.log_pb2 import PostFrameResults
-
-ACCEPT_ITERATIONS = 2  # event loop iterations between gRPC accepting an RPC and its handler starting
 
 
 class PostService(Service):
@@ -62,6 +60,7 @@ class PostService(Service):
         self._node = node
         self._access = gate.access
         self._intake = Intake(node, gate, restraint)
+        self._unary = UnaryPosts(node, self._intake)
         self.rate_limits = self._intake.rate_limits
 
     def methods(self) -> Methods:
@@ -80,14 +79,10 @@ class PostService(Service):
         }
 
     async def _post(self, call: Call) -> bytes:
-        """Handle Post: submit a single-message frame."""
+        """Handle Post."""
         node = self._node
         master = node.master_for_posts()
-        self._intake.unary_posts += 1
-        try:
-            result = await self._result_of(call)
-        finally:
-            self._intake.unary_posts -= 1
+        result = await self._unary.post(call)
         if isinstance(result.error, SizeMismatch):
             # If this master has unknowingly been replaced, its successor may have applied an earlier attempt.
             await node.confirm_master("a post with expected_size", node.tuning.read_wait_s)
@@ -100,30 +95,6 @@ class PostService(Service):
             raise error
         [run] = result.runs
         return PostResponse(offset=run.first_offset, duplicate=run.duplicate, nodes=result.nodes).SerializeToString()
-
-    async def _result_of(self, call: Call) -> FrameResult:
-        """Submit a unary post and wait for its result."""
-        node = self._node
-        author = call.principal.name
-        for _ in range(ACCEPT_ITERATIONS):  # let an RPC that gRPC has already accepted start and share our batch
-            await asyncio.sleep(0)
-        with closing(self._intake.new_results(author)) as results:
-            await self._intake.wait_for_room(results)
-            with node.runtime.cpu_scheduler.of(author):
-                try:
-                    self._intake.admit(results, message_count=1)
-                    frame = public.decode_post(
-                        call.request,
-                        payload_bytes=node.config.limits.payload_bytes,
-                        frame_bytes=node.tuning.frame_bytes,
-                    )
-                except ServiceError as error:
-                    self._intake.reject(results, error, sequence=0, message_count=1)
-                else:
-                    self._intake.submit(call, frame, results, kept_bytes=len(call.request))
-                    del frame  # free the payload while the post waits
-            [result] = await results.take()
-        return result
 
     def _post_stream(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle the public PostStream RPC.

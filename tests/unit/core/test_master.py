@@ -46,39 +46,25 @@ def test_posts_that_arrive_during_a_write_form_the_next_batch() -> None:
 
 def test_announced_posts_share_a_batch() -> None:
     script = opened()
-    due = script.now + 1
-    assert script.submit(messages("a"), more_until=due) == script.submit(messages("b"), more_until=due) == []
+    assert script.submit(messages("a"), has_more=True) == script.submit(messages("b"), has_more=True) == []
     assert script.post("c")[0] == "disk: store 1..4 e1 commit=1"
 
 
-def test_a_post_waits_for_announced_ones_only_for_a_limited_time() -> None:
+def test_a_post_waits_for_announced_ones_only_until_an_immediate_tick() -> None:
     script = opened()
-    due = script.now + 0.002
-    script.submit(messages("a"), more_until=due)
-    assert script.tick(0.001) == script.submit(messages("b"), more_until=due + 0.001) == []
-    assert script.machine.wake_at() == due
-    assert script.tick(0.0011)[0] == "disk: store 1..3 e1 commit=1"
+    script.submit(messages("a"), has_more=True)
+    assert script.machine.wake_at() == script.now
+    assert script.tick(0)[0] == "disk: store 1..2 e1 commit=1"
     assert script.machine.wake_at() > script.now
 
 
-@pytest.mark.parametrize("release", ["commit", "deadline", "other post", "duplicate"])
-def test_held_posts_share_a_batch_behind_an_uncommitted_one(release: str) -> None:
+@pytest.mark.parametrize("ids", [("b", "a"), ("b", "b")])
+def test_a_group_with_a_used_id_stores_nothing(ids: tuple[str, str]) -> None:
     script = opened()
-    due = script.now + 0.002
-    assert script.submit(messages("a"), w=2, hold_until=due)[0] == "disk: store 1..2 e1 commit=1"
-    script.disk()
-    assert script.submit(messages("b"), w=2, hold_until=due) == []
-    assert script.submit(messages("c"), w=2, hold_until=due + 1) == []
-    assert script.machine.wake_at() == due
-    if release == "commit":
-        assert "disk: store 2..4 e1 commit=2" in script.acks("n2", 2)
-    elif release == "deadline":
-        assert "disk: store 2..4 e1 commit=1" in script.tick(0.0021)
-    elif release == "other post":
-        assert "disk: store 2..5 e1 commit=1" in script.post("d")
-    else:
-        assert "disk: store 2..4 e1 commit=1" in script.post("b")
-    assert script.machine.wake_at() > script.now
+    script.post("a")
+    [response] = script.submit(messages(*ids), only_new=True)
+    assert "UNAVAILABLE" in response
+    assert script.submit(messages("b", "c"), only_new=True)[0] == "disk: store 2..4 e1 commit=1"
 
 
 def test_a_batch_exceeds_the_record_limit_only_for_a_single_frame() -> None:

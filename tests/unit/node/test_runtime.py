@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import pytest
@@ -27,6 +28,7 @@ from replicad.errors import CorruptionError, DiskFullError, Unavailable
 from replicad.log.body import decode_records
 from replicad.log.results import FrameResult, Run
 from replicad.log.state import Stamps
+from replicad.node.machine_reads import SHARED_LOOKUPS
 from tests.support.builders import CLUSTER, LogBuilder, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.script import master_log, promise, stored
@@ -225,6 +227,32 @@ async def test_post_whose_id_cannot_be_looked_up_reports_the_corruption_and_wait
         result = await results.get()
         assert list(result.runs) == [Run(0, 1, last.batch.first_offset, duplicate=True)]
         assert master.posts.next_offset == size
+
+
+@pytest.mark.parametrize("corrupt_id", ["", "0-7"])
+async def test_concurrent_posts_share_lookups_but_not_their_failures(
+    monkeypatch: pytest.MonkeyPatch, corrupt_id: str
+) -> None:
+    reads: list[list[str]] = []
+
+    def fault(ids: list[str]) -> Exception | None:
+        reads.append(ids)
+        return CorruptionError("bad") if corrupt_id in ids else None
+
+    log = master_log(1, node="n2")
+    store = stored(log)
+    authors = {f"0-{number}": "flooder" for number in range(2 * SHARED_LOOKUPS)} | {"0-last": "honest"}
+    async with running(store) as node:
+        await elected(node, log)
+        monkeypatch.setattr(store, "find_ids", failing(store.find_ids, fault))
+        results: dict[str, FrameResult] = {}
+        for message_id, author in authors.items():
+            on_result = partial(results.__setitem__, message_id)
+            node.runtime.submit(messages(message_id), author=author, nodes=1, deadline=NEVER, on_result=on_result)
+        await until(lambda: results.keys() == authors.keys() - {corrupt_id}, "the other posts have results")
+    assert len({result.runs[0].first_offset for result in results.values()}) == len(results)
+    assert "0-last" in reads[0], "authors take turns"
+    assert corrupt_id or list(map(len, reads)) == [SHARED_LOOKUPS, SHARED_LOOKUPS, 1]
 
 
 async def test_the_timer_calls_the_machine_only_when_something_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
