@@ -39,4 +39,11 @@ PYTHON
 # No vulnerability database covers conda packages, so any newer build of the bundled Python or its C libraries is reported.
 "$work/venv/bin/python" -m pip install --quiet --requirement requirements/runtime/bootstrap.txt
 "$work/venv/bin/python" packaging/runtime/conda.py --check || status=1
+# The same applies to SQLite, which comes from the APSW wheel.
+"$work/venv/bin/python" -m pip install --quiet --only-binary=:all: apsw
+newest=$("$work/venv/bin/python" -m pip freeze | grep '^apsw==')
+if ! grep --quiet --fixed-strings "$newest " requirements/runtime/sqlite.txt; then
+    echo "a newer SQLite is available in $newest; run make lock to use it" >&2
+    status=1
+fi
 exit $status

@@ -95,7 +95,7 @@ async def test_canceled_posts_stop_counting_as_pending(
     size = (await log.post()).offset + 1
 
     async def are_stored() -> bool:
-        return (await logs["node-1"].status()).size >= size
+        return bool((await logs["node-1"].status()).size >= size)
 
     for _ in range(5):  # together, they exceed waiting_posts
         calls = [log.post(write_concern="all", timeout_ms=3_600_000) for _ in range(100)]
