@@ -26,7 +26,7 @@ class Round:
         self._previous_end: int | None = None  # the log size including the previous batch
 
     def add(self, *, in_progress: int) -> bool:
-        """Count a post, and return whether the round is complete. ``in_progress`` includes those of earlier rounds."""
+        """Count a post, and return whether the round is complete. ``in_progress`` includes the last round's posts."""
         self._is_active = self._posts > 0
         self._posts += 1
         self._expected = max(self._expected, in_progress)

@@ -11,7 +11,7 @@ one place, and a bad post cannot fail its neighbors.
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -59,20 +59,28 @@ class UnaryPosts:
         self._node = node
         self._intake = intake
         self._loop = asyncio.get_running_loop()
-        self._in_progress = 0
-        self._expected = 0  # in progress when the last round ended
+        self._round_number = 0
+        self._in_progress = Counter[int]()  # by the round number at their arrival
+        self._expected = 0  # the concurrency when the last round ended
         self._round: Round | None = None
         self._groups = defaultdict[Hashable, _Group](_Group)  # in that round
 
     async def post(self, call: Call) -> FrameResult:
         """Submit a post and wait for its result."""
-        self._in_progress += 1
+        round_number = self._round_number
+        self._in_progress[round_number] += 1
         try:
-            is_alone = max(self._in_progress, self._expected) == 1
+            is_alone = max(self._concurrency, self._expected) == 1
             result = None if is_alone else await self._gather(call)
             return result or await self._post_individually(call)
         finally:
-            self._in_progress -= 1
+            if round_number in self._in_progress:
+                self._in_progress[round_number] -= 1
+
+    @property
+    def _concurrency(self) -> int:
+        """The posts in progress from this round and the last. Older ones may be waiting for a node that is down."""
+        return self._in_progress.total()
 
     async def _post_individually(self, call: Call) -> FrameResult:
         intake = self._intake
@@ -85,7 +93,7 @@ class UnaryPosts:
                 except ServiceError as error:
                     intake.reject(results, error, sequence=0, message_count=1)
                 else:
-                    intake.submit(call, frame, results, kept_bytes=len(call.request), has_more=self._in_progress > 1)
+                    intake.submit(call, frame, results, kept_bytes=len(call.request), has_more=self._concurrency > 1)
                     del frame  # free the payload while the post waits
             [result] = await results.take()
         return result
@@ -114,11 +122,12 @@ class UnaryPosts:
         if self._round is None:
             self._round = Round(expected=self._expected, now=self._loop.time())
             self._loop.call_later(CHECK_S, self._check, self._round)
-        if self._round.add(in_progress=self._in_progress):
+        if self._round.add(in_progress=self._concurrency):
             self._end_round()
         try:
             return await member.result
         except asyncio.CancelledError:
+            group.members.remove(member)  # its memory is no longer charged to the principal
             if group.task is not None and not group.waiting:
                 group.task.cancel()  # withdraws the frame
             raise
@@ -142,7 +151,9 @@ class UnaryPosts:
 
     def _end_round(self) -> None:
         self._round = None
-        self._expected = self._in_progress
+        self._expected = self._concurrency
+        del self._in_progress[self._round_number - 1]
+        self._round_number += 1
         for group in self._groups.values():
             members = group.waiting
             # A rate limit would charge a disbanded group's posts twice.
@@ -165,21 +176,21 @@ class UnaryPosts:
     async def _try_as_one_frame(self, group: _Group, *, has_more: bool) -> None:
         """Submit a group, and give the members their results unless the entire frame is rejected."""
         intake = self._intake
-        call = group.members[0].call
-        with closing(intake.new_results(call.principal.name)) as results:
+        with closing(intake.new_results(group.members[0].call.principal.name)) as results:
             await intake.wait_for_room(results)
-            members = group.waiting
-            if not (members and intake.has_room(results.author, len(members))):
+            futures = [member.result for member in group.waiting]
+            if not (futures and intake.has_room(results.author, len(futures))):
                 return
             with self._node.runtime.cpu_scheduler.of(results.author):
-                frame = _joined([member.frame for member in members])
-                intake.submit(call, frame, results, has_more=has_more, is_group=True)
+                frame = _joined([member.frame for member in group.waiting])
+                intake.submit(group.members[0].call, frame, results, has_more=has_more, is_group=True)
+                del frame  # the last member that waits must not keep the others' payloads in memory
             [result] = await results.take()
         if result.error is not None and result.error.applied is Applied.NO:
             return
-        for member, part in zip(members, _split(result, len(members)), strict=True):
-            if not member.result.cancelled():
-                member.result.set_result(part)
+        for future, part in zip(futures, _split(result, len(futures)), strict=True):
+            if not future.cancelled():
+                future.set_result(part)
 
 
 def _group_key(call: Call, frame: PostFrame) -> Hashable:

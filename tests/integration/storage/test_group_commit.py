@@ -15,7 +15,7 @@ from replicad.dev import DevCluster
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.v1 import log_pb2 as internal
 from tests.support.gateway import add_token, set_streams
-from tests.support.nodes import PATIENT, running_cluster
+from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.public_log import PublicLog, error_summary
 from tests.support.rawlog import RawLog
 from tests.support.scraping import PATIENT_PORT, get, samples_in
@@ -103,6 +103,30 @@ async def test_canceled_posts_stop_counting_as_pending(
         await eventually(are_stored, what="the posts are admitted")
         assert all(call.cancel() for call in calls)
     await asyncio.to_thread(cluster.start, "node-3")
+
+
+@pytest.mark.slow
+async def test_a_waiting_post_does_not_keep_its_canceled_neighbors_in_memory(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings=PATIENT) as cluster:
+        async with RawLog(cluster.master.address, token=TOKEN) as raw:
+            log = PublicLog(raw)
+            size = (await log.post(write_concern="all")).offset + 1
+            await asyncio.to_thread(cluster.stop, "node-3")
+
+            async def are_committed() -> bool:
+                return bool((await raw.status()).commit_size >= size)
+
+            before_bytes = (await raw.status()).rss_bytes
+            survivors = []
+            for _ in range(30):
+                calls = [log.post(payload=bytes(15_000), write_concern="all", timeout_ms=600_000) for _ in range(200)]
+                size += len(calls)
+                await eventually(are_committed, what="the posts are committed")
+                survivors += calls[10::20]
+                for call in set(calls).difference(survivors):
+                    call.cancel()
+                await asyncio.sleep(0.3)  # canceling any faster would count as a flood
+            assert (await raw.status()).rss_bytes - before_bytes < 120 << 20
 
 
 async def test_each_post_keeps_its_author_headers_and_stream_rights_and_is_counted_once(tmp_path: Path) -> None:
