@@ -23,7 +23,7 @@ from replicad.daemon.metrics.port import MetricsPort
 from replicad.dev import DevNode
 from replicad.errors import IdConflict
 from replicad.log.streams import ALL_STREAMS, Streams
-from replicad.services.post.service import PostService
+from replicad.services.post.unary import UnaryPosts
 from replicad.services.proofs.service import ProofService
 from replicad.services.search.engine.collectors import PageFiller, Tally
 from replicad.services.search.engine.execution import SearchLimits
@@ -99,7 +99,7 @@ LEAKS = {
     "count": PlantedLeak(SearchRunner, "collect", partial(_search_all_streams, Tally), _COUNTS, "count"),
     "note": PlantedLeak(RecentFields, "unmet", _remember_fields_by_name, _COUNTS, "salary"),
     "receipt": PlantedLeak(ProofService, "_receipt_response", _prove_any_offset, _RECEIPTS, "extra hr:"),
-    "id-conflict": PlantedLeak(PostService, "_result_of", _look_up_the_id_first, _POSTS, "ID_CONFLICT"),
+    "id-conflict": PlantedLeak(UnaryPosts, "post", _look_up_the_id_first, _POSTS, "ID_CONFLICT"),
 }
 
 
