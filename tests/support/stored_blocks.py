@@ -20,6 +20,7 @@ from tests.support.waiting import PATIENCE_S
 def execute(file: Path, statement: str, *values: object) -> list[Any]:
     """Run an SQL statement and return its rows, even while the node is running. Writes must affect at least one row."""
     with closing(sqlite3.connect(file, timeout=PATIENCE_S)) as database, database:
+        database.execute("PRAGMA secure_delete = ON")  # or the old row would remain, and look like a failed erasure
         cursor = database.execute(statement, values)
         rows = cursor.fetchall()
         assert cursor.rowcount != 0, statement

@@ -140,17 +140,21 @@ def uri_of(path: Path, *, mode: str) -> str:
 
 
 def connect(path: Path, *, mode: str) -> sqlite3.Connection:
-    """Open an unconfigured connection in autocommit mode.
+    """Open a connection in autocommit mode.
 
     ``mode`` is "rw", "ro" or IMMUTABLE. Raises sqlite3.Error.
     """
-    return sqlite3.connect(
+    connection = sqlite3.connect(
         uri_of(path, mode=mode),
         uri=True,
         isolation_level=None,
         timeout=BUSY_TIMEOUT_S,
         check_same_thread=False,  # SQLite is thread-safe, and callers never use a connection concurrently
     )
+    # Overwrite deleted data, or expired and erased records could remain readable on disk. The default depends on how
+    # SQLite was built.
+    connection.execute("PRAGMA secure_delete = ON")
+    return connection
 
 
 def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connection, WalIndex]:
@@ -208,9 +212,6 @@ def _set_up_writer(connection: sqlite3.Connection, path: Path) -> None:
     # The store runs WAL checkpoints itself because automatic ones ignore fsync errors.
     connection.execute("PRAGMA wal_autocheckpoint = 0")
     connection.execute(f"PRAGMA journal_size_limit = {WAL_KEEP_BYTES}")
-    # Overwrite deleted data. Otherwise, the uncompressed rows that a full block replaces could remain readable on disk
-    # after the retention period.
-    connection.execute("PRAGMA secure_delete = ON")
 
 
 def grow_wal(connection: sqlite3.Connection, path: Path, *, headroom: int = _WAL_HEADROOM) -> int:
