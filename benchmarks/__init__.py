@@ -18,7 +18,7 @@ SUBCOMMANDS = {
     "attacks": Subcommand("attacks", "honest posts and alerts while one host attacks the cluster"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),
     "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),
-    "archive": Subcommand("archive", "archiver run time, memory use and output size"),
+    "archive": Subcommand("archive", "archiving, verifying and searching an archive"),
     "sweep": Subcommand("sweep", "throughput while retention deletes records"),
     "deploy": Subcommand("deploy", "playbook run times, compared with the previous release"),
     "compare": Subcommand("compare", "comparison of two commits or checkouts"),

@@ -15,9 +15,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import replicad.client  # noqa: F401 - must be imported before gRPC
-from benchmarks.archive import MEASURED, post
 from benchmarks.command import DEFAULT_DIR
-from replicad.client import Client
+from benchmarks.events import new_events
+from replicad.client import Client, Posted
 from replicad.dev import DevCluster, create, free_ports
 
 GROWTH = 5  # the second export is this many times larger
@@ -27,6 +27,19 @@ for offset in {offsets}; do
     replicad-cli verify-receipt receipt --policy policy --payload payload
 done
 """
+
+STEP = 100_000  # events generated at a time
+#: A child process inherits its parent's peak memory figure, so commands are launched from this small wrapper.
+MEASURED = (
+    "import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL);"
+    "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss >> 10)"
+)
+
+
+def post(client: Client, count: int) -> None:
+    for first in range(0, count, STEP):
+        for results in client.post_many(new_events(min(STEP, count - first))):
+            assert all(isinstance(result, Posted) for result in results), results
 
 
 def measure(script: str, directory: str, env: Mapping[str, str]) -> tuple[float, int]:
@@ -50,7 +63,7 @@ def main(argv: list[str]) -> None:
         cluster.start()
         env = os.environ | cluster.client_env() | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
         with Client(env["REPLICAD_ADDRESS"], token=env["AUTH_TOKEN"], ca="", timeout_s=120) as client:
-            post(client, GROWTH * options.records, large=False)
+            post(client, GROWTH * options.records)
             Path(directory, "policy").write_text(client.policy())
             offsets = [str(record.offset) for record in client.list(limit=options.loop)]
         loop_s, _ = measure(_LOOP.format(offsets=" ".join(offsets)), directory, env)

@@ -37,6 +37,14 @@ class Query:
     by: str | None = None
     top: int | None = None
 
+    def arguments(self) -> list[str]:
+        """Return the equivalent arguments of replicad-cli."""
+        if self.kind == "list":
+            return ["list", self.text, f"--limit={LIMIT}"]
+        options = ["--every=1h", "--clock=event"] if self.kind == "histogram" else []
+        options += [f"--{name}={value}" for name, value in (("by", self.by), ("top", self.top)) if value]
+        return ["count", self.text, *options]
+
     def key_of(self, number: int, event: Event) -> str:
         """Return the key under which a matching event is counted in the answer."""
         if self.kind == "list":

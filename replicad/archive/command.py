@@ -6,27 +6,36 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
-from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import click
 
 from replicad import __version__
-from replicad.admin.evidence import config_policy, fixed_policy
+from replicad.admin.evidence import fixed_policy
 from replicad.admin.period import report as period_report
 from replicad.admin.proof_files import read_checkpoint, read_policy
-from replicad.archive import report
+from replicad.archive import report, search_commands
 from replicad.archive.keys import BatchKeys, stored_keys
-from replicad.archive.target import Directory, Target
-from replicad.archive.verify import COLD, UNERASED, UNREADABLE, ArchiveProblem, VerifyOptions
+from replicad.archive.options import (
+    check_days,
+    load_policies,
+    open_runner,
+    open_target,
+    policy_option,
+    spark_option,
+    target_options,
+    verification_failure,
+    verify_options,
+)
+from replicad.archive.verify import UNERASED
 from replicad.cli import main as cli_main
-from replicad.cli.errors import TERMINATED, Failure, missing_extra_failure
-from replicad.cli.evidence import origins_of, parse_erasure_keys, trusted_cluster
+from replicad.cli.errors import TERMINATED, Failure
+from replicad.cli.evidence import trusted_cluster
 from replicad.cli.options import (
     CommandGroup,
     FilePath,
@@ -40,20 +49,17 @@ from replicad.cli.options import (
     offset,
     output_option,
     period,
-    timeout_option,
 )
 from replicad.cli.output import Output
-from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
+from replicad.cli.proofs import chosen_record, record_options, show_receipt
 from replicad.cli.verify_period import period_check, period_options
 from replicad.config.file import load_for_tool
-from replicad.config.model import Config
 from replicad.errors import ExitCode
-from replicad.log.policy import OUTDATED, Policy, policy_keys
+from replicad.log.policy import policy_keys
 from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
-from replicad.security.order_files import legacy_orders, order_book_of
+from replicad.security.order_files import legacy_orders
 from replicad.storage.evidence import Evidence
-from replicad.text.units import DAY_S, period_text
 
 PROGRAM = "replicad-archive"
 
@@ -73,59 +79,18 @@ def main(argv: Sequence[str] | None = None) -> int:
 TARGET is a directory or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID
   and AWS_SECRET_ACCESS_KEY, or use any other boto3 credential source. For
   servers other than Amazon S3, also set AWS_ENDPOINT_URL.
-TMPDIR (default: /var/tmp) needs space for one file of up to 600 MiB.
+TMPDIR (default: /var/tmp) needs space for one file of up to 600 MiB per core,
+  and for the results of a search.
 Other variables and exit codes are the same as for replicad-cli."""
     ),
 )
 @click.version_option(__version__, prog_name=PROGRAM, message="%(prog)s %(version)s")
 def program() -> None:
-    """Archive a replicad log as Parquet files that you can query, verify and restore."""
+    """Archive a replicad log as Parquet files that you can search, verify and restore."""
 
 
-def _target_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the TARGET argument and the options common to all commands."""
-    function = timeout_option("30s", "How long to wait for a server to respond.")(function)
-    function = click.option(
-        "--consumer", default="archive", show_default=True, metavar="NAME", help="The consumer that writes this TARGET."
-    )(function)
-    function = click.option(
-        "--erasure-key",
-        "erasure_keys",
-        multiple=True,
-        envvar="REPLICAD_ERASURE_KEYS",
-        callback=parse_erasure_keys,
-        metavar="PUBLIC_KEY",
-        help="Obey the erasure orders that this key has signed; can be repeated.  [default: REPLICAD_ERASURE_KEYS]",
-    )(function)
-    return click.argument("url", metavar="TARGET")(function)
-
-
-_policy_option = policies_option("Public keys from `replicad-cli policy`; can be repeated.")
-
-
-def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
-    """Open the directory or bucket at ``url``.
-
-    This also checks that the required libraries are installed. Call it before importing any module that needs pyarrow,
-    so that the user sees installation instructions rather than an ImportError.
-    """
-    if lock_s is not None and lock_s < DAY_S:
-        raise click.UsageError(f"--lock must be at least 1d, not {period_text(lock_s)} (m means minutes, not months).")
-    is_bucket = url.startswith("s3://")
-    libraries = ["pyarrow", "boto3"] if is_bucket else ["pyarrow"]
-    missing = [library for library in libraries if find_spec(library) is None]
-    if missing:
-        raise missing_extra_failure(missing, "archive")
-    has_other_scheme = not is_bucket and ":/" in url
-    if url in ("", "s3://") or has_other_scheme:
-        raise click.UsageError(f"Invalid TARGET {url!r}; specify a directory or s3://BUCKET/PREFIX.")
-    if is_bucket:
-        from replicad.archive.s3 import S3Bucket
-
-        return S3Bucket(url, timeout_s=timeout_s, lock_s=lock_s)
-    if lock_s is not None:
-        raise click.UsageError("--lock requires a bucket; specify s3://BUCKET/PREFIX or omit --lock.")
-    return Directory(Path(url))
+program.add_command(search_commands.list_command)
+program.add_command(search_commands.count_command)
 
 
 @program.command(
@@ -148,7 +113,7 @@ Examples:
   replicad-archive run --lock 7y s3://audit/archive""",
     )
 )
-@_target_options
+@target_options
 @click.option("--once", is_flag=True, help="Archive all committed records, then exit.")
 @click.option(
     "--every",
@@ -195,7 +160,7 @@ def run(
     The token must belong to the consumer's owner and have the reader role, and it must not be stream-limited. It is
     safe to kill the command or run several instances.
     """
-    target = _open_target(url, timeout_s, lock_s)
+    target = open_target(url, timeout_s, lock_s)
     from replicad.archive.service import ArchiveService
     from replicad.cli.connect import make_sync_client
     from replicad.cli.consumers import consumer_remedies
@@ -244,8 +209,8 @@ Examples:
   replicad-archive verify /srv/archive --tsa-ca tsa.pem --since 2026-01-01 --until 2027-01-01""",
     )
 )
-@_target_options
-@_policy_option
+@target_options
+@policy_option
 @click.option(
     "--former-policy",
     "former_policy_files",
@@ -280,6 +245,15 @@ Examples:
     metavar="N",
     help="Allow records below offset N to be missing or in cold storage.",
 )
+@click.option(
+    "--keep",
+    "keep_s",
+    type=period,
+    metavar="PERIOD",
+    help="Allow files to be missing before a verified file that is older than this, such as 7y. Choose a slightly "
+    "shorter period than the bucket's expiry rule.",
+)
+@spark_option
 @period_options
 @output_option
 @click.pass_obj
@@ -298,14 +272,17 @@ def verify(
     cluster: str | None,
     consumer: str,
     from_offset: int,
+    keep_s: float | None,
+    spark: str | None,
     **period_arguments: Any,
 ) -> None:
     """Verify all files in TARGET without contacting the cluster.
 
     With --tsa-ca and --since, also check the newest history as `replicad-cli verify-period` does. That needs no policy.
     """
+    check_days("--keep", keep_s)
     check = period_check(**period_arguments) if any(period_arguments.values()) else None
-    target = _open_target(url, timeout_s)
+    target = open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive import reading
     from replicad.archive.period import check_archive
@@ -313,12 +290,14 @@ def verify(
     config = load_for_tool(config_file, as_node=False) if config_file else None
     if all_signatures and not config:
         raise click.UsageError("--all-signatures requires --config, which lists the keys that signed the batches")
+    if keep_s is not None and not (policy_files or config):
+        raise click.UsageError("--keep requires --policy or --config, because anyone could forge an old file")
     if config and cluster and cluster != config.cluster:
         raise click.UsageError(
             f"--config is for cluster {config.cluster}, not {cluster}; omit either --config or --cluster."
         )
-    options = _verify_options(
-        _policies(policy_files),
+    options = verify_options(
+        load_policies(policy_files),
         config,
         erasure_keys,
         keyring=keyring_of(config) if config else None,
@@ -327,10 +306,11 @@ def verify(
         cluster=config.cluster if config else cluster or "",
         consumer=consumer,
         from_offset=from_offset,
+        expired_ms=0 if keep_s is None else round((time.time() - keep_s) * 1000),
     )
-    options = replace(options, policies=[*options.policies, *map(fixed_policy, _policies(former_policy_files))])
-    with closing(output.progress_line()) as progress:
-        result = reading.verify(target, options, progress.show)
+    options = replace(options, policies=[*options.policies, *map(fixed_policy, load_policies(former_policy_files))])
+    with open_runner(spark) as runner, closing(output.progress_line()) as progress:
+        result = reading.verify(target, options, progress.show, run=runner)
     report.show(result, target, options, output)
     # An unfinished erasure exits with code 16, which also means that the period was verified, so it must not skip that.
     problems = result.problems
@@ -344,41 +324,7 @@ def verify(
     elif check:
         problems = [problem for problem in problems if problem.check != UNERASED]
     if problems:
-        raise _verification_failure(target, problems)
-
-
-def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) -> Failure:
-    """Build the error for a failed ``verify`` command.
-
-    If the only problems are unreadable files or an outdated policy, the archive may still be intact, so these cases
-    have their own exit codes.
-    """
-    lines = "\n  ".join(report.problem_lines(target, problems))
-    facts: dict[str, object] = {"problems": [problem._asdict() for problem in problems]}
-    if all(problem.check in (COLD, UNREADABLE) for problem in problems):
-        return Failure(
-            f"Verification is incomplete:\n  {lines}",
-            exit_code=ExitCode.TRY_AGAIN,
-            remedy="make these files readable, or use --from to skip old files in cold storage",
-            facts=facts,
-        )
-    if all(problem.check in (COLD, UNREADABLE, OUTDATED) for problem in problems):
-        return Failure(
-            f"Verification is incomplete:\n  {lines}",
-            exit_code=ExitCode.POLICY_OUTDATED,
-            remedy="run `replicad-archive run --once TARGET` to add a checkpoint signed with the current keys, "
-            "or use --policy to add the policy from before the key change",
-            facts=facts,
-        )
-    if all(problem.check in (COLD, UNREADABLE, OUTDATED, UNERASED) for problem in problems):
-        return Failure(
-            f"An erasure is incomplete:\n  {lines}",
-            exit_code=ExitCode.ERASED,
-            remedy="run `replicad-archive run --once TARGET` with the nodes' erasure_keys as --erasure-key; "
-            "to disregard the orders of a stolen key, pass those keys to `verify` too",
-            facts=facts,
-        )
-    return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)
+        raise verification_failure(target, problems)
 
 
 @program.command(
@@ -401,7 +347,7 @@ Examples:
   replicad-archive restore s3://audit/archive --policy policy --drill""",
     )
 )
-@_target_options
+@target_options
 @click.option(
     "--config",
     "config_file",
@@ -412,7 +358,7 @@ Examples:
 @click.option("--out", type=OutputPath(), metavar="FILE", help="The backup file to create.")
 @drill_option
 @click.option("--dry-run", is_flag=True, help="With --newest, read only the newest files and show where the log ends.")
-@_policy_option
+@policy_option
 @click.option("--log", metavar="FOLDER", help="The history to restore, if there are several for this cluster.")
 @click.option(
     "--newest", is_flag=True, help="Choose the history of the newest --policy that has one. List policies oldest first."
@@ -465,7 +411,7 @@ def restore(
         raise click.UsageError("--newest relies on --policy alone; omit --log, --unproved and --config.")
     if dry_run and not newest:
         raise click.UsageError("--dry-run requires --newest.")
-    target = _open_target(url, timeout_s)
+    target = open_target(url, timeout_s)
     output = Output(session)
     from replicad.admin.drill import drill_keyring, drilling
     from replicad.archive.conversion import Conversion
@@ -477,7 +423,7 @@ def restore(
     loaded = [read_policy(file) for file in policy_files]
     policies = [file.policy for file in loaded]
     cluster = trusted_cluster(policies, config)
-    options = _verify_options(
+    options = verify_options(
         policies, config, erasure_keys, cluster=cluster, consumer=consumer, before_offset=before_offset
     )
     series = None
@@ -531,9 +477,9 @@ Examples:
   replicad-archive receipt /srv/archive order-7 --policy policy --payload-out order-7.json >order-7.tlog-proof""",
     )
 )
-@_target_options
+@target_options
 @record_options
-@_policy_option
+@policy_option
 @output_option
 @click.pass_obj
 def receipt(
@@ -556,31 +502,15 @@ def receipt(
     searches all files, whereas --offset searches only the file that contains the record. This command does not check
     signatures unless you specify --policy.
     """
-    target = _open_target(url, timeout_s)
+    target = open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive.reading import ArchiveReader
     from replicad.archive.receipt import receipt_of
 
     chosen = chosen_record(message_id, at)
-    policies = _policies(policy_files)
-    options = _verify_options(
+    policies = load_policies(policy_files)
+    options = verify_options(
         policies, None, erasure_keys, cluster=trusted_cluster(policies, None) if policies else "", consumer=consumer
     )
     proof, record = receipt_of(ArchiveReader(target, options), chosen, output.warn)
     show_receipt(output, proof.encode(bare=bare), record, payload_out, bare=bare)
-
-
-def _policies(files: Sequence[Path]) -> list[Policy]:
-    return [read_policy(file)[1] for file in files]
-
-
-def _verify_options(
-    policies: Sequence[Policy], config: Config | None, erasure_keys: Sequence[str], **fields: Any
-) -> VerifyOptions:
-    """Build VerifyOptions that trust ``policies``, ``erasure_keys`` and ``config``. ``fields`` sets the rest."""
-    trusted = [fixed_policy(policy) for policy in policies]
-    if config:
-        trusted.append(partial(config_policy, config))
-        erasure_keys = [*erasure_keys, *config.erasure_keys]
-        fields["legacy_orders"] = order_book_of(config).legacy
-    return VerifyOptions(trusted, erasure_keys=erasure_keys, origins=origins_of(policies), **fields)

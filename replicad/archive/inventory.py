@@ -200,9 +200,9 @@ class Inventory:
         """Collect the erased records below ``end``, which Merkle roots do not reveal."""
         audit = ErasureAudit()
         if reader.footer.has_erased:
-            for batch in reader.batches():
-                if batch.head.end <= end:
-                    audit.add(batch.as_append(with_body=False))
+            for part in reader.ranges([end]):
+                if part.block.end <= end:
+                    audit.add_records(part.records, part.ids, first_offset=part.block.first_offset)
         return audit
 
     def _is_cosigned(self, reader: parquet.FileReader) -> bool:

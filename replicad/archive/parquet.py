@@ -7,6 +7,9 @@ Each record is one row. The last row of a batch also stores the batch's *seal*: 
 Row groups always end on a batch boundary. To limit memory use, each row group is converted in smaller chunks. When a
 file is read, a batch may span several chunks.
 
+The reader hashes *ranges* of about a thousand records, so that its cost does not depend on how they were batched. A
+batch's own root costs more than hashing a record, and is computed only on request.
+
 pyarrow has no type hints, so its arrays, chunks and metadata are typed as ``Any``.
 """
 
@@ -14,9 +17,10 @@ from __future__ import annotations
 
 import errno
 import struct
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from io import BytesIO
 from itertools import groupby, pairwise
@@ -29,9 +33,12 @@ import pyarrow.parquet as pq
 from replicad.archive.layout import FileName, Footer, day_of, directory_of, parse_footer
 from replicad.archive.structure import check_structure
 from replicad.errors import VerificationError
-from replicad.log.batch import Append, Batch
+from replicad.log.batch import Append, Batch, Tile
+from replicad.log.block import Arrival, Block
 from replicad.log.body import decode_records, encode_records
-from replicad.log.erasure import Orders, erased_leaves
+from replicad.log.erasure import Orders, erase_covered, erased_leaves
+from replicad.log.limits import MAX_INT64
+from replicad.log.range_check import RANGE_RECORDS
 from replicad.log.record import (
     ERASED_SALT,
     ID_AT,
@@ -39,12 +46,10 @@ from replicad.log.record import (
     NO_HEADERS,
     SALT_BYTES,
     VERSION_AT,
-    Messages,
     Records,
     decode_headers,
     encode_headers,
 )
-from replicad.log.seal import Part, make_records
 from replicad.log.source_ids import has_key, names_for
 from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
 
@@ -239,11 +244,68 @@ class ArchivedBatch(NamedTuple):
         return Append(batch, list(self.ids), (), self.records)
 
 
+@dataclass(frozen=True, slots=True)
+class ArchivedRange:
+    """Consecutive whole batches read from a file. Their signatures have not been verified.
+
+    1. ``block``, ``records``, ``ids`` and the leaf ``hashes`` describe the same records.
+    2. ``before`` and ``tree`` are the Merkle trees without and with them, and ``tiles`` is the result of the append.
+    """
+
+    block: Block
+    records: Records
+    ids: list[str]
+    hashes: Sequence[bytes]
+    seals: Sequence[_Seal]
+    before: Tree
+    tree: Tree
+    tiles: Sequence[Tile]
+
+    @property
+    def offsets(self) -> range:
+        return range(self.before.size, self.tree.size)
+
+    def heads(self, roots_at: Container[int] = range(MAX_INT64)) -> list[Batch]:
+        """Return the batches without bodies. Only those that end at an offset in ``roots_at`` have their root."""
+        heads = []
+        tree = self.before.copy()
+        first = tree.size
+        start = 0
+        for count, signer, signature in self.seals:
+            stop = start + count
+            root = b""
+            if first + stop in roots_at:
+                tree.append(self.hashes[tree.size - first : stop])
+                root = tree.root()
+            _, epoch, time_ms, _ = self.block.arrivals[start]
+            heads.append(Batch(epoch, first + start, count, time_ms, root, signer, signature, b""))
+            start = stop
+        return heads
+
+    def records_of(self, head: Batch) -> tuple[Records, list[str]]:
+        """Return a batch's records, as the master encoded them, and their IDs."""
+        start = head.first_offset - self.before.size
+        stop = start + head.count
+        records = self.records.cut(start, stop)
+        if records.headers and not any(records.headers):
+            records = Records(records.leaves, records.salts, records.payloads, [])
+        return records, self.ids[start:stop]
+
+    def with_orders_applied(self, orders: Orders) -> ArchivedRange:
+        """Return the range without the content that these orders cover."""
+        if not list(orders.offsets_in(self.offsets)):
+            return self
+        records = erase_covered(self.records, orders, first_offset=self.before.size)
+        headers = records.headers or self.block.headers
+        block = replace(self.block, headers=headers, payloads=records.payloads, salts=records.salts)
+        return replace(self, block=block, records=records)
+
+
 class _Rows(NamedTuple):
     """Consecutive rows, stored as one list per column."""
 
     ids: list[str]
-    authors: list[str]
+    authors: list[bytes]
     payloads: list[bytes]
     headers: list[bytes]
     salts: list[bytes]
@@ -261,12 +323,12 @@ class _Rows(NamedTuple):
         for column, values in zip(columns, new_columns, strict=True):
             column.extend(values)
 
-    def between(self, start: int, stop: int) -> _Rows:
-        return _Rows._make([column[start:stop] for column in self])
-
-    def remove_first(self, count: int) -> None:
+    def take(self, count: int) -> _Rows:
+        """Remove and return the first rows."""
+        taken = _Rows._make([column[:count] for column in self])
         for column in self:
             del column[:count]
+        return taken
 
 
 class FileReader:
@@ -345,18 +407,27 @@ class FileReader:
         return None
 
     def batches(self) -> Iterator[ArchivedBatch]:
-        """Yield all batches. They are checked against the footer's checkpoint only when iteration completes."""
+        """Like :meth:`ranges`, but yield each batch with its root."""
+        for part in self.ranges():
+            for head in part.heads():
+                yield ArchivedBatch(head, *part.records_of(head))
+
+    def ranges(self, cuts: Sequence[int] = ()) -> Iterator[ArchivedRange]:
+        """Yield all records. They are checked against the footer's checkpoint only when iteration completes.
+
+        For each of the sorted offsets in ``cuts``, a range ends at the first batch boundary at or after it.
+        """
         tree = self._tree.copy()
         footer = self.footer
         with _as_verification_error():
             for index in range(self._file.metadata.num_row_groups):
-                yield from self._batches_of_group(index, tree)
+                yield from self._ranges_of_group(index, tree, cuts)
         _require(tree.size == footer.end, "rows are missing or were added", check="size")
         is_covered = tree.root() == footer.root and footer.consistency.covers(footer.root)
         _require(is_covered, "rows were changed: their Merkle root does not match the file's checkpoint", check="root")
 
-    def _batches_of_group(self, index: int, tree: Tree) -> Iterator[ArchivedBatch]:
-        """Yield the batches in one row group and add their records to ``tree``."""
+    def _ranges_of_group(self, index: int, tree: Tree, cuts: Sequence[int]) -> Iterator[ArchivedRange]:
+        """Yield the ranges in one row group and add their records to ``tree``."""
         group = self._file.metadata.row_group(index)
         first = tree.size
         is_bounded = 0 < group.num_rows <= MAX_GROUP_RECORDS and group.total_byte_size <= MAX_GROUP_BYTES
@@ -364,17 +435,19 @@ class FileReader:
         pending = _Rows.empty()  # rows not yet assigned to a batch
         extremes: dict[str, list[Any]] = {name: [] for name in STATISTICS}  # the minimum and maximum of each chunk
         for chunk in self._file.iter_batches(self._rows_per_chunk(group), row_groups=[index], use_threads=False):
-            chunk_start = len(pending.ids)
-            pending.extend(self._checked_rows(chunk, first=tree.size + chunk_start))
+            chunk_first = tree.size + len(pending.ids)
+            pending.extend(self._checked_rows(chunk, first=chunk_first))
             for name, values in extremes.items():
                 column = chunk[name].cast(pa.int64()) if name == "time" else chunk[name]
                 values.extend(pc.min_max(column).as_py().values())
-            start = 0
-            for last_row, seal in _seals(chunk):
-                stop = chunk_start + last_row + 1
-                yield self._batch(pending.between(start, stop), seal, tree)
-                start = stop
-            pending.remove_first(start)
+            ends, seals = _seals(chunk, first=chunk_first)
+            while ends:
+                at = bisect_right(cuts, tree.size)
+                limit = min([tree.size + RANGE_RECORDS, *cuts[at : at + 1]])
+                count = min(len(ends), bisect_left(ends, limit) + 1)
+                yield self._range(pending.take(ends[count - 1] - tree.size), ends[:count], seals[:count], tree)
+                del ends[:count]
+                del seals[:count]
         _require(not pending.ids and tree.size - first == group.num_rows, "a row group ends with unsigned rows")
         _check_statistics(group, extremes)
 
@@ -407,7 +480,7 @@ class FileReader:
         _require(not any(map(_is_utf8, data.drop_null().to_pylist())), "the data column contains a text payload")
         return _Rows(
             ids=chunk["id"].to_pylist(),
-            authors=chunk["author"].to_pylist(),
+            authors=chunk["author"].cast(pa.binary()).to_pylist(),
             payloads=pc.coalesce(chunk["text"].cast(pa.binary()), data).to_pylist(),
             headers=_headers(chunk["headers"]),
             salts=chunk["salt"].to_pylist(),
@@ -416,35 +489,38 @@ class FileReader:
             versions=chunk["leaf_version"].to_pylist(),
         )
 
-    def _batch(self, rows: _Rows, seal: _Seal, tree: Tree) -> ArchivedBatch:
-        """Reconstruct the master's original batch from its rows and add its records to ``tree``."""
-        count, signer, signature = seal
+    def _range(self, rows: _Rows, ends: Sequence[int], seals: Sequence[_Seal], tree: Tree) -> ArchivedRange:
+        """Reconstruct the records of the batches that end at these offsets, and add them to ``tree``."""
         first = tree.size
-        uniform_columns = (rows.epochs, rows.times_ms, rows.versions)  # constant within a batch
-        is_batch = count == len(rows.ids) and all(column.count(column[0]) == count for column in uniform_columns)
-        _require(is_batch, f"the rows starting at offset {first} do not form a batch")
-        epoch = rows.epochs[0]
-        time_ms = rows.times_ms[0]
-        version = rows.versions[0]
-        _require(
-            day_of(time_ms) == self._name.day,
-            f"the timestamp at offset {first} does not match the date in the file path",
-            check="path",
-        )
-        parts = []  # one for each run of rows with the same author
-        start = 0
-        for author, run in groupby(rows.authors):
-            stop = start + len(list(run))
-            messages = Messages(rows.ids[start:stop], rows.payloads[start:stop], rows.headers[start:stop], 0)
-            parts.append(Part(messages, author))
-            start = stop
-        salts = b"".join(rows.salts)
-        records = make_records(parts, salts, first_offset=first, epoch=epoch, time_ms=time_ms, version=version)
+        _check_batches(rows, ends, seals, first=first)
+        for time_ms in (min(rows.times_ms), max(rows.times_ms)):
+            if day_of(time_ms) != self._name.day:
+                text = f"the timestamp at offset {first + rows.times_ms.index(time_ms)} does not match the date"
+                raise VerificationError("path", f"{text} in the file path")
+        arrivals: list[Arrival] = []
+        for values, run in groupby(zip(rows.versions, rows.epochs, rows.times_ms, rows.authors, strict=True)):
+            arrivals += [Arrival._make(values)] * len(list(run))
+        ids = list(map(str.encode, rows.ids))
+        block = Block(first, ids, rows.headers, rows.payloads, arrivals, b"".join(rows.salts))
+        records = block.records()
         if not self.footer.has_erased and (leaf := next(erased_leaves(records), None)):
             raise VerificationError("erasure", f"the record at offset {leaf.offset} was erased, but not by an archiver")
-        tree.append(leaf_hashes(records.leaves))
-        head = Batch(epoch, first, count, time_ms, tree.root(), signer, signature, body=b"")
-        return ArchivedBatch(head, records, rows.ids)
+        before = tree.copy()
+        hashes = leaf_hashes(records.leaves)
+        tiles = tree.append(hashes)
+        return ArchivedRange(block, records, rows.ids, hashes, seals, before, tree.copy(), tiles)
+
+
+def _check_batches(rows: _Rows, ends: Sequence[int], seals: Sequence[_Seal], *, first: int) -> None:
+    """Check that each seal counts the rows since the previous one, and that they could have been one batch."""
+    uniform_columns = (rows.epochs, rows.times_ms, rows.versions)
+    start = 0
+    for end, (count, _, _) in zip(ends, seals, strict=True):
+        stop = end - first
+        is_uniform = count == 1 or all(len(set(column[start:stop])) == 1 for column in uniform_columns)
+        if count != stop - start or not is_uniform:
+            raise VerificationError("format", f"the rows starting at offset {first + start} do not form a batch")
+        start = stop
 
 
 @cache
@@ -457,11 +533,11 @@ def _reference_file() -> bytes:
     return content.getvalue()
 
 
-def _seals(chunk: Any) -> Iterator[tuple[int, _Seal]]:
-    """Yield (index of last row, seal) for each batch."""
+def _seals(chunk: Any, *, first: int) -> tuple[list[int], list[_Seal]]:
+    """Return the end offset and the seal of each batch that ends in a chunk, which starts at offset ``first``."""
     indexes = pc.indices_nonzero(chunk["batch_records"].is_valid())
     columns = (chunk[name].take(indexes).to_pylist() for name in ("batch_records", "signer", "signature"))
-    return zip(indexes.to_pylist(), zip(*columns, strict=True), strict=True)
+    return [first + index + 1 for index in indexes.to_pylist()], list(zip(*columns, strict=True))
 
 
 def _headers(column: Any) -> list[bytes]:
@@ -472,6 +548,8 @@ def _headers(column: Any) -> list[bytes]:
         _require(all(key < following for key, following in pairwise(keys)), "header keys are not sorted")
         return encode_headers(dict(zip(keys, values, strict=True)))
 
+    if len(column.keys) == 0:
+        return [NO_HEADERS] * len(column)
     # Arrow stores all keys and values in two flat arrays, with offsets marking the start of each row.
     keys = tuple(column.keys.to_pylist())
     values = tuple(column.items.to_pylist())

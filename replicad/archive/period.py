@@ -25,9 +25,9 @@ def check_archive(target: Target, archive: Archive, check: PeriodCheck, progress
     check.start(first.name.cluster, tree_from_edge(begin, edge))
     for file, stop in stops.items():
         progress(Progress("checking timestamps", check.size - begin, history.size - begin))
-        for batch in _batches(target, file):
-            if batch.head.end <= stop:
-                check.add([batch.head], batch.records, batch.ids)
+        for part in _ranges(target, file, cut=stop):
+            if part.block.end <= stop:
+                check.add(part.heads(roots_at=()), part.records, part.ids)
     report = check.finish(archive.proofs.orders)
 
     # Auditors go on to query the archive, and queries read every file. Neither signatures nor manifest entries can
@@ -45,11 +45,12 @@ def check_archive(target: Target, archive: Archive, check: PeriodCheck, progress
 def _has_records_in(period: Period, target: Target, file: ArchiveFile, *, from_offset: int) -> bool:
     if from_offset >= file.end.size or not day_of(period.since_ms) <= file.name.day <= day_of(period.until_ms):
         return False
-    return any(head.end > from_offset and period.contains(head.time_ms) for head, _, _ in _batches(target, file))
+    blocks = (part.block for part in _ranges(target, file, cut=from_offset) if part.block.end > from_offset)
+    return any(period.contains(arrival.time_ms) for block in blocks for arrival in block.arrivals)
 
 
-def _batches(target: Target, file: ArchiveFile) -> Iterator[parquet.ArchivedBatch]:
+def _ranges(target: Target, file: ArchiveFile, *, cut: int) -> Iterator[parquet.ArchivedRange]:
     with target.open(file.name.path, file.version) as content:
         if sha256_of(content) != file.sha256:
             raise Unavailable(f"{file.name.path} changed while it was being verified; try again")
-        yield from parquet.FileReader(content, file.name).batches()
+        yield from parquet.FileReader(content, file.name).ranges([cut])

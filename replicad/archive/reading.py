@@ -6,31 +6,33 @@ files: the Merkle roots at selected offsets, the archiver's position records, an
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Protocol
 
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, day_of, name_of
-from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, try_verify_checkpoint
+from replicad.archive.model import Archive, ArchiveFile, PathVersions, try_verify_checkpoint
 from replicad.archive.orders import stored_orders
-from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target, sha256_of
+from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target
+from replicad.archive.tasks import FileTask, Runner, Segment, Visitor, run_locally
 from replicad.archive.verify import ArchiveVerification, Listing, Remnant, VerifyOptions, check_archives
-from replicad.errors import PeerError, UnreadableFileError, VerificationError
-from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
-from replicad.log.batch import Batch
-from replicad.log.erasure import ErasureAudit, Order, Orders
+from replicad.errors import UnreadableFileError, VerificationError
+from replicad.log.erasure import Order, Orders
+from replicad.log.limits import MAX_INT64
 from replicad.log.order_book import ErasureKeys, OrderBook
-from replicad.log.position import POSITION_PREFIX, Position, parse_position
-from replicad.log.range_check import RANGE_RECORDS, check_signatures
 from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.text.human import count_text
 
 _SHOWN_ORDERS = 5
 
 
-def verify(target: Target, options: VerifyOptions, progress: ReportProgress = ignore_progress) -> ArchiveVerification:
+def verify(
+    target: Target, options: VerifyOptions, progress: ReportProgress = ignore_progress, *, run: Runner = run_locally
+) -> ArchiveVerification:
     """Read and verify an archive's files."""
-    reader = ArchiveReader(target, options, progress)
+    reader = ArchiveReader(target, options, progress, run=run)
     # Also read files below ``from_offset``: queries see them, and a forged file can hold any rows under any name.
     archives = {cluster: reader.read_from(cluster, 0) for cluster in reader.clusters}
     remnants: list[Remnant] = []
@@ -42,15 +44,39 @@ def verify(target: Target, options: VerifyOptions, progress: ReportProgress = ig
     return check_archives(reader.listing, archives, remnants, options)._replace(disowned=disowned)
 
 
+class RowSearch(Protocol):
+    """Looks at the rows of every file that a reader reads."""
+
+    def visitor_for(self, name: FileName) -> Callable[[], Visitor]:
+        """Return a picklable function that creates the visitor for a file."""
+
+    def keep(self, segment: Segment) -> None:
+        """Store a visitor's result, which is not verified yet."""
+
+
 class ArchiveReader:
     """Lists TARGET once and reads files on demand."""
 
-    def __init__(self, target: Target, options: VerifyOptions, progress: ReportProgress = ignore_progress) -> None:
+    def __init__(
+        self,
+        target: Target,
+        options: VerifyOptions,
+        progress: ReportProgress = ignore_progress,
+        *,
+        run: Runner = run_locally,
+        search: RowSearch | None = None,
+    ) -> None:
+        """A ``search`` sees only the current version of each file, because older ones can contain erased content."""
+        self._run = run
+        self._search = search
         self.target = target
         self.options = options
         self.stored: dict[FileName, StoredFile] = {}
         unknown = []
-        self._listed = {stored.path: stored for stored in target.list("")}
+        listed = target.list("")
+        if search:
+            listed = [stored._replace(versions=(stored.current,)) for stored in listed if stored.current is not None]
+        self._listed = {stored.path: stored for stored in listed}
         for stored in self._listed.values():
             name = name_of(stored.path)
             if name is None:
@@ -63,9 +89,8 @@ class ArchiveReader:
         self._progress = progress
         self._entries: dict[FileName, PathVersions] = {}  # the paths read so far
         self._trusted: dict[str, Orders] = {}  # the stored orders that an erasure key has signed, by cluster
-        self._firsts = sorted({name.first for name in self.stored})  # the offsets at which files start
-        # A file can contain a million batches, so keep only the points at these sizes.
-        self._point_sizes = {*self._firsts, *(checkpoint.size for checkpoint in options.kept.values())}
+        cuts = {name.first for name in self.stored} | {checkpoint.size for checkpoint in options.kept.values()}
+        self._cuts = array("Q", sorted(cut for cut in cuts if cut <= MAX_INT64))  # compact, because each task has it
 
     def names_newest_first(self, cluster: str, offset: int) -> list[FileName]:
         """Return the files that may contain records at or after ``offset``, newest first."""
@@ -85,47 +110,44 @@ class ArchiveReader:
     def read(self, names: Sequence[FileName], cluster: str = "") -> Archive:
         """Build a model of these files, which belong to ``cluster`` or else to the cluster in the options."""
         cluster = cluster or self.options.cluster
-        for count, name in enumerate(names):
-            if name not in self._entries:
-                self._progress(Progress("verifying", count, len(names), "files"))
-                self._entries[name] = self._read_versions(name, self.stored[name], has_all_points=False)
+        unread = [name for name in dict.fromkeys(names) if name not in self._entries]
+        self._read_files(unread, "searching" if self._search else "verifying")
         archive = self._model(cluster, names)
         # Overlapping files can end or diverge at any batch, so reread them and keep every point.
         overlapping = {file.name for pair in archive.overlaps() for file in pair}
-        for count, name in enumerate(overlapping):
-            self._progress(Progress("comparing overlaps", count, len(overlapping), "files"))
-            self._entries[name] = self._read_versions(name, self.stored[name], has_all_points=True)
-        return self._model(cluster, names) if overlapping else archive
+        if not overlapping or self._search:  # a search must link the very rows that it has seen
+            return archive
+        self._read_files(overlapping, "comparing overlaps", has_all_points=True)
+        return self._model(cluster, names)
+
+    def marked_names(self, cluster: str) -> list[FileName]:
+        """Return the files that are marked as containing erasure records, ignoring ``before_offset``."""
+        names = filter(None, map(name_of, sorted(self._listed)))
+        return [name for name in names if name.cluster == cluster and name.marker_path in self._listed]
 
     def order_book(self, cluster: str, warn: Callable[[str], None]) -> OrderBook:
         """Return the orders of all histories, ignoring ``before_offset``, and warn about those that are not trusted."""
         orders = stored_orders(self.target, cluster, warn)
-        for path, stored in sorted(self._listed.items()):
-            name = name_of(path)
-            if name is None or name.cluster != cluster or name.marker_path not in self._listed:
-                continue
-            entry = self._entries.get(name) or self._read_versions(name, stored, has_all_points=False)
+        marked = self.marked_names(cluster)
+        self._read_files([name for name in marked if name not in self._entries], "reading erasure orders")
+        for name in marked:
+            entry = self._entries[name]
             if not entry.files:
-                warn(f"the erasure orders in {path} cannot be read: {entry.error}")
+                warn(f"the erasure orders in {name.path} cannot be read: {entry.error}")
             orders += [erasure.order for file in entry.files for erasure in file.audit.erasures]
-        book = self._book_of(cluster, orders)
+        book = self.book_of(cluster, orders)
         if untrusted := [order for order in book.orders if order not in book.trusted]:
-            reasons = ", ".join(repr(order.reason) for order in untrusted[:_SHOWN_ORDERS])
-            more = ", ..." if len(untrusted) > _SHOWN_ORDERS else ""
-            warn(
-                f"did not apply {count_text(len(untrusted), 'erasure order')} ({reasons}{more}) that no --erasure-key "
-                "has signed; the output may contain erased content if the archiver had not finished them"
-            )
+            warn(unapplied_text(untrusted))
         return book
 
-    def _book_of(self, cluster: str, orders: Iterable[Order]) -> OrderBook:
+    def book_of(self, cluster: str, orders: Iterable[Order]) -> OrderBook:
         return OrderBook(ErasureKeys(cluster, self.options.erasure_keys), orders, legacy=self.options.legacy_orders)
 
     def signed_by_other_keys(self, cluster: str, archive: Archive) -> list[Order]:
         """If erasure keys were supplied, return the orders that only other keys have signed, such as a thief's."""
         if not self.options.erasure_keys:
             return []
-        book = self._book_of(cluster, archive.proofs.orders)
+        book = self.book_of(cluster, archive.proofs.orders)
         return [order for order in book.orders if order.signatures and order not in book.trusted]
 
     def remnants(self, cluster: str, archive: Archive, orders: Orders) -> Iterator[Remnant]:
@@ -159,110 +181,53 @@ class ArchiveReader:
     def _model(self, cluster: str, names: Iterable[FileName]) -> Archive:
         if cluster not in self._trusted:
             orders = stored_orders(self.target, cluster, warn=lambda _: None) if self.options.erasure_keys else ()
-            self._trusted[cluster] = self._book_of(cluster, orders).trusted
+            self._trusted[cluster] = self.book_of(cluster, orders).trusted
         entries = (self._entries[name] for name in names)
         return Archive(entries, has_policies=bool(self.options.policies), trusted=self._trusted[cluster])
 
-    def _read_versions(self, name: FileName, stored: StoredFile, *, has_all_points: bool) -> PathVersions:
-        """Read all stored versions of a file. Errors in individual versions are returned rather than raised."""
-        files = []
-        errors: dict[str, VerificationError | UnreadableFileError] = {}
-        for version in stored.versions:
-            try:
-                files.append(self._read_file(name, stored, version, has_all_points=has_all_points))
-            except (VerificationError, UnreadableFileError) as error:
-                errors[version] = _without_frames(error)
-            except PeerError as error:
-                errors[version] = VerificationError("signature", str(error))
-            except ValueError as error:  # malformed position or retention record
-                errors[version] = VerificationError("format", str(error))
-        return PathVersions(name, stored, files, errors)
+    def _read_files(self, names: Iterable[FileName], work: str, *, has_all_points: bool = False) -> None:
+        """Read these files, and apply the policies to their checkpoints."""
+        options = self.options
+        keyring = options.keyring.accepting_erased() if options.keyring else None
+        tasks = [
+            FileTask(
+                self.target,
+                name,
+                self._listed[name.path],
+                cuts=self._cuts,
+                has_all_points=has_all_points,
+                consumer=options.consumer,
+                keyring=keyring,
+                all_signatures=options.all_signatures,
+                new_visitor=self._search.visitor_for(name) if self._search else None,
+            )
+            for name in names
+        ]
+        if not tasks:
+            return
+        done = 0
+        self._progress(Progress(work, done, len(tasks), "files"))
+        for item in self._run(tasks):
+            if isinstance(item, PathVersions):
+                self._entries[item.name] = item._replace(files=list(map(self._with_verdict, item.files)))
+                done += 1
+            elif self._search:
+                self._search.keep(item)
+            self._progress(Progress(work, done, len(tasks), "files"))
 
-    def _read_file(self, name: FileName, stored: StoredFile, version: str, *, has_all_points: bool) -> ArchiveFile:
-        """Read one version of a file and check it against its footer.
-
-        If ``has_all_points`` is set, keep the log size and Merkle root at every batch boundary. Otherwise, keep them
-        only at selected boundaries.
-        """
-        points: dict[Point, int] = {}
-        leaves: dict[int, bytes] = {}
-        positions: list[tuple[int, Position]] = []
-        retains: list[tuple[int, RetentionRecord]] = []
-        audit = ErasureAudit()
-        unchecked: list[Batch] = []
-        last_epoch = 0
-        with self.target.open(name.path, version) as content:
-            reader = parquet.FileReader(content, name)
-            footer = reader.footer
-            for batch in reader.batches():
-                head = batch.head
-                last_epoch = head.epoch
-                audit.add(batch.as_append(with_body=False))
-                unchecked.append(head)
-                if head.end == footer.end or head.end - unchecked[0].first_offset >= RANGE_RECORDS:
-                    self._check_signatures(unchecked, name.cluster)
-                    unchecked = []
-                if has_all_points or head.end in self._point_sizes or head.end == footer.end:
-                    points[Point(head.end, head.root)] = head.time_ms
-                for first in self._firsts_between(head.first_offset, head.end):
-                    leaves[first] = batch.records.leaves[first - head.first_offset]
-                for offset, record_id, payload in self._system_records(batch):
-                    if record_id.startswith(RETENTION_PREFIX):
-                        retains.append((offset, parse_retention_record(payload)))
-                    else:
-                        positions.append((offset, parse_position(record_id, payload)))
-            sha256 = sha256_of(content)
-            flaw = _flaw_of(reader)
-        cosigned, rejection = try_verify_checkpoint(footer.consistency.checkpoint, self.options.policies)
-        return ArchiveFile(
-            name=name,
-            version=version,
-            is_current=version == stored.current,
-            sha256=sha256,
-            start=Point(name.first, reader.first_root),
-            end=Point(footer.end, footer.root),
-            last_epoch=last_epoch,
-            consistency=footer.consistency,
-            cosigned=cosigned,
-            rejection=rejection,
-            points=points,
-            leaves=leaves,
-            positions=positions,
-            retains=retains,
-            audit=audit,
-            flaw=flaw,
-        )
-
-    def _check_signatures(self, heads: list[Batch], cluster: str) -> None:
-        if keyring := self.options.keyring:
-            check_signatures(heads, cluster=cluster, keyring=keyring, all_signatures=self.options.all_signatures)
-
-    def _firsts_between(self, start: int, stop: int) -> list[int]:
-        """Return the offsets in [start, stop) at which a file starts."""
-        return self._firsts[bisect_left(self._firsts, start) : bisect_left(self._firsts, stop)]
-
-    def _system_records(self, batch: parquet.ArchivedBatch) -> Iterator[tuple[int, str, bytes]]:
-        """Yield (offset, ID, payload) for retention records and the archiver's position records."""
-        prefixes = (RETENTION_PREFIX, f"{POSITION_PREFIX}{self.options.consumer}:")
-        for index, record_id in enumerate(batch.ids):
-            if record_id.startswith(prefixes):
-                yield batch.head.first_offset + index, record_id, batch.records.payloads[index]
+    def _with_verdict(self, file: ArchiveFile) -> ArchiveFile:
+        cosigned, rejection = try_verify_checkpoint(file.consistency.checkpoint, self.options.policies)
+        return replace(file, cosigned=cosigned, rejection=rejection)
 
 
-def _flaw_of(reader: parquet.FileReader) -> VerificationError | None:
-    """Check the file's encoding. Return the error without its traceback, or None if the encoding is valid."""
-    try:
-        reader.check_encoding()
-    except VerificationError as error:
-        return VerificationError(error.check, str(error))
-    return None
-
-
-def _without_frames(error: VerificationError | UnreadableFileError) -> VerificationError | UnreadableFileError:
-    """Strip tracebacks from an error, because their frames would keep each corrupt file's rows in memory."""
-    error.__cause__ = None
-    error.__context__ = None
-    return error.with_traceback(None)
+def unapplied_text(orders: Sequence[Order]) -> str:
+    """Return the warning about erasure orders that a command has not obeyed."""
+    reasons = ", ".join(repr(order.reason) for order in orders[:_SHOWN_ORDERS])
+    more = ", ..." if len(orders) > _SHOWN_ORDERS else ""
+    return (
+        f"did not apply {count_text(len(orders), 'erasure order')} ({reasons}{more}) that no --erasure-key "
+        "has signed; the output may contain erased content if the archiver had not finished them"
+    )
 
 
 def _is_hidden(path: str) -> bool:

@@ -20,12 +20,12 @@ from replicad.archive.target import Target
 from replicad.errors import CommandRejected, ExitCode, TargetError, UnreadableFileError, VerificationError
 from replicad.log.body import encode_records
 from replicad.log.checkpoint import Consistency
-from replicad.log.erasure import Orders, apply_orders
+from replicad.log.erasure import Orders
 from replicad.log.receipt import RecordProof
 from replicad.log.record import Records
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.log.streams import ID_HAS_STREAM, stream_of
-from replicad.log.tree import Hashes, hashes_after, inclusion_beyond, leaf_hashes
+from replicad.log.tree import Hashes, hashes_after, inclusion_beyond
 from replicad.wire.records import Record, body_records
 
 
@@ -141,11 +141,11 @@ def _matches(target: Target, file: _Version, id_or_offset: str | int, orders: Or
         reader = parquet.FileReader(content, file.name)
         may_have_it = id_or_offset < reader.footer.end if isinstance(id_or_offset, int) else reader.has_id(id_or_offset)
         if may_have_it:
-            for batch in reader.batches():
-                for index, record_id in enumerate(batch.ids):
-                    offset = batch.head.first_offset + index
+            for part in reader.ranges():
+                for index, record_id in enumerate(part.ids):
+                    offset = part.block.first_offset + index
                     if id_or_offset in (record_id, offset):
-                        records = apply_orders(batch.as_append(with_body=False), orders).records
+                        records = part.with_orders_applied(orders).records
                         matches.append(_Match(file, offset, records.cut(index, index + 1), reader.footer.consistency))
     return matches
 
@@ -179,7 +179,7 @@ def _proof(target: Target, match: _Match, chain: Sequence[_Version], consistency
         """Read a file and return a function that looks up the hashes of Merkle subtrees ending in that file."""
         with target.open(file.name.path, file.version) as content:
             reader = parquet.FileReader(content, file.name)
-            leaves = leaf_hashes(leaf for batch in reader.batches() for leaf in batch.records.leaves)
+            leaves = [leaf for part in reader.ranges() for leaf in part.hashes]
         return hashes_after(reader.footer.edge, file.name.first, leaves)
 
     def hashes(level: int, index: int) -> bytes:

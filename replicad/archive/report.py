@@ -19,6 +19,7 @@ from replicad.archive.verify import (
     ArchiveVerification,
     Remnant,
     VerifyOptions,
+    expired_files,
     file_problems,
     is_needless,
 )
@@ -125,10 +126,13 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
             place = f"version {remnant.version} of {remnant.path}" if remnant.version else remnant.path
             yield f"erased content may remain in {place} (offset {remnant.offset}); delete it unless it is locked"
     faulty = {problem.path for problem in report.problems}
-    for archive in report.archives.values():
+    for cluster, archive in report.archives.items():
+        expired = {file.name for file in expired_files(archive, options)}
+        if expired and (first := max(expired).first):
+            yield f"not checked: whether the archive contains all records of {cluster} below offset {first} (--keep)"
         for entry in archive.entries.values():
             stored = entry.stored
-            if stored.path in faulty:
+            if stored.path in faulty or (stored.current is None and entry.name in expired):
                 continue
             if stored.current is None:
                 yield f"{stored.path} was deleted; it was either unverified or superseded by another file"

@@ -19,7 +19,10 @@ its last record.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from replicad.archive import parquet
@@ -28,6 +31,7 @@ from replicad.archive.layout import FileName, directory_of
 from replicad.archive.model import Archive, ArchiveFile, ChainLink, History
 from replicad.archive.reading import ArchiveReader
 from replicad.archive.target import Target
+from replicad.archive.tasks import workers_for
 from replicad.errors import (
     CommandRejected,
     ExitCode,
@@ -39,17 +43,19 @@ from replicad.errors import (
 )
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Batch
-from replicad.log.body import leaf_hashes_of
-from replicad.log.erasure import Orders, apply_orders, erased_leaves
+from replicad.log.body import encode_records
+from replicad.log.chain import BatchChain
+from replicad.log.erasure import Orders, erased_leaves
 from replicad.log.keyring import NoKeyring
 from replicad.log.order_book import OrderBook
 from replicad.log.policy import OUTDATED
-from replicad.log.range_check import in_ranges, runs_in
+from replicad.log.range_check import runs_in
 from replicad.log.state import Membership
-from replicad.log.tree import Tree, tree_from_edge
+from replicad.log.tree import Tree
+from replicad.process.workers import stream_results
 from replicad.progress import Progress, ReportProgress
 from replicad.storage.backup import new_backup
-from replicad.storage.copying import STEP_BYTES, LogCopy
+from replicad.storage.copying import STEP_BYTES
 from replicad.text.json_text import time_text
 
 # --- read no more than is needed --------------------------------------------------------------------------------------
@@ -103,7 +109,7 @@ def _read_to_begin(reader: ArchiveReader) -> Archive:
         # Histories are sorted best first, so the first is the likely choice.
         if histories and histories[0].retain:
             return reader.read_from(cluster, histories[0].begin)
-        count += 1 + count // 8  # increase the step size, because each step rebuilds the model
+        count *= 2  # each step rebuilds the model, and should have a file for every core
     return reader.read_from(cluster, 0)
 
 
@@ -116,18 +122,18 @@ def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
     Raises CommandRejected if the archive has no histories, or if the selection could lose records from another history.
     """
     if not archive.histories:
-        raise _no_choice_error(archive)
+        raise no_choice_error(archive)
     best, *others = archive.histories  # sorted with verified histories first, then by decreasing size
     # Suppose that the files in `best.directory` start at 500 and the log's start offset is 800. A history that ends at
     # 400 is just an old part of the archive that the backup does not need. One that ends at 600 may contain records
     # that an earlier restore abandoned, so the user must choose.
     irrelevant_below = min(best.begin, *(name.first for name in names if name.directory == best.directory))
     if any(other.directory != best.directory and other.size > irrelevant_below for other in others):
-        raise _no_choice_error(archive)
+        raise no_choice_error(archive)
     return best.directory
 
 
-def _no_choice_error(archive: Archive) -> Exception:
+def no_choice_error(archive: Archive) -> Exception:
     """Build an error that lists the available histories or explains why there are none."""
     if not archive.histories:
         if archive.unusable:
@@ -151,7 +157,7 @@ def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
     If ``unproved`` is set or no file is verified, the history ends at the directory's last file instead.
     """
     if directory not in archive.by_directory:
-        raise _no_choice_error(archive)
+        raise no_choice_error(archive)
     files = archive.by_directory[directory]
     verified = list(filter(archive.proofs.is_verified, files))
     candidates = verified if verified and not unproved else files
@@ -258,57 +264,57 @@ def write_backup(
     own = [erasure.order for file, stop, _ in history.links for erasure in file.audit.erasures if erasure.offset < stop]
     accepted = Orders({*own, *archive.proofs.orders, *book.trusted})
     links = [link for link in history.links if link.stop > history.begin]
-    first = links[0].file
     last = history.last
-    with target.open(first.name.path, first.version) as content:
-        # The tree of records below the start offset. Any that are in the first file are appended in the loop.
-        dropped = tree_from_edge(first.name.first, parquet.FileReader(content, first.name).footer.edge)
+    files = {link.file.name: link.file for link in links}
+    # Only one process can write the backup, and a second one is enough to keep it busy.
+    read = partial(_read_history, target, links, accepted=accepted, applied=book.trusted, begin=history.begin)
+    workers = workers_for(sum(archive.entries[name].stored.size_bytes for name in files))
     with new_backup(out, cluster=last.name.cluster, node="archive", note=last.consistency.text) as store:
-        # `keys` checks the signatures, and _batches() the erased records.
-        copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring().accepting_erased())
+        # `keys` checks the signatures, and _read_history() the erased records.
+        chain = BatchChain(cluster=last.name.cluster, keyring=NoKeyring().accepting_erased())
         last_signer = ""
-        for link in links:
-            try:
-                batches = _batches(target, link, accepted=accepted, applied=book.trusted, begin=history.begin)
-                for batch in _signed(_retained(batches, history.begin, dropped), keys, archive, link.file):
-                    if history.retain and not store.begin:  # first batch after the deleted records
-                        copy.start_at(_base_before(batch, history.retain, dropped), batch)
+        for name, step in stream_results([read], workers):
+            checked = []
+            with _naming(name):
+                for part, unchecked_heads in step:
+                    heads = list(_signed(unchecked_heads, keys, archive, files[name]))
+                    last_signer = heads[-1].signer
+                    if history.retain and not store.begin:  # the first batch after the deleted records
+                        base = _base_before(heads[0], history.retain, part.before)
+                        store.install(base, chain.start_at(base, replace(heads[0], body=encode_records(part.records))))
                     else:
-                        copy.add(batch)
-                    last_signer = batch.signer
-                    progress(Progress("writing", batch.end - history.begin, history.size - history.begin))
-            except (PeerError, VerificationError) as exc:
-                check = exc.reason if isinstance(exc, PeerError) else exc.check
-                raise VerificationError(check, f"{link.file.name.path}: {exc}") from exc
-        if (copy.tree.size, copy.tree.root()) != last.end:
+                        checked.append(chain.add_range(heads, part.block, part.records))
+            if checked:
+                store.append_ranges(checked)
+            progress(Progress("writing", chain.tree.size - history.begin, history.size - history.begin))
+        if (chain.tree.size, chain.tree.root()) != last.end:
             raise VerificationError("root", "the archive changed while it was being read")
-        copy.flush()
         store.store_orders([order for order in book.orders if order.signatures])  # `restore` verifies them
-        store.set_commit_size(copy.tree.size)
+        store.set_commit_size(chain.tree.size)
         # In a valid log, the promised epoch is at least the epoch of the last record.
-        store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
+        store.set_promise(chain.last_epoch, last_signer, Membership(last.name.log_id))
 
 
-def _retained(batches: Iterable[Batch], begin: int, dropped: Tree) -> Iterator[Batch]:
-    """Yield the batches from the start offset onward, and append the earlier ones to ``dropped``."""
-    for batch in batches:
-        if batch.first_offset < begin:
-            dropped.append(leaf_hashes_of(batch))
-        else:
-            yield batch
+@contextmanager
+def _naming(name: FileName) -> Iterator[None]:
+    """Convert an error in a file's content to a VerificationError with its path."""
+    try:
+        yield
+    except (PeerError, VerificationError) as exc:
+        check = exc.reason if isinstance(exc, PeerError) else exc.check
+        raise VerificationError(check, f"{name.path}: {exc}") from exc
 
 
-def _signed(batches: Iterable[Batch], keys: BatchKeys, archive: Archive, file: ArchiveFile) -> Iterator[Batch]:
+def _signed(heads: Sequence[Batch], keys: BatchKeys, archive: Archive, file: ArchiveFile) -> Iterator[Batch]:
     """Check a file's signatures. If no known key matches, re-sign a verified batch and reject any other."""
     proved_size = archive.proofs.size(file)
     # If the log vouches for the file's bytes, nobody has changed a signature, and it remains to identify the keys.
     is_authentic = archive.proofs.has_verified_bytes(file)
-    for heads in in_ranges(batches, max_bytes=STEP_BYTES):
-        for run in runs_in(heads):
-            if is_authentic and len(run) > 2 and keys.are_signed_by_one_key(run):
-                yield from run
-            else:
-                yield from (keys.verify_or_re_sign(batch, is_verified=batch.end <= proved_size) for batch in run)
+    for run in runs_in(heads):
+        if is_authentic and len(run) > 2 and keys.are_signed_by_one_key(run):
+            yield from run
+        else:
+            yield from (keys.verify_or_re_sign(batch, is_verified=batch.end <= proved_size) for batch in run)
 
 
 def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:
@@ -318,14 +324,30 @@ def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:
     return Base(retain, dropped.edge())
 
 
-def _batches(target: Target, link: ChainLink, *, accepted: Orders, applied: Orders, begin: int) -> Iterator[Batch]:
-    """Yield the file's batches that belong to the history, with the orders applied. Raises VerificationError."""
-    with target.open(link.file.name.path, link.file.version) as content:
-        for batch in parquet.FileReader(content, link.file.name).batches():
-            if batch.head.end > link.stop:
-                continue
-            for leaf in erased_leaves(batch.records):
-                if leaf.offset >= begin and not accepted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
-                    text = f"the record at offset {leaf.offset} was erased, but no verified erasure record covers it"
-                    raise VerificationError("erasure", f"{text}, and no order that an --erasure-key has signed")
-            yield apply_orders(batch.as_append(with_body=True), applied).batch
+def _read_history(
+    target: Target, links: Sequence[ChainLink], *, accepted: Orders, applied: Orders, begin: int
+) -> Iterator[tuple[FileName, list[tuple[parquet.ArchivedRange, list[Batch]]]]]:
+    """Yield the ranges from ``begin`` onward with the orders applied, and their heads. Raises VerificationError.
+
+    They come in steps of one transaction. The first range consists of one batch, which a log base needs.
+    """
+    for file, stop, _ in links:
+        step = []
+        size_bytes = 0
+        with _naming(file.name), target.open(file.name.path, file.version) as content:
+            for part in parquet.FileReader(content, file.name).ranges([begin, begin + 1, stop]):
+                if part.block.first_offset < begin or part.block.end > stop:
+                    continue
+                for leaf in erased_leaves(part.records):
+                    if not accepted.covers(leaf.id, offset=leaf.offset, time_ms=leaf.time_ms):
+                        text = (
+                            f"the record at offset {leaf.offset} was erased, but no verified erasure record covers it"
+                        )
+                        raise VerificationError("erasure", f"{text}, and no order that an --erasure-key has signed")
+                step.append((part.with_orders_applied(applied), part.heads()))
+                size_bytes += part.block.size_bytes + sum(map(len, part.records.leaves))
+                if size_bytes >= STEP_BYTES:
+                    yield file.name, step
+                    step = []
+                    size_bytes = 0
+        yield file.name, step

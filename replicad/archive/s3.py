@@ -17,6 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from io import BytesIO
 from typing import Any, BinaryIO
 
@@ -57,6 +58,7 @@ class S3Bucket:
     def __init__(self, url: str, *, timeout_s: float, lock_s: float | None = None) -> None:
         """``timeout_s`` is the connect and read timeout, and ``lock_s`` is the Object Lock period for new files."""
         self._url = url.rstrip("/")
+        self._timeout_s = timeout_s
         self._lock_s = lock_s
         self._bucket, _, prefix = self._url.removeprefix("s3://").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
@@ -68,6 +70,10 @@ class S3Bucket:
 
     def __str__(self) -> str:
         return self._url
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle only the location. Each process finds its own credentials, so that they are never sent anywhere."""
+        return _shared_bucket, (self._url, self._timeout_s)
 
     def prepare(self) -> None:
         """Raise OperatorError unless the server supports conditional writes and, if requested, Object Lock."""
@@ -214,3 +220,9 @@ class S3Bucket:
             yield
         except (BotoCoreError, ClientError, HTTPError) as exc:
             raise TargetError(f"{self}/{path}: {' '.join(str(exc).split())}; {_REMEDY}") from exc
+
+
+@cache
+def _shared_bucket(url: str, timeout_s: float) -> S3Bucket:
+    """Return one client for all tasks of a worker, because creating it takes longer than reading a small file."""
+    return S3Bucket(url, timeout_s=timeout_s)

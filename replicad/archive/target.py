@@ -35,11 +35,17 @@ class StoredFile(NamedTuple):
     deletions: int = 0  # the number of S3 delete markers
     stamp: str = ""  # fingerprint of the current version (size plus ETag or mtime); changes when it is written to
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the current version, or 0 if it is unknown."""
+        size, _, _ = self.stamp.partition("-")
+        return int(size) if size.isdigit() else 0
+
 
 class Target(Protocol):
     """The directory or bucket that stores an archive.
 
-    ``str(target)`` returns its location. Any method may raise TargetError.
+    ``str(target)`` returns its location. A pickled copy can be used for reading. Any method may raise TargetError.
     """
 
     def prepare(self) -> None:
@@ -118,6 +124,9 @@ class Directory:
 
     def __str__(self) -> str:
         return str(self._root)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return Directory, (self._root.absolute(),)  # a Spark executor has another working directory
 
     def prepare(self) -> None:
         with _as_target_error(self):

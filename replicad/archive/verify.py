@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import NamedTuple
 
 from replicad.archive.layout import FileName, directory_of
-from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point
+from replicad.archive.model import Archive, ArchiveFile, History, PathVersions, Point
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
 from replicad.log.erasure import Order, Orders
@@ -40,6 +41,7 @@ class VerifyOptions:
     consumer: str = "archive"  # the consumer whose position records contain the manifest entries
     cluster: str = ""  # "" selects all clusters
     from_offset: int = 0  # records below this offset may be missing or in cold storage
+    expired_ms: int = 0  # files may also be missing before a verified one whose records are older than this
     before_offset: int | None = None  # files that start at or after this offset are ignored
 
     def includes(self, cluster: str) -> bool:
@@ -60,6 +62,14 @@ class ArchiveProblem(NamedTuple):
     check: str  # a stable name
     path: str  # a file or directory, or "" for the whole archive
     text: str
+
+
+class ArchiveRejected(Exception):
+    """The files that a search needs have these problems."""
+
+    def __init__(self, problems: Iterable[ArchiveProblem]) -> None:
+        self.problems = list(dict.fromkeys(problems))
+        super().__init__(self.problems)
 
 
 class Remnant(NamedTuple):
@@ -91,7 +101,7 @@ def check_archives(
     problems += _missing_logs(archives.values(), options)
     for archive in archives.values():
         problems += file_problems(archive, options)
-        problems += _blanked(archive)
+        problems += blanked_problems(archive)
     for remnant in remnants:
         if remnant.is_current:
             text = f"queries still return the content of offset {remnant.offset}, which an erasure order covers"
@@ -104,11 +114,11 @@ def check_archives(
 def file_problems(archive: Archive, options: VerifyOptions) -> list[ArchiveProblem]:
     """Return the problems in one cluster's files, deduplicated because histories can share files."""
     problems = [
-        *_unusable(archive, options),
-        *_hidden_versions(archive),
-        *_changed_bytes(archive, options),
-        *_repeated_records(archive),
-        *_breaks(archive, options),
+        *unusable_problems(archive, options),
+        *_hidden_versions(archive, options),
+        *hash_problems(archive, options),
+        *overlap_problems(archive),
+        *gap_problems(archive, archive.histories, options),
         *_unproved(archive),
     ]
     return list(dict.fromkeys(problems))
@@ -136,7 +146,7 @@ def _missing_logs(archives: Iterable[Archive], options: VerifyOptions) -> Iterat
             yield ArchiveProblem("missing", directory_of(origin), text)
 
 
-def _unusable(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
+def unusable_problems(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
     """Check that every file is readable and consistent with its own footer."""
     for entry in archive.unusable:
         if not is_needless(entry, archive, options):
@@ -161,10 +171,25 @@ def is_needless(entry: PathVersions, archive: Archive, options: VerifyOptions) -
     return any(entry.name.first < file.name.first <= options.from_offset for file in archive.files)
 
 
-def _hidden_versions(archive: Archive) -> Iterator[ArchiveProblem]:
+def expired_files(archive: Archive, options: VerifyOptions) -> set[ArchiveFile]:
+    """Return the files that ``--keep`` allows to be deleted, along with all records before them.
+
+    They must precede all newer files of their history, so that a clock that was once set back excuses nothing.
+    """
+    expired: set[ArchiveFile] = set()
+    for history in archive.histories:
+        old = takewhile(lambda link: link.file.time_ms < options.expired_ms, history.links)
+        expired.update(link.file for link in old if archive.proofs.is_verified(link.file))
+    return expired
+
+
+def _hidden_versions(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
     """Check that the verified version of each file is also the current version, because that is what queries read."""
+    expired = expired_files(archive, options)
     for file in archive.files:
         entry = archive.entries[file.name]
+        if entry.stored.current is None and file in expired:  # a versioned bucket's expiry rule only hides a file
+            continue
         remedy = f"copy version {file.version} over it"
         if any(version.audit.erased_records > file.audit.erased_records for version in entry.files):
             # The order may be genuine but invisible to this policy, for example if it was committed after a restore.
@@ -188,7 +213,7 @@ def _is_equivalent(archive: Archive, version: ArchiveFile, best: ArchiveFile) ->
     return is_authentic and version.end == best.end and version.audit.erased_records < best.audit.erased_records
 
 
-def _blanked(archive: Archive) -> Iterator[ArchiveProblem]:
+def blanked_problems(archive: Archive) -> Iterator[ArchiveProblem]:
     """Check that a verified erasure record covers every erased record."""
     # If the erasure record may merely be unreadable or signed with retired keys, this is no evidence of tampering.
     unreadable = [entry for entry in archive.unusable if isinstance(entry.error, UnreadableFileError)]
@@ -206,7 +231,7 @@ def _blanked(archive: Archive) -> Iterator[ArchiveProblem]:
             yield ArchiveProblem("erasure", file.name.path, text)
 
 
-def _changed_bytes(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
+def hash_problems(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
     """Check each file's SHA-256 against its manifest entry. For files without an entry, check the encoding instead."""
     replaced: set[ArchiveFile] = set()
     for history in archive.histories:
@@ -225,17 +250,18 @@ def _changed_bytes(archive: Archive, options: VerifyOptions) -> Iterator[Archive
             yield ArchiveProblem(file.flaw.check, file.name.path, str(file.flaw))
 
 
-def _repeated_records(archive: Archive) -> Iterator[ArchiveProblem]:
+def overlap_problems(archive: Archive) -> Iterator[ArchiveProblem]:
     """Check that no record is archived twice."""
     for earlier, later in archive.overlaps():
         text = f"records from offset {later.name.first} are also in {later.name.path}, so queries return duplicates"
         yield ArchiveProblem("overlap", earlier.name.path, text)
 
 
-def _breaks(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
+def gap_problems(archive: Archive, histories: Iterable[History], options: VerifyOptions) -> Iterator[ArchiveProblem]:
     """Check that each file continues from its predecessor."""
     unusable_at = {entry.name.first for entry in archive.unusable if not is_needless(entry, archive, options)}
-    for history in archive.histories:
+    expired = expired_files(archive, options)
+    for history in histories:
         for before, link in zip([None, *history.links], history.links, strict=False):
             name = link.file.name
             if name.first <= options.from_offset or (before and before.is_continued):
@@ -249,9 +275,10 @@ def _breaks(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem
                     before.file.name.path,
                     f"file was changed: its final root does not match the start of {name.path}",
                 )
-            elif not is_reported:
+            elif not is_reported and link.file not in expired:
                 text = f"the records from offset {end} to {name.first - 1} are missing before this file"
-                yield ArchiveProblem("gap", name.path, f"{text}; if that is intended, pass --from {name.first}")
+                remedy = "a shorter --keep" if options.expired_ms else f"--from {name.first}"
+                yield ArchiveProblem("gap", name.path, f"{text}; if that is intended, pass {remedy}")
 
 
 def _unproved(archive: Archive) -> Iterator[ArchiveProblem]:

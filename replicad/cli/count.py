@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Callable
 from contextlib import closing
 from decimal import Decimal
 from functools import partial
@@ -35,6 +36,51 @@ def _checked_period(text: str) -> str:
     """Validate a time period and return it unparsed, because the client library needs to know which unit was used."""
     period(text)
     return text
+
+
+def count_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that select, group and rank the records to count."""
+    options = (
+        click.option(
+            "--by",
+            multiple=True,
+            metavar="FIELD",
+            callback=field_names,
+            help="Group by this field; can be specified twice.",
+        ),
+        click.option(
+            "--distinct", metavar="FIELD", help="Also count this field's distinct values, and rank by that number."
+        ),
+        click.option("--sum", metavar="FIELD", help="Also add up this field's numbers, and rank by the sum."),
+        click.option(
+            "--top", type=click.IntRange(1), metavar="N", help="Print only the N most frequent values overall."
+        ),
+        click.option(
+            "--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead."
+        ),
+        click.option(
+            "--every",
+            type=_checked_period,
+            metavar="PERIOD",
+            help="Group by UTC time period, such as 10m, 1d, 1w (ISO weeks) or 1y (calendar years).",
+        ),
+        filter_options,
+        click.option("--from", "from_offset", type=offset, metavar="N", help="Only records at or after this offset."),
+        click.option("--before", "before_offset", type=offset, metavar="N", help="Only records below this offset."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def checked_cut(options: dict[str, Any]) -> str:
+    """Return the ``cut`` argument of :func:`print_counts`. Raises click.UsageError."""
+    if options["top"] and options["rarest"]:
+        raise click.UsageError("--top and --rarest are mutually exclusive")
+    cut = "rarest" if options["rarest"] else "top"
+    if options[cut] and not options["by"]:
+        raise click.UsageError(f"--{cut} requires --by FIELD")
+    return cut
 
 
 @click.command(
@@ -70,26 +116,7 @@ Examples:
   replicad-cli count '"login failed"' --every 1h --clock event""",
     ),
 )
-@click.option(
-    "--by",
-    multiple=True,
-    metavar="FIELD",
-    callback=field_names,
-    help="Group by this field; can be specified twice.",
-)
-@click.option("--distinct", metavar="FIELD", help="Also count this field's distinct values, and rank by that number.")
-@click.option("--sum", metavar="FIELD", help="Also add up this field's numbers, and rank by the sum.")
-@click.option("--top", type=click.IntRange(1), metavar="N", help="Print only the N most frequent values overall.")
-@click.option("--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead.")
-@click.option(
-    "--every",
-    type=_checked_period,
-    metavar="PERIOD",
-    help="Group by UTC time period, such as 10m, 1d, 1w (ISO weeks) or 1y (calendar years).",
-)
-@filter_options
-@click.option("--from", "from_offset", type=offset, metavar="N", help="Only records at or after this offset.")
-@click.option("--before", "before_offset", type=offset, metavar="N", help="Only records below this offset.")
+@count_options
 @click.option(
     "--level",
     type=click.Choice(COUNT_LEVELS),
@@ -109,11 +136,7 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
     Counts are always exact: the command fails rather than return an estimate. If a field has multiple values, the
     record is counted once per value.
     """
-    if options["top"] and options["rarest"]:
-        raise click.UsageError("--top and --rarest are mutually exclusive")
-    cut = "rarest" if options["rarest"] else "top"
-    if options[cut] and not options["by"]:
-        raise click.UsageError(f"--{cut} requires --by FIELD")
+    cut = checked_cut(options)
     output = Output(session)
     hints = HintPrinter(output, options)
 

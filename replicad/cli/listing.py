@@ -58,6 +58,48 @@ def deletion_reporter(output: Output) -> Callable[[OffsetExpired], None]:
     return report
 
 
+def range_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that select and order the records to list."""
+    options = (
+        click.option(
+            "--from",
+            "from_offset",
+            type=offset,
+            metavar="N",
+            help="Offset of the first record.  [default: the oldest one]",
+        ),
+        click.option(
+            "--before", "before_offset", type=offset, metavar="N", help="Print only records below this offset."
+        ),
+        click.option(
+            "--order",
+            type=click.Choice(ORDERS),
+            default="arrival",
+            show_default=True,
+            help="Sort by offset or by event time. --newest-first, --last and --limit refer to this order.",
+        ),
+        click.option("--newest-first", is_flag=True, help="Print the newest records first."),
+        click.option("-n", "--last", type=count, metavar="N", help="Print only the last N records."),
+        click.option("--limit", type=count, metavar="N", help="Print at most N records."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def check_list_options(
+    session: Session, read_options: dict[str, Any], *, fields: list[str], key_file: Path | None
+) -> None:
+    """Raise click.UsageError if the options contradict each other, and point out a likely mistake."""
+    if session.evidence and (fields or key_file):
+        raise click.UsageError("evidence contains whole records as stored; omit --fields and --fernet-key-file")
+    if session.evidence and read_options["order"] == "event":
+        raise click.UsageError("evidence files are always in offset order; omit --order")
+    has_times = read_options["since"] or read_options["until"]
+    if has_times and (read_options["order"], read_options["clock"]) == ("event", "arrival"):
+        Output(session).note("--since and --until refer to arrival time; add --clock event to apply them to event time")
+
+
 @click.command(
     "list",
     cls=QueryCommand,
@@ -112,24 +154,7 @@ Examples:
   replicad-cli list --output json | jq -r .text""",
     ),
 )
-@click.option(
-    "--from",
-    "from_offset",
-    type=offset,
-    metavar="N",
-    help="Offset of the first record.  [default: the oldest one]",
-)
-@click.option("--before", "before_offset", type=offset, metavar="N", help="Print only records below this offset.")
-@click.option(
-    "--order",
-    type=click.Choice(ORDERS),
-    default="arrival",
-    show_default=True,
-    help="Sort by offset or by event time. --newest-first, --last and --limit refer to this order.",
-)
-@click.option("--newest-first", is_flag=True, help="Print the newest records first.")
-@click.option("-n", "--last", type=count, metavar="N", help="Print only the last N records.")
-@click.option("--limit", type=count, metavar="N", help="Print at most N records.")
+@range_options
 @click.option(
     "--level",
     type=click.Choice(LEVELS),
@@ -157,11 +182,9 @@ def command(
     # --from 0 does not exclude anything, so it is compatible with --last.
     if read_options["last"] is not None and read_options["from_offset"]:
         raise click.UsageError(FROM_AND_LAST_ERROR)
+    check_list_options(session, read_options, fields=fields, key_file=key_file)
     if session.evidence:
-        if fields or key_file:
-            raise click.UsageError("evidence contains whole records as stored; omit --fields and --fernet-key-file")
-        if read_options.pop("order") == "event":
-            raise click.UsageError("evidence files are always in offset order; omit --order")
+        del read_options["order"]
         work = _export_evidence(session, read_options, timeout_s=timeout_s)
     else:
         work = _print_records(session, read_options, timeout_s=timeout_s, key_file=key_file, fields=fields, full=full)
@@ -190,9 +213,6 @@ async def _print_records(
     printer = RecordPrinter(
         output, fields=fields, full=full, extract=read_options["extract"], order=read_options["order"]
     )
-    has_times = read_options["since"] or read_options["until"]
-    if has_times and (read_options["order"], read_options["clock"]) == ("event", "arrival"):
-        output.note("--since and --until refer to arrival time; add --clock event to apply them to event time")
     read_options["query"] = printer.query_for(read_options["query"])
     client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
     with closing(output.progress_line()) as progress:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 
 from replicad.errors import ErrorVariant, OffsetExpired, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
@@ -24,6 +25,13 @@ PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot
 
 Response = pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsResponse
 ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
+#: Returns whether any record in a result's range matches the filter, or None if that is unknown.
+Probe = Callable[[Filter], Awaitable[bool | None]]
+
+# The queries of the probes for records that cannot be searched.
+ERASED_QUERY = "@erased:true"
+ENCRYPTED_QUERY = "@encrypted:true"
+UNSEARCHABLE_QUERY = "@encrypted:true OR @unparsed:true"
 
 #: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
 _DERIVED_FIELDS = (
@@ -145,7 +153,7 @@ def _decode(message: pb.Explanation) -> Explanation:
 def _hints_of(message: pb.Explanation) -> list[Hint]:
     """Return a response's hints, including the two kinds that have their own fields on the wire."""
     undated = [_UNDATED] if message.has_undated else []
-    return [*map(_unknown_field_hint, message.unknown_fields), *hints_in(message), *undated]
+    return [*map(unknown_field_hint, message.unknown_fields), *hints_in(message), *undated]
 
 
 def _merge(earlier: Sequence[Hint], later: Sequence[Hint]) -> tuple[Hint, ...]:
@@ -176,8 +184,8 @@ def streams_changed_error() -> Unavailable:
     )
 
 
-def _unknown_field_hint(field: pb.UnknownField) -> Hint:
-    text = f"field {field.name!r} has no value in the newest {field.searched_records:,} records"
+def unknown_field_hint(field: pb.UnknownField, *, which: str = "newest") -> Hint:
+    text = f"field {field.name!r} has no value in the {which} {field.searched_records:,} records"
     # The similar names come from untrusted payloads, so use repr() to escape terminal control characters.
     similar = ", ".join(map(repr, field.similar))
     if field.is_object:
@@ -290,12 +298,18 @@ async def further_hints(
         is_empty: Whether the search matched no records.
         offsets: The offsets that the result covers.
     """
+    run_probe = partial(_has_match, offsets=offsets, read_page=read_page)
+    return await result_hints(match, explanation, run_probe, is_empty=is_empty)
+
+
+async def result_hints(match: Filter, explanation: Explanation, run_probe: Probe, *, is_empty: bool) -> list[Hint]:
+    """Like :func:`further_hints`, for a result that need not come from a node."""
     if match.since_ms >= match.until_ms:
         return [_EMPTY_TIME_RANGE]
     hints = []
     if is_empty and match.has_times:
         other_clock = "event" if match.clock == "arrival" else "arrival"
-        if await _has_match(replace(match, clock=other_clock), offsets, read_page):
+        if await run_probe(replace(match, clock=other_clock)):
             hints.append(HintCode.OTHER_CLOCK.hint(_OTHER_CLOCK_TEXTS[other_clock], clock=other_clock))
     if is_empty and not hints and not explanation.unknown_fields:  # no specific cause found, so offer general advice
         if match.id and not stream_of(match.id):
@@ -305,24 +319,24 @@ async def further_hints(
             hints.append(_EXACT_VALUES)
         if explanation.has_words and not has_wildcards:
             hints.append(_WHOLE_WORDS)
-    if hint := await _unsearchable_hint(match, explanation, offsets, read_page):
+    if hint := await _unsearchable_hint(match, explanation, run_probe):
         hints.append(hint)
-    if hint := await _erased_hint(match, explanation, offsets, read_page):
+    if hint := await _erased_hint(match, explanation, run_probe):
         hints.append(hint)
     return hints
 
 
-async def _erased_hint(match: Filter, explanation: Explanation, offsets: range, read_page: ReadPage) -> Hint | None:
+async def _erased_hint(match: Filter, explanation: Explanation, run_probe: Probe) -> Hint | None:
     """Return a hint if the result depends on content, and the range contains, or may contain, erased records."""
     uses_derived = match.clock == "event" or any(field in explanation.query for field in _DERIVED_FIELDS)
     uses_content = explanation.fields or explanation.has_words or match.headers or match.extract or uses_derived
     if not (explanation.has_erasures and uses_content):
         return None
-    query = "@erased:true"
+    query = ERASED_QUERY
     probe = replace(match, query=query, texts=(), headers={}, extract="")
     if match.clock == "event":  # the event time was erased too
         probe = replace(probe, since_ms=0, until_ms=MAX_INT64)
-    has_match = await _has_match(probe, offsets, read_page)
+    has_match = await run_probe(probe)
     if has_match is None:
         text = f"the range was not fully checked for erased records; to find any, search for {query}"
         return HintCode.MAYBE_ERASED.hint(text, query=query)
@@ -332,22 +346,20 @@ async def _erased_hint(match: Filter, explanation: Explanation, offsets: range, 
     return None
 
 
-async def _unsearchable_hint(
-    match: Filter, explanation: Explanation, offsets: range, read_page: ReadPage
-) -> Hint | None:
+async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe: Probe) -> Hint | None:
     """Return a hint if the offset range contains, or may contain, records whose content cannot be searched."""
     if not all(field.startswith("@header.") for field in explanation.fields):
-        query = "@encrypted:true OR @unparsed:true"
+        query = UNSEARCHABLE_QUERY
         records = "encrypted or unparsed records, whose fields cannot be searched"
     elif explanation.has_words or match.extract:
-        query = "@encrypted:true"
+        query = ENCRYPTED_QUERY
         records = "encrypted records, whose text cannot be searched"
     else:
         return None
     probe = replace(match, query=query, texts=(), extract="")
     if match.clock == "event":  # the event time of such records is unreadable too
         probe = replace(probe, since_ms=0, until_ms=MAX_INT64)
-    has_match = await _has_match(probe, offsets, read_page)
+    has_match = await run_probe(probe)
     if has_match is None:
         text = f"the range was not fully checked for {records}; to find any, search for {query}"
         return HintCode.MAYBE_UNSEARCHABLE.hint(text, query=query)

@@ -35,6 +35,19 @@ class Batch:
         """The log's size after this batch."""
         return self.first_offset + self.count
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle by position. The default for frozen slots is several times slower."""
+        return Batch, (
+            self.epoch,
+            self.first_offset,
+            self.count,
+            self.time_ms,
+            self.root,
+            self.signer,
+            self.signature,
+            self.body,
+        )
+
 
 def signed_bytes(batch: Batch, *, cluster: str) -> bytes:
     """Return the bytes covered by the batch signature (docs/reference/formats.md).

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from replicad.log.base import Base, check_base
 from replicad.log.batch import Append, Batch
+from replicad.log.block import Block
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
+from replicad.log.range_check import CheckedRange, check_range
+from replicad.log.record import Records
 from replicad.log.tree import Tree
 
 
@@ -33,6 +38,21 @@ class BatchChain:
         )
         self.last_epoch = batch.epoch
         return append
+
+    def add_range(self, heads: Sequence[Batch], block: Block, records: Records) -> CheckedRange:
+        """Verify the next batches with :func:`replicad.log.range_check.check_range`. Raises PeerError."""
+        checked = check_range(
+            heads,
+            block,
+            tree=self.tree,
+            last_epoch=self.last_epoch,
+            cluster=self._cluster,
+            keyring=self._keyring,
+            records=records,
+        )
+        self.tree = checked.tree
+        self.last_epoch = heads[-1].epoch
+        return checked
 
     def start_at(self, base: Base, first: Batch) -> Append:
         """Restart the chain from a log base and the first retained batch. Raises PeerError."""

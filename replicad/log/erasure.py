@@ -267,25 +267,29 @@ def erased_leaves(records: Records) -> Iterator[Leaf]:
 
 def apply_orders(append: Append, orders: Orders) -> Append:
     """Erase the covered records in a verified batch. Return ``append`` itself if there is nothing to erase."""
-    batch = append.batch
-    records = append.records
-    indexes = []
-    for offset in orders.offsets_in(range(batch.first_offset, batch.end)):
-        index = offset - batch.first_offset
-        is_covered = orders.covers(append.ids[index], offset=offset, time_ms=batch.time_ms)
-        if is_covered and not records.at(index, offset=offset).is_erased:
-            indexes.append(index)
-    if not indexes:
+    erased = erase_covered(append.records, orders, first_offset=append.batch.first_offset)
+    if erased is append.records:
         return append
+    return replace(append, batch=replace(append.batch, body=encode_records(erased)), records=erased)
+
+
+def erase_covered(records: Records, orders: Orders, *, first_offset: int) -> Records:
+    """Like :func:`apply_orders`, for the records of any number of batches."""
+    indexes = []
+    for offset in orders.offsets_in(range(first_offset, first_offset + len(records))):
+        record = records.at(offset - first_offset, offset=offset)
+        if not record.is_erased and orders.covers(record.id, offset=offset, time_ms=record.time_ms):
+            indexes.append(offset - first_offset)
+    if not indexes:
+        return records
     salts = bytearray(records.salts)
     payloads = list(records.payloads)
-    headers = list(records.headers) or [NO_HEADERS] * batch.count
+    headers = list(records.headers) or [NO_HEADERS] * len(records)
     for index in indexes:
         salts[SALT_BYTES * index : SALT_BYTES * (index + 1)] = ERASED_SALT
         payloads[index] = b""
         headers[index] = erased_headers(records.leaves[index])
-    erased = Records(records.leaves, bytes(salts), payloads, headers)
-    return replace(append, batch=replace(batch, body=encode_records(erased)), records=erased)
+    return Records(records.leaves, bytes(salts), payloads, headers)
 
 
 class Erasure(NamedTuple):
@@ -332,7 +336,8 @@ class ErasureAudit:
 
     def add_records(self, records: Records, ids: Sequence[str], *, first_offset: int) -> None:
         """Like :meth:`add`, for the records of any number of batches."""
-        self.erasures += _erasures_among(records, ids, first_offset)
+        if ERASURE_PREFIX in "".join(ids):  # much faster than testing each ID
+            self.erasures += _erasures_among(records, ids, first_offset)
         for leaf in erased_leaves(records):
             self._offsets.append(leaf.offset)
             self._times_ms.append(leaf.time_ms)

@@ -13,7 +13,7 @@ batch during catch-up or repair. ``all_signatures`` closes that gap (docs/unders
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -90,21 +90,6 @@ def check_signatures(heads: Sequence[Batch], *, cluster: str, keyring: Keyring, 
                 key_of(head)
 
 
-def in_ranges(batches: Iterable[Batch], *, max_bytes: int) -> Iterator[list[Batch]]:
-    """Group consecutive batches into lists of about RANGE_RECORDS records, or fewer if their bodies are large."""
-    group: list[Batch] = []
-    size_bytes = 0
-    for batch in batches:
-        group.append(batch)
-        size_bytes += len(batch.body)
-        if batch.end - group[0].first_offset >= RANGE_RECORDS or size_bytes >= max_bytes:
-            yield group
-            group = []
-            size_bytes = 0
-    if group:
-        yield group
-
-
 def check_range(
     heads: Sequence[Batch],
     block: Block,
@@ -114,6 +99,7 @@ def check_range(
     cluster: str,
     keyring: Keyring,
     all_signatures: bool = False,
+    records: Records | None = None,
 ) -> CheckedRange:
     """Verify that one or more batches extend ``tree``, which is left unchanged.
 
@@ -127,12 +113,13 @@ def check_range(
         cluster: The cluster name, which is part of the signed bytes.
         keyring: The nodes' public keys, or NoKeyring if a checkpoint authenticates the records.
         all_signatures: Check every batch as replication does, instead of only the anchors.
+        records: The result of ``block.records()``, if the caller has it already.
 
     Raises:
         PeerError: The error of :func:`replicad.log.check.check_batch` for the first invalid batch.
     """
     keyring = keyring.accepting_erased()
-    records = block.records()
+    records = records or block.records()
     ids = [record_id.decode("ascii", "replace") for record_id in block.ids]
     after = None
     tiles: list[Tile] = []

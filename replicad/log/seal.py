@@ -16,7 +16,6 @@ from replicad.log.record import (
     SALT_BYTES,
     Messages,
     Records,
-    erased_digests,
     headers_digest,
 )
 from replicad.log.tree import Tree, leaf_hashes
@@ -98,8 +97,6 @@ def make_records(
                 len(id_bytes),
                 author_length,
             )
-            if not payload and (digests := erased_digests(salt, encoded, payload)):  # read back from an archive
-                head = pack_head(version, epoch, offset, time_ms, *digests, len(id_bytes), author_length)
             leaves.append(head + id_bytes + author)
             offset += 1
             salt_at += SALT_BYTES

@@ -6,20 +6,26 @@ import multiprocessing
 import os
 import signal
 import threading
-from collections.abc import Callable, Iterator
+import traceback
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from multiprocessing.connection import Connection
+from multiprocessing.connection import Connection, wait
+from typing import TypeVar, cast
 
+from replicad.errors import CommandRejected
 from replicad.process.resources import cpu_limit, memory_limit_bytes
+
+T = TypeVar("T")
 
 _MEMORY_PER_WORKER = 256 << 20  # a worker needs about 70 MiB, and must leave the rest to a node on the same host
 _NICENESS = 10  # likewise, that node's posts come first
 
 
-def worker_count() -> int:
+def worker_count(bytes_per_worker: int = _MEMORY_PER_WORKER) -> int:
     """Return how many worker processes this process has the cores and the memory for."""
-    return max(1, min(round(cpu_limit()), memory_limit_bytes() // _MEMORY_PER_WORKER))
+    return max(1, min(round(cpu_limit()), memory_limit_bytes() // bytes_per_worker))
 
 
 @contextmanager
@@ -48,6 +54,74 @@ def worker_pool(count: int) -> Iterator[Callable[[Callable[[], object]], Callabl
             return lambda: None
 
         yield submit
+
+
+def stream_results(tasks: Sequence[Callable[[], Iterable[T]]], count: int) -> Generator[T, None, None]:
+    """Run picklable tasks in up to ``count`` processes, and yield their items as they arrive.
+
+    Unlike with :func:`worker_pool`, a result need not fit in memory, because a worker waits for each item to be
+    consumed. The items of different tasks are interleaved. If no process is started, the tasks run in this one.
+
+    Raises:
+        CommandRejected: A worker has died. Its task is not repeated here, where it could kill this process too.
+        Exception: Whatever a task raises.
+    """
+    pending = deque(tasks)
+    with _streaming_workers(min(count, len(tasks))) as idle:
+        while pending and not idle:
+            yield from pending.popleft()()
+        busy: list[Connection] = []
+        while pending or busy:
+            try:
+                while pending and idle:
+                    busy.append(idle.pop())
+                    busy[-1].send(pending.popleft())
+                worker = min(cast("list[Connection]", wait(busy)), key=busy.index)
+                item = worker.recv()
+            except (EOFError, OSError) as exc:
+                remedy = "check the kernel log for a lack of memory, and try again"
+                raise CommandRejected("a worker process was killed or has crashed", remedy=remedy) from exc
+            busy.remove(worker)
+            if item is StopIteration:
+                idle.append(worker)
+            elif isinstance(item, Exception):
+                raise item
+            else:
+                busy.append(worker)  # at the end, so that the others get their turn
+                yield item
+
+
+@contextmanager
+def _streaming_workers(count: int) -> Iterator[list[Connection]]:
+    """Start as many of ``count`` workers as the system allows, and yield a connection to each."""
+    context = multiprocessing.get_context("spawn")
+    connections = []
+    with ExitStack() as stack:
+        lifeline, _ = map(stack.enter_context, context.Pipe(duplex=False))
+        with suppress(OSError):
+            for _number in range(count):
+                ours, theirs = map(stack.enter_context, context.Pipe())
+                process = context.Process(target=_serve, args=(theirs, lifeline), daemon=True)
+                process.start()
+                theirs.close()
+                stack.callback(process.join)
+                stack.callback(process.kill)
+                connections.append(ours)
+        yield connections
+
+
+def _serve(parent: Connection, lifeline: Connection) -> None:
+    """Send the items of each task that arrives, followed by StopIteration or by its exception."""
+    _set_up(lifeline)
+    with suppress(ConnectionError):
+        while True:
+            try:
+                for item in parent.recv()():
+                    parent.send(item)
+                parent.send(StopIteration)
+            except Exception as error:
+                error.add_note(traceback.format_exc())
+                parent.send(error)
 
 
 def _set_up(lifeline: Connection) -> None:

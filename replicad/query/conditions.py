@@ -51,7 +51,10 @@ class HasField:
     field: str
 
     def matches(self, event: Event) -> bool:
-        return bool(event.values(self.field)) or any(map(self.covers, event.fields))
+        if event.values(self.field):
+            return True
+        may_be_nested = f"{self.field}." in "".join(event.fields)  # much faster than testing each name
+        return may_be_nested and any(map(self.covers, event.fields))
 
     def covers(self, name: str) -> bool:
         """Return whether ``name`` is this condition's field or a field nested under it."""

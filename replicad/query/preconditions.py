@@ -93,7 +93,7 @@ def wrong_type_hint(need: Precondition) -> Hint | None:
     """
     if isinstance(need, HasValue) and isinstance(need.test, _Kind):
         text = (
-            f"field {excerpt(need.field)!r} contains no {need.test.NAME} to compare in the newest records checked;"
+            f"field {excerpt(need.field)!r} contains no {need.test.NAME} to compare in the records checked;"
             f" {need.test.REMEDY}"
         )
         return HintCode.WRONG_TYPE.hint(text, field=need.field, type=need.test.NAME)

@@ -1,4 +1,4 @@
-"""Verify batches and copy them into a new store. Used for rebuilds and restores from an archive."""
+"""Verify batches and copy them into a new store. Used for rebuilds."""
 
 from __future__ import annotations
 

@@ -43,6 +43,7 @@ _HINTS_IN_CLOSING_LINE = re.compile(rf',"hints":({_CODES})(?=\}}\n)')
 
 #: What each hint means to the recipient of a file.
 HINT_TEXTS: dict[str, str] = {
+    HintCode.ARCHIVE_ENDS: "the records come from an archive that ends within the range, so newer ones may be missing",
     HintCode.ASSUMED_YEAR: "some timestamps have no year, so one was assumed",
     HintCode.ERASED: "the range contains erased records, which might have matched",
     HintCode.FIELD_IN_ENVELOPE: "some records have a queried field inside an envelope, where the query does not look",

@@ -59,6 +59,7 @@ class HintCode(StrEnum):
 
     # Added by the CLI, and to evidence files.
     STREAM_LIMIT = "stream_limit"
+    ARCHIVE_ENDS = "archive_ends"
 
     def hint(self, text: str, **values: str | int) -> Hint:
         """Create a hint with this code."""

@@ -235,7 +235,7 @@ async def count_all(
         PeerError: A node skipped offsets.
         ServiceError: ``call`` failed.
     """
-    kept = _kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
+    kept = kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
     if not request.HasField("from_offset"):
         for _ in range(RESTARTS):
             with suppress(OffsetExpired):  # retry from the new start offset
@@ -243,7 +243,7 @@ async def count_all(
     return await _count_once(request, call, kept, on_progress, max_value_chars)
 
 
-def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
+def kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
     """Return the slice that selects the ``top`` or ``rarest`` values. Raises BadRequest.
 
     The slice applies to a list of values sorted from most to least frequent.
@@ -263,7 +263,7 @@ def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slic
 async def _count_once(
     request: pb.CountRequest, call: _CountCall, kept: slice, on_progress: OnProgress, max_value_chars: int
 ) -> Counts:
-    sums = _Sums(request, max_value_chars)
+    sums = CountTotals(request, max_value_chars)
     first = await call(request)
     offsets = _offsets_of(request, first)
     explanation = with_stale_hint(explanation_of(first.explanation), first)
@@ -283,27 +283,7 @@ async def _count_once(
         response = await call(following)
     ranking = sums.ranking()
     await asyncio.sleep(0)  # yield to other tasks, because both steps are slow with many rows
-    rows = sums.rows(ranking[kept])
-    by = tuple(request.by)
-    if sums.not_numbers:
-        text = f"the sum omits {sums.not_numbers:,} of the values of {request.sum!r}, because they are not numbers"
-        hint = HintCode.NOT_NUMBERS.hint(text, field=request.sum, count=sums.not_numbers)
-        explanation = with_hints(explanation, [hint])
-    return Counts(
-        sums.total,
-        rows,
-        len(ranking),
-        by,
-        request.every_ms,
-        offsets,
-        first.stale,
-        explanation,
-        sums.missing(),
-        request.distinct,
-        request.sum,
-        sums.not_numbers,
-        sums.total_sum,
-    )
+    return sums.counts(ranking, kept, offsets=offsets, stale=first.stale, explanation=explanation)
 
 
 def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) -> range:
@@ -341,7 +321,7 @@ def following_request(request: _Request, *, size: int, before_offset: int) -> _R
     return following
 
 
-class _Sums:
+class CountTotals:
     """Running totals across responses."""
 
     def __init__(self, request: pb.CountRequest, max_value_chars: int) -> None:
@@ -390,6 +370,33 @@ class _Sums:
         if self._request.every_ms:
             remedies.append("specify a longer period for `every`")
         return ResultTooLarge(f"the result has more than {limit}; {', or '.join(remedies)}")
+
+    def counts(
+        self, ranking: Sequence[Values], kept: slice, *, offsets: range, stale: bool, explanation: Explanation
+    ) -> Counts:
+        """Return the result, with the rows of the ``kept`` part of :meth:`ranking`."""
+        request = self._request
+        rows = self.rows(ranking[kept])
+        by = tuple(request.by)
+        if self.not_numbers:
+            text = f"the sum omits {self.not_numbers:,} of the values of {request.sum!r}, because they are not numbers"
+            hint = HintCode.NOT_NUMBERS.hint(text, field=request.sum, count=self.not_numbers)
+            explanation = with_hints(explanation, [hint])
+        return Counts(
+            self.total,
+            rows,
+            len(ranking),
+            by,
+            request.every_ms,
+            offsets,
+            stale,
+            explanation,
+            self.missing(),
+            request.distinct,
+            request.sum,
+            self.not_numbers,
+            self.total_sum,
+        )
 
     def missing(self) -> int:
         """Return the number of records that contain none of the ``by`` fields, or 0 if the count is not grouped."""

@@ -17,6 +17,7 @@ const HINTS_IN_QUERY = new RegExp(`, hints=(${CODES})$`);
 const HINTS_IN_CLOSING_LINE = new RegExp(`,"hints":(${CODES})(?=\\}$)`);
 
 const HINT_TEXTS = new Map([
+  ["archive_ends", "the records come from an archive that ends within the range, so newer ones may be missing"],
   ["assumed_year", "some timestamps have no year, so one was assumed"],
   ["erased", "the range contains erased records, which might have matched"],
   ["field_in_envelope", "some records have a queried field inside an envelope, where the query does not look"],

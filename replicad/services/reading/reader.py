@@ -111,7 +111,7 @@ class LogReader:
         if consumers and not any(principal.streams.is_limited for principal in config.principals):
             noun = "consumer" if len(consumers) == 1 else "consumers"
             parts.append(f"older records may have been delivered to {noun} {', '.join(consumers)}")
-        parts.append("if you run replicad-archive, look for older records in the archive")
+        parts.append("if you have an archive, search it with `replicad-archive list` or `count`")
         return "; ".join(parts)
 
     async def read(self, share: Share, offset: int, read: Callable[..., T], size_of: Callable[[T], int]) -> T:

@@ -129,17 +129,17 @@ def changes_of_repair(reserved_ids: dict[str, int], tiles: Sequence[TileRow]) ->
     return Changes(json.dumps(reserved_ids), *_pack_tiles(tiles))
 
 
-def insert_batches(connection: sqlite3.Connection, appends: Sequence[Append], changes: Changes) -> None:
+def insert_batches(connection: sqlite3.Connection, heads: Sequence[Batch], changes: Changes) -> None:
     """Insert the batches' metadata and apply ``changes``.
 
     Up to MAX_BATCHES batches are written atomically in a single statement. If there are more, the caller must open a
     transaction to keep the write atomic.
     """
-    for start in range(0, len(appends), MAX_BATCHES):
-        first, *others = appends[start : start + MAX_BATCHES]
-        values = [*_head_values(first.batch), *(changes if start == 0 else Changes())]
-        for append in others:
-            values += _head_values(append.batch)
+    for start in range(0, len(heads), MAX_BATCHES):
+        first, *others = heads[start : start + MAX_BATCHES]
+        values = [*_head_values(first), *(changes if start == 0 else Changes())]
+        for head in others:
+            values += _head_values(head)
         connection.execute(_INSERT_BY_ROWS[1 + len(others)], values)
 
 

@@ -21,9 +21,11 @@ from pathlib import Path
 from replicad.errors import CorruptionError, DiskFullError, RootMismatchError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
-from replicad.log.block import block_of, join_blocks
+from replicad.log.block import Block, block_of, join_blocks
+from replicad.log.body import encode_records
 from replicad.log.erasure import NO_ORDERS, Order, Orders, apply_orders, erased_leaves, erasure_record_id
 from replicad.log.order_book import OrderBook
+from replicad.log.range_check import CheckedRange
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, Stamps, StoreState
 from replicad.log.tree import Tree
@@ -255,12 +257,27 @@ class SqliteStore(LogReader):
             self.set_commit_size(commit_size)
             return
         check_appends(appends, size=self._size, commit_size=commit_size)
+        new = join_blocks([block_of(append) for append in appends])
+        self._append(appends, [append.batch for append in appends], new, commit_size=commit_size)
+
+    def append_ranges(self, ranges: Sequence[CheckedRange]) -> None:
+        """Like :meth:`append`, but much faster for small batches. The commit size is left unchanged."""
+        appends = []
+        for checked in ranges:
+            # Only the rows for batches and times depend on where each batch ends, so treat the range as a single one.
+            whole = replace(checked.heads[0], count=len(checked.ids), body=encode_records(checked.records))
+            appends.append(Append(whole, list(checked.ids), list(checked.tiles), checked.records))
+        check_appends(appends, size=self._size, commit_size=0)
+        heads = [head for checked in ranges for head in checked.heads]
+        self._append(appends, heads, join_blocks([checked.block for checked in ranges]), commit_size=0)
+
+    def _append(self, appends: Sequence[Append], heads: Sequence[Batch], new: Block, *, commit_size: int) -> None:
         state = self._state_after(appends, commit_size)
         self._prepare_for_erased(appends)
         # Most appends are a single statement and need no explicit transaction.
         for append in appends:
             self._large_leaves.add(append.batch.first_offset, append.records.leaves, size_bytes=len(append.batch.body))
-        writing = self._writer.writing if len(appends) <= MAX_BATCHES else self._writer.transaction
+        writing = self._writer.writing if len(heads) <= MAX_BATCHES else self._writer.transaction
         with writing("append") as connection:
             if self._reserve.is_due(sum(len(append.batch.body) for append in appends)):
                 if self._reserve.reusable_bytes:  # earlier appends may have used them up
@@ -269,13 +286,12 @@ class SqliteStore(LogReader):
             if self._loose is None:
                 self._loose = stored_loose(connection, begin=self._begin, size=self._size)
             open_spans = self._open_spans or stored_open_spans(connection, begin=self._begin, size=self._size)
-            times = plan_times(open_spans, [append.batch for append in appends])
-            new = join_blocks([block_of(append) for append in appends])
+            times = plan_times(open_spans, heads)
             blocks = plan_append(self._loose, new)
             waiting = self._writable_entries(connection)
             index = waiting.add(connection, new, begin=self._begin, commit_size=state.commit_size)
             tiles = plan_tiles(self._open_tile_bytes, appends)
-            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, tiles, state=state))
+            insert_batches(connection, heads, changes_of_append(appends, blocks, index, times, tiles, state=state))
         self._open_tile_bytes = tiles.open_bytes
         waiting.committed(index)
         self._loose = blocks.loose
@@ -356,7 +372,9 @@ class SqliteStore(LogReader):
             index = waiting.add(connection, new, begin=base.begin, commit_size=end)
             times = plan_times(stored_open_spans(connection, begin=base.begin, size=base.begin), [first.batch])
             tiles = plan_tiles(0, appends)
-            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, tiles, state=state))
+            insert_batches(
+                connection, [first.batch], changes_of_append(appends, blocks, index, times, tiles, state=state)
+            )
         waiting.committed(index)
         self._waiting = waiting
         self._loose = blocks.loose
@@ -616,7 +634,7 @@ class SqliteStore(LogReader):
                 ids = (
                     reserved.reserved_in([append]) if checks_reserved and append.batch.first_offset >= ids_from else {}
                 )
-                insert_batches(connection, [append], changes_of_repair(ids, repaired_tiles(connection, append)))
+                insert_batches(connection, [append.batch], changes_of_repair(ids, repaired_tiles(connection, append)))
                 repair_times(connection, append.batch, begin=self._begin)
             waiting = self._repair_entries(connection, appends)
             if checks_reserved and waiting is not None and gap.start < ids_from:

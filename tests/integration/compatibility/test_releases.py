@@ -21,6 +21,7 @@ from replicad.dev import DevCluster
 from replicad.dev.layout import load
 from replicad.errors import ExitCode
 from replicad.log.erasure import make_order
+from replicad.wire.evidence import verify_evidence
 from tests.integration.compatibility.record import SECRET, VECTORS
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, reconfigure, wait_finished
@@ -150,6 +151,10 @@ def test_archive_proves_an_expired_record_and_restores(release: Release) -> None
     (release.directory / "receipt").write_text(receipt)
     succeeds(release.cli, "verify-receipt", "receipt", "--policy=final.policy", "--payload=payload")
     assert (release.directory / "payload").read_text() == "only in the archive"
+    query = '"only in the archive" OR @erased:true'
+    evidence = release.archiver.run("list", *archive, query, "--output=evidence").out.splitlines(keepends=True)
+    policy = (release.directory / "final.policy").read_text()
+    assert [record.id for record in verify_evidence(evidence, policy)] == ["expired", "secret"]
 
     succeeds(release.archiver, "restore", *archive, "--out=archive.backup")
     (release.directory / "erasure.orders").unlink()

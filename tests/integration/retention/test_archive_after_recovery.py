@@ -22,9 +22,12 @@ from tests.support.archives import (
     archive_module,
     client_of,
     erase_on_nodes,
+    policy_for,
     restore_all_nodes,
     unpacked,
+    write_file,
 )
+from tests.support.builders import CLUSTER, LogBuilder
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, wait_finished
 from tests.support.nodes import edit_config, running_cluster
@@ -45,9 +48,9 @@ def replace_hosts(cluster: DevCluster, names: Sequence[str], *, until: int) -> N
         edit_config(node, nodes=entries)
 
 
-def run_weekly_check(cluster: DevCluster, directory: Path, former_policies: Sequence[str]) -> None:
-    (directory / "state").mkdir()
-    (directory / "policies").mkdir()
+def run_weekly_check(cluster: DevCluster, directory: Path, former_policies: Sequence[str], *, keep: str = "") -> None:
+    (directory / "state").mkdir(exist_ok=True)
+    (directory / "policies").mkdir(exist_ok=True)
     for index, policy in enumerate(former_policies):
         (directory / f"policies/{index}.policy").write_text(policy)
     script = (ROOT / "packaging/systemd/replicad-archive-service").read_text()
@@ -56,6 +59,7 @@ def run_weekly_check(cluster: DevCluster, directory: Path, former_policies: Sequ
     settings = {
         "STATE_DIRECTORY": str(directory / "state"),
         "REPLICAD_ARCHIVE_TARGET": str(directory / "archive"),
+        "REPLICAD_ARCHIVE_VERIFY_KEEP": keep,
         "REPLICAD_ERASURE_KEYS": KEY.public,
     }
     subprocess.run(
@@ -109,3 +113,16 @@ def test_archiving_and_its_check_continue_after_a_recovery(tmp_path: Path, sourc
             tmp_path, "drill", target=str(root), cluster="dev", policies=policies, erasure_keys=[KEY.public]
         )
         assert (drill["size"], drill["policy_index"]) == (client.consumer("archive").position, 1)
+
+
+def test_the_weekly_check_accepts_expired_files_and_histories(tmp_path: Path) -> None:
+    old = LogBuilder()  # from 2023
+    old.add(2)
+    old.add(2)
+    write_file(tmp_path / "archive", old, 2)
+    with running_cluster(tmp_path / "cluster", nodes=1) as cluster, client_of(cluster) as client:
+        client.add_consumer("archive", "start")
+        with pytest.raises(subprocess.CalledProcessError, match="status 10"):
+            run_weekly_check(cluster, tmp_path, [policy_for()])
+        (tmp_path / "state/expired.policy").write_text(policy_for(origin_of(CLUSTER, 7, "f" * 16)))
+        run_weekly_check(cluster, tmp_path, [policy_for()], keep="1y")

@@ -108,7 +108,7 @@ def test_reads_default_to_start_offset_and_fail_below_it(story: Story) -> None:
     assert [each.text for each in client.list(text="7")] == ["new 7"]
     oldest = next(client.list(include_system=True))
     hint = f"the oldest retained record is from {time_text(oldest.time_ms)}"
-    hint += "; if you run replicad-archive, look for older records in the archive"
+    hint += "; if you have an archive, search it with `replicad-archive list` or `count`"
     for read in (client.list(0), client.tail(begin - 1), client.list(0, text="7"), client.list(0, newest_first=True)):
         with pytest.raises(OffsetExpired, match=f"the log starts at offset {begin}; {hint}") as caught:
             next(read)

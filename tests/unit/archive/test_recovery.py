@@ -122,7 +122,7 @@ with drilling() as drill:
 
 def test_dry_run_reads_only_the_last_file(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     target = WatchedDirectory(site.root)
-    monkeypatch.setattr("replicad.archive.command.Directory", lambda _: target)
+    monkeypatch.setattr("replicad.archive.options.Directory", lambda _: target)
     _, result = site.newest(policy_for())
     assert (result["size"], result["last_epoch"], result["log_id"]) == (6, 1, "0000000000000001")
     assert target.opened == {str(site.last_file.relative_to(site.root))}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import multiprocessing
 import os
 import signal
 import subprocess
@@ -11,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from replicad.process.workers import worker_pool
+from replicad.errors import CommandRejected
+from replicad.process.workers import stream_results, worker_pool
 from tests.support.waiting import eventually_true
 
 pytestmark = pytest.mark.extended
@@ -53,3 +56,19 @@ def test_workers_exit_when_the_command_is_killed() -> None:
         pid = int(parent.stdout.readline())
         parent.kill()
     eventually_true(lambda: has_exited(pid), what="the worker's exit")
+
+
+def test_results_are_streamed_and_abandoning_them_stops_the_workers() -> None:
+    assert sorted(stream_results([partial(range, count) for count in range(4)], 2)) == [0, 0, 0, 1, 1, 2]
+    others = set(multiprocessing.active_children())
+    endless = stream_results([partial(itertools.count, 7)], 1)
+    assert next(endless) == 7
+    endless.close()
+    assert set(multiprocessing.active_children()) <= others
+
+
+def test_a_streaming_task_that_fails_is_not_repeated_by_the_caller() -> None:
+    with pytest.raises(ValueError, match="must not be zero"):
+        list(stream_results([partial(range, 0, 1, 0)], 1))
+    with pytest.raises(CommandRejected, match="was killed"):
+        list(stream_results([partial(map, signal.raise_signal, [signal.SIGKILL])], 1))

@@ -6,6 +6,7 @@ replicad_archive_every: 1h
 replicad_archive_lock: ""
 replicad_archive_verify_on: weekly
 replicad_archive_verify_from: 0
+replicad_archive_verify_keep: ""
 replicad_archive_environment: {}
 replicad_archive_heartbeat_url: ""
 replicad_archive_exporter: "{{ groups['replicad_scrapers'] | default([]) != [] }}"

@@ -28,6 +28,10 @@ argument_specs:
         description: Offset at which scheduled verification starts. Earlier records may be deleted or moved to cold storage.
         type: int
         default: 0
+      replicad_archive_verify_keep:
+        description: Age, such as 7y, after which scheduled verification allows files to be missing. Use less than the bucket's expiry.
+        type: str
+        default: ""
       replicad_archive_environment:
         description: Environment variables for S3, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
         type: dict

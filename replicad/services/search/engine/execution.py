@@ -24,16 +24,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, Self, TypeVar, cast
 
-from replicad.errors import BadRequest
 from replicad.log.block import BLOCK_RECORDS, EncodedBlock
 from replicad.log.limits import MAX_INT64
-from replicad.log.source_ids import KEY_CHARS, has_key, is_cut
-from replicad.log.streams import without_stream
-from replicad.query.conditions import EVERYTHING, HasId, leaves_of
-from replicad.query.event import Event, time_fields_with
-from replicad.query.extract import with_extracted
+from replicad.query.conditions import EVERYTHING
 from replicad.services.search.engine.collectors import Aggregate, AuthorTally, Collector, Tally, TimelineKeys
 from replicad.services.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
+from replicad.services.search.engine.matching import Matcher
 from replicad.services.search.engine.planner import IndexQuery
 from replicad.services.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
 from replicad.services.search.index.splits import BrokenSplit, Split
@@ -102,8 +98,7 @@ class SearchState(Generic[CollectorT]):
         self._deadline = math.inf  # monotonic time; set only for stream-limited searches
         self._limits = limits
         self.commit_size = commit_size
-        self._time_fields = time_fields_with(query.settings.event_time)
-        self._cut_keys = [leaf.id for leaf in leaves_of(query.condition) if isinstance(leaf, HasId) and is_cut(leaf.id)]
+        self._matcher = Matcher(query.condition, extract=query.extract, event_time=query.settings.event_time)
         self._first_offset = offsets.start
         self._after_candidates = offsets.start  # where to continue once they are evaluated
         self._is_full = False  # the collector accepts no more matches
@@ -319,26 +314,6 @@ class SearchState(Generic[CollectorT]):
         """Pass the record to the collector if it matches. Return False if it must be left for the next request."""
         if self.reports_offsets:
             REPORT_OFFSET.get()(record.offset)
-        event = Event(record, self._time_fields)
-        if self.query.condition.matches(event):
-            for key in self._cut_keys:
-                _check_whole_key(record, key)
-            if self.query.extract:
-                event = Event(with_extracted(event, self.query.extract), self._time_fields)
+        if event := self._matcher.match(self._matcher.event_of(record)):
             self._is_full = not self.collector.add(event)
         return not self._is_full
-
-
-def _check_whole_key(record: Record, key: str) -> None:
-    """Raise BadRequest if the record may be a different event whose key has the same prefix.
-
-    A record ID contains only a prefix of a long key. The record is accepted if its payload contains the entire key.
-    """
-    if record.id == key or not has_key(record.id, key=key):
-        return
-    sent_key = without_stream(key) if record.stream else key
-    if is_cut(sent_key) and sent_key.encode() not in record.payload:
-        raise BadRequest(
-            f"record {record.id} may be another event, because its ID contains only the first {KEY_CHARS} characters"
-            " of the sender's ID; also search for the end of the ID as text, or specify the record's own ID"
-        )

@@ -10,49 +10,29 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
-from replicad.config.digests import QUERY_VERSION
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.limits.quota import Share
 from replicad.log.limits import MAX_INT64
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import (
-    HasField,
-    HasText,
-    HasValue,
-    Leaf,
     all_of,
-    leaves_of,
 )
-from replicad.query.event import FLAGS
-from replicad.query.preconditions import Precondition, has_any_value, preconditions_of, wrong_type_hint
-from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase, Pattern
+from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.services.search.engine.collectors import (
     FirstMatch,
 )
 from replicad.services.search.engine.execution import SearchLimits
 from replicad.services.search.index.catalog import SearchIndex
 from replicad.services.search.queries.caveat_search import CaveatSearch
-from replicad.services.search.queries.recent_fields import RecentFields, UnmetPreconditions
+from replicad.services.search.queries.explanation import UnmetPreconditions, describe, write_hints
+from replicad.services.search.queries.recent_fields import RecentFields
 from replicad.services.search.queries.request import MAX_HINTS, ParsedRequest
 from replicad.services.search.queries.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import CLOCK_NUMBERS
 from replicad.wire.hints import HintCode
 from replicad.wire.pages import Page
 
 Response = Page | pb.CountResponse | pb.FieldsResponse
-
-
-def _matches_words(leaf: Leaf) -> bool:
-    return isinstance(leaf, HasText) or (isinstance(leaf, HasValue) and isinstance(leaf.test, ContainsWords))
-
-
-def _is_exact_value(leaf: Leaf) -> bool:
-    return (
-        isinstance(leaf, HasValue)
-        and isinstance(leaf.test, Equals | EqualsIgnoringCase | Pattern)
-        and leaf.field not in FLAGS
-    )
 
 
 def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Precondition]:
@@ -75,37 +55,6 @@ def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Precondition]
     return set(preconditions_of(all_of([parsed.condition, *map(has_any_value, with_values)])))
 
 
-def _write_hints(
-    explanation: pb.Explanation, parsed: ParsedRequest, unmet: UnmetPreconditions, *, shown: set[Precondition]
-) -> None:
-    """Set the explanation's hints and unknown fields, omitting the preconditions in ``shown``."""
-    unmet_needs = set(unmet.preconditions)
-    type_hints = []
-    unknown = {}
-    for need in unmet.preconditions:
-        field = need.field
-        if need in shown or field in unknown:
-            continue
-        if hint := wrong_type_hint(need):
-            type_hints.append(hint)
-        else:
-            unknown[field] = pb.UnknownField(
-                name=field,
-                similar=unmet.similar[field],
-                searched_records=unmet.searched_records,
-                is_object=HasField(field) not in unmet_needs,
-            )
-    # If no value of a field is readable, the wrong_type hint says so, with the same values as unreadable_values.
-    hints = [hint for hint in parsed.hints if all(hint.values != other.values for other in type_hints)]
-    hints += list(dict.fromkeys(type_hints))[:MAX_HINTS]
-    explanation.notes[:] = [hint.text for hint in hints]
-    del explanation.hints[:]
-    for hint in hints:
-        explanation.hints.add(code=hint.code, text=hint.text, values=hint.values)
-    del explanation.unknown_fields[:]
-    explanation.unknown_fields.extend(unknown.values())
-
-
 class Explained(NamedTuple):
     """The state of a response that has an explanation, but no matches yet."""
 
@@ -116,7 +65,7 @@ class Explained(NamedTuple):
     def retract_refuted(self, response: Response) -> None:
         """Remove the hints that the matches disprove, which may be older than the records that were checked."""
         if self.unmet.preconditions:
-            _write_hints(response.explanation, self.parsed, self.unmet, shown=_needs_shown(response, self.parsed))
+            write_hints(response.explanation, self.parsed, self.unmet, shown=_needs_shown(response, self.parsed))
 
 
 class HintFinder:
@@ -147,7 +96,7 @@ class HintFinder:
         parsed = await self._with_empty_stream_hint(parsed, share)
         parsed = await self._with_caveat_hints(parsed, offsets, share)
         unmet = await self._unmet_needs(parsed, share)
-        _write_hints(response.explanation, parsed, unmet, shown=set())  # a page must leave room for them
+        write_hints(response.explanation, parsed, unmet, shown=set())  # a page must leave room for them
         return Explained(await self._describe(response.explanation, parsed, offsets, share), parsed, unmet)
 
     async def _with_empty_stream_hint(self, parsed: ParsedRequest, share: Share) -> ParsedRequest:
@@ -185,16 +134,8 @@ class HintFinder:
         self, explanation: pb.Explanation, parsed: ParsedRequest, offsets: range, share: Share
     ) -> range:
         """Fill the explanation, and return the prefix of ``offsets`` for which it is valid."""
-        explanation.query = parsed.canonical
-        explanation.query_version = QUERY_VERSION
-        explanation.has_erasures = self._index.orders.chain.length > 0
-        explanation.streams.extend(parsed.streams.patterns)
-        explanation.clock = CLOCK_NUMBERS[parsed.request.filter.clock]
-        explanation.has_words = any(map(_matches_words, leaves_of(parsed.condition)))
-        explanation.event_time_fields.extend(self._index.settings.event_time)
-        explanation.uses_event_time = parsed.uses_event_time
-        explanation.has_exact_values = any(map(_is_exact_value, parsed.query_leaves))
-        explanation.fields.extend(dict.fromkeys(need.field for need in parsed.preconditions))
+        has_erasures = self._index.orders.chain.length > 0
+        describe(explanation, parsed, event_time=self._index.settings.event_time, has_erasures=has_erasures)
         if parsed.undated is None:
             return offsets
         first, left = await self._brief_runner.collect(

@@ -10,8 +10,7 @@ have none near the end of the log. Empty streams are detected too, since their n
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from difflib import get_close_matches
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -20,9 +19,16 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.log.streams import Streams
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
-from replicad.query.event import BUILTIN_FIELDS, HEADER_PREFIX
 from replicad.query.preconditions import Precondition, has_any_value
 from replicad.services.search.engine.collectors import AnyMatch, FieldSummary, FirstMatch
+from replicad.services.search.queries.explanation import (
+    COMPARED_CHARS,
+    COMPARED_FIELDS,
+    COMPARED_NAMES,
+    MAX_SIMILAR,
+    UnmetPreconditions,
+    similar_names,
+)
 from replicad.services.search.queries.runner import SearchRunner
 from replicad.services.search.queries.threads import in_thread
 
@@ -30,21 +36,7 @@ RECENT_RECORDS = 1 << 18  # fewer are checked if they are unindexed, because eac
 MAX_REMEMBERED = 3072  # cached preconditions; each condition has up to three
 MAX_STREAM_SETS = 256  # limits the cache, because callers can choose arbitrary sets
 SAMPLES = 8  # the number of recent blocks sampled for similar names
-MAX_SIMILAR = 3
-MIN_SIMILAR_CHARS = 3  # a shorter name is a substring of too many others
 COMPARE_AFTER_RECORDS = RECENT_RECORDS // SAMPLES  # suggestions are refreshed after this, or when the log doubles
-# These limits are needed because comparing names takes quadratic time, and writers control the names.
-COMPARED_FIELDS = 4  # per query
-COMPARED_NAMES = 500
-COMPARED_CHARS = 64
-
-
-class UnmetPreconditions(NamedTuple):
-    """The preconditions that no recent record satisfies."""
-
-    preconditions: Sequence[Precondition] = ()
-    searched_records: int = 0
-    similar: Mapping[str, Sequence[str]] = {}  # suggestions by field; for an object, its nested fields
 
 
 class _Absence(NamedTuple):
@@ -186,15 +178,3 @@ class _FieldsOfStreams:
             summary, _ = await self._collect(FieldSummary(BLOCK_RECORDS), EVERYTHING, sample, share)
             counts.update(summary.counts)
         return [name for name, _ in counts.most_common(COMPARED_NAMES) if len(name) <= COMPARED_CHARS]
-
-
-def similar_names(field: str, names: Sequence[str]) -> list[str]:
-    """Return the names that differ from the field in case, by an "@", in their parent or child keys, or by a typo."""
-    wanted = field.removeprefix(HEADER_PREFIX)[:COMPARED_CHARS].casefold()
-    by_folded = {name.casefold(): name for name in names if name != field}
-    with_key = sorted((name for name in by_folded if f".{wanted}." in f".{name}."), key=len)
-    own = [name for name in BUILTIN_FIELDS if name.removeprefix("@") == wanted.removeprefix("@")]
-    close = get_close_matches(wanted, by_folded, n=MAX_SIMILAR, cutoff=0.7)
-    with_text = [name for name in by_folded if wanted in name]
-    similar = with_key if len(wanted) < MIN_SIMILAR_CHARS else [*with_key, *close, *with_text]
-    return [*own, *(by_folded[name] for name in dict.fromkeys(similar))][:MAX_SIMILAR]

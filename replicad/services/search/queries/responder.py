@@ -13,9 +13,8 @@ from replicad.config.principals import Principal
 from replicad.errors import CorruptionError, ErrorVariant, OffsetExpired, Unavailable
 from replicad.limits.quota import Share
 from replicad.log.block import BLOCK_RECORDS, next_border
+from replicad.log.limits import MAX_INT64
 from replicad.node.runtime import Runtime
-from replicad.query.conditions import During, required_parts
-from replicad.query.event import TIME
 from replicad.query.extract import check_extract
 from replicad.query.parser import MAX_QUERY_CHARS, query_regexes
 from replicad.query.regexes import check_regexes
@@ -33,6 +32,7 @@ from replicad.services.search.process.pool import InstallationChanged, ProcessFa
 from replicad.services.search.queries.hints import HintFinder, Response
 from replicad.services.search.queries.request import ParsedRequest, parse_search
 from replicad.services.search.queries.runner import SearchRunner
+from replicad.services.search.queries.scan import arrival_times
 from replicad.services.search.queries.threads import in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
@@ -129,11 +129,10 @@ class SearchResponder:
 
     async def _trim_to_period(self, parsed: ParsedRequest, offsets: range, share: Share) -> range:
         """Drop the offsets at both ends that the log's time index places outside the query's arrival times."""
-        periods = [part for part in required_parts(parsed.condition) if isinstance(part, During) and part.field == TIME]
-        if not (periods and offsets) or parsed.request.scan:
+        times = arrival_times(parsed.condition)
+        if times == range(MAX_INT64) or not offsets or parsed.request.scan:
             return offsets
         ascending = offsets[:: offsets.step]
-        times = range(max(period.since_ms for period in periods), min(period.until_ms for period in periods))
         trim = partial(self._runtime.store.offsets_during, ascending, times=times)
         try:
             trimmed = await self._runtime.disk.read(trim, share.principal)

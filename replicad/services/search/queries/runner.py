@@ -26,6 +26,7 @@ from replicad.query.values import Equals
 from replicad.services.reading.reader import LogReader, contents_bytes
 from replicad.services.search.engine.collectors import Aggregate, PageFiller
 from replicad.services.search.engine.execution import CollectorT, SearchLimits, SearchState
+from replicad.services.search.engine.matching import exact_id_hides_keys
 from replicad.services.search.engine.planner import IndexQuery
 from replicad.services.search.index.catalog import SearchIndex
 from replicad.services.search.index.documents import is_metadata_field
@@ -120,9 +121,7 @@ class SearchRunner:
         if only:
             search.set_candidates(sorted(filter(offsets.__contains__, only))[:: offsets.step], within=offsets)
         elif ids:
-            # Any writer can post a record with the exact ID. It must hide nothing if another condition could reject it.
-            is_only_condition = sum(part != NOT_SYSTEM for part in required_parts(condition)) == 1
-            hides_keys = prefers_exact_id and is_only_condition
+            hides_keys = prefers_exact_id and exact_id_hides_keys(condition)
             find = partial(self._offsets_with_ids, ids, offsets, commit_size, streams=streams, hides_keys=hides_keys)
             search.set_candidates(await self._runtime.read(find, share.principal), within=offsets)
         elif scan or (_is_unfiltered(condition) and query.grouping is None and not streams.is_limited):

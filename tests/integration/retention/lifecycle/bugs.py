@@ -59,9 +59,9 @@ BUGS = {
     "verify_accepts_copies": Bug(
         "B",
         "post archive add_file",
-        {"archive.verify._unproved": lambda *_: [], "archive.verify._repeated_records": lambda _: []},
+        {"archive.verify._unproved": lambda *_: [], "archive.verify.overlap_problems": lambda _: []},
     ),
-    "verify_accepts_blanking": Bug("B", "post archive blank_record", {"archive.verify._blanked": lambda _: []}),
+    "verify_accepts_blanking": Bug("B", "post archive blank_record", {"archive.verify.blanked_problems": lambda _: []}),
     "archiver_accepts_blanking": Bug(
         "B",
         "post archive blank_record archive",

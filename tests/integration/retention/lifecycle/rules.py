@@ -16,10 +16,13 @@ G. Once a node's status reports an order as finished, the record's canary is abs
 H. Erasure never blocks a post or a read.
 I. An order that survives on a node, in the archive or in ``restore --orders`` is committed exactly once per history,
    and then finishes.
+J. If ``list`` succeeds, it prints exactly the chosen history's records in the range that it states, without the content
+   that archived orders cover. It must succeed if ``verify`` does.
 """
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
@@ -110,6 +113,7 @@ class Rules:
         ran = self._verify()
         is_authentic = ran.code in (ExitCode.OK, ExitCode.ERASED)
         require(is_authentic or self._is_touched, "B", f"an intact archive is refused: {ran.err}")
+        self._check_search(must_succeed=is_authentic)
         if not is_authentic:
             return
         query = "select log_offset, id, text from read_parquet(?) where id not like 'replicad:%'"
@@ -125,6 +129,22 @@ class Rules:
         newest, checkpoint = self._newest()
         wanted = {(at, each, canary(each)) for at, each in newest.records if checkpoint and at < checkpoint.size}
         require(wanted <= rows.keys() <= committed and rows.total() == len(rows), "B", f"proved: {rows}, not {wanted}")
+
+    def _check_search(self, *, must_succeed: bool) -> None:
+        history, _ = self._newest()
+        start = history.archived_size // 2 if history.archived_size % 2 else 0  # must not disturb the seeded steps
+        options = [f"--log={history.directory}", f"--from={start}", *self._policy_options(), *self._key_options()]
+        ran = archive("list", self._root, *options)
+        has_files = any(self._root.glob(f"{history.directory}/*/*.parquet"))
+        require(ran.code == 0 or not (must_succeed and has_files), "J", f"no search: {ran.err}")
+        if ran.code:
+            return
+        [searched] = [note["searched"] for note in map(json.loads, ran.err.splitlines()) if "searched" in note]
+        expected = [(at, each) for at, each in history.records if start <= at < searched["before_offset"]]
+        listed = [(record["offset"], record["id"]) for record in ran.objects]
+        require(listed == expected, "J", f"listed {listed}, not {expected}")
+        revealed = self._archived_orders() & {record["id"] for record in ran.objects if not record["erased"]}
+        require(not revealed, "J", f"the search reveals {revealed}")
 
     def _check_archive_files(self, record_ids: list[str]) -> None:
         for file in self._files() if record_ids else ():

@@ -1,0 +1,305 @@
+"""Tests for `replicad-archive list` and `count` on generated files: what they read, verify and report."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+pytest.importorskip("pyarrow", reason="requires the `archive` extra")
+
+from replicad.archive import command, findings, options, tasks
+from replicad.archive.layout import day_of, directory_of
+from replicad.archive.orders import store_orders
+from replicad.log.checkpoint import origin_of
+from replicad.log.erasure import make_order
+from replicad.log.order_book import ErasureKeys, OrderBook
+from replicad.wire.evidence import verify_evidence
+from tests.support.archives import ORIGIN, WatchedDirectory, blank, checkpoint_of, policy_for, rewrite, write_file
+from tests.support.builders import CLUSTER, LogBuilder, messages
+from tests.support.commandline import CommandResult
+from tests.support.erasure import KEY
+
+pytestmark = pytest.mark.extended
+
+DAY_MS = 86_400_000
+START_MS = 20_000 * DAY_MS
+RESTORED = origin_of(CLUSTER, 2, "b" * 16)
+
+
+def period(first_day: int, last_day: int) -> list[str]:
+    return [f"--since={day_of(START_MS + first_day * DAY_MS)}", f"--until={day_of(START_MS + (last_day + 1) * DAY_MS)}"]
+
+
+MIDDLE = period(3, 5)
+
+
+class Days:
+    """An archive with a file for each day, which contains a record from anna and then one from bo."""
+
+    def __init__(self, directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+        self.root = directory / "archive"
+        self.target = WatchedDirectory(self.root)
+        self.log = LogBuilder()
+        self.origin = ORIGIN
+        self.policies = [policy_for()]
+        self.files: list[Path] = []
+        self.snapshots: list[LogBuilder] = []  # the log after each batch of add_day()
+        self._archived = 0
+        self._capsys = capsys
+
+    def add_day(self, day: int) -> None:
+        self.log.time_ms = START_MS + day * DAY_MS
+        for user in (b"anna", b"bo"):
+            self.post(b'{"user":"%b"}' % user)
+            self.snapshots.append(self.log.fork(seed=len(self.snapshots) + 1))
+        self.archive()
+
+    def post(self, *payloads: bytes) -> None:
+        ids = [f"{self.origin[-16:]}-{self.log.size + index}" for index in range(len(payloads))]
+        self.log.add_messages(messages(*ids, payloads=payloads))
+
+    def archive(self) -> None:
+        self.files.append(self.root / write_file(self.root, self.log, self._archived, origin=self.origin).name.path)
+        self._archived = self.log.size
+
+    def restore(self, snapshot: LogBuilder, origin: str = RESTORED) -> None:
+        self.log = snapshot.fork(seed=len(self.files) + 100)
+        self.origin = origin
+        self.policies.append(policy_for(origin))
+        self._archived = snapshot.size
+
+    def run(self, name: str, *arguments: str, output: str = "json") -> CommandResult:
+        files = [self.root.with_name(f"{index}.policy") for index in range(len(self.policies))]
+        for file, policy in zip(files, self.policies, strict=True):
+            file.write_text(policy)
+        self.target.opened.clear()
+        policies = [f"--policy={file}" for file in files]
+        code = command.main([name, str(self.root), *arguments, *policies, f"--output={output}"])
+        return CommandResult(code, *self._capsys.readouterr())
+
+    def annas(self, *arguments: str) -> list[int]:
+        """Export anna's records, and return the offsets that the last policy verifies."""
+        ran = self.run("list", "user:anna", *arguments, output="evidence")
+        assert ran.code == 0, ran
+        return [record.offset for record in verify_evidence(ran.out.splitlines(keepends=True), self.policies[-1])]
+
+    def fails(self, code: int, *arguments: str) -> dict[str, Any]:
+        ran = self.run("list", "user:anna", *arguments)
+        assert (ran.code, ran.out) == (code, ""), ran
+        return dict(json.loads(ran.err.splitlines()[-1]))
+
+    def hints(self, *arguments: str) -> dict[str, str]:
+        [counts] = self.run("count", *arguments).objects
+        return {hint["code"]: hint["text"] for hint in counts["explanation"]["hints"]}
+
+    def opened(self) -> list[int]:
+        return [index for index, file in enumerate(self.files) if self.path_of(file) in self.target.opened]
+
+    def path_of(self, file: Path) -> str:
+        return str(file.relative_to(self.root))
+
+
+@pytest.fixture
+def days(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Days:
+    archive = Days(tmp_path, capsys)
+    monkeypatch.setattr(options, "Directory", lambda _: archive.target)
+    for day in range(10):
+        archive.add_day(day)
+    return archive
+
+
+def test_one_day_opens_three_files_and_states_its_coverage(days: Days) -> None:
+    ran = days.run("count", *period(4, 4))
+    searched = ran.error["searched"]
+    assert (ran.objects[0]["total"], days.opened()) == (2, [3, 4, 5])
+    assert (searched["from_offset"], searched["before_offset"], searched["files"]) == (6, 12, 3)
+    assert (days.annas("--from=7", "--before=12"), days.opened()) == ([8, 10], [3, 4, 5])
+    assert (days.annas(*period(4, 4), "--clock=event"), len(days.opened())) == ([8], 10)
+
+
+@pytest.mark.parametrize("day", [3, 4, 5])
+@pytest.mark.parametrize("attack", ["delete", "earlier", "later", "edit", "drop", "blank", "all older", "forged end"])
+def test_hiding_a_match_fails(days: Days, attack: str, day: int) -> None:
+    file = days.files[day]
+    match attack:
+        case "delete":
+            file.unlink()
+        case "earlier" | "later":
+            shutil.move(file, days.files[0 if attack == "earlier" else 9].parent)
+        case "edit":
+            rewrite(file, lambda rows: rows[0].update(text='{"user":"emil"}'))
+        case "drop":
+            rewrite(file, lambda rows: rows.pop(0))
+        case "blank":
+            blank(days.root, file, 2 * day)
+        case "all older":
+            for older in days.files[: day + 1]:
+                older.unlink()
+        case "forged end":
+            for newer in days.files[day:]:
+                newer.unlink()
+            forged = days.snapshots[2 * day - 1]
+            forged.time_ms = START_MS + 9 * DAY_MS
+            forged.add()
+            write_file(days.root, forged, 2 * day, cosigners=["n1"])
+    days.fails(10, *MIDDLE)
+
+
+def test_only_the_needed_cold_files_are_listed(days: Days) -> None:
+    days.target.cold = set(map(days.path_of, days.files[:4]))
+    problems = days.fails(7, *MIDDLE)["problems"]
+    assert [problem["path"] for problem in problems] == list(map(days.path_of, days.files[2:4]))
+    assert days.annas(*period(5, 5)) == [10]
+
+
+def test_missing_newest_files_cause_a_hint_and_fail_with_a_checkpoint(days: Days, tmp_path: Path) -> None:
+    (tmp_path / "kept").write_text(checkpoint_of(days.log).note)
+    assert days.annas(*MIDDLE, f"--checkpoint={tmp_path}/kept") == [6, 8, 10]
+    assert days.hints(*MIDDLE) == {}
+    for file in days.files[5:]:
+        file.unlink()
+    assert list(days.hints(*MIDDLE)) == list(days.hints(*period(8, 9))) == ["archive_ends"]
+    days.fails(10, *MIDDLE, f"--checkpoint={tmp_path}/kept")
+
+
+def test_a_file_from_a_clock_that_was_set_back_is_found(days: Days) -> None:
+    days.add_day(4)
+    days.add_day(10)
+    assert days.annas(*MIDDLE) == [6, 8, 10, 20]
+    days.files[10].unlink()
+    days.fails(10)
+
+
+def test_without_the_old_policy_the_search_reads_on(days: Days) -> None:
+    days.log.generation = 2
+    for day in range(10, 20):
+        days.add_day(day)
+    assert (days.annas(*MIDDLE), days.opened()[-1]) == ([6, 8, 10], 6)
+    days.fails(10)
+    days.policies = [policy_for(generation=2)]
+    assert (days.annas(*MIDDLE), days.opened()[-1]) == ([6, 8, 10], 10)
+    assert "reading later files" in days.run("count", *MIDDLE).err
+
+
+def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days: Days) -> None:
+    key = f"--erasure-key={KEY.public}"
+    order = KEY.sign(make_order([(8, days.log.appends[8].batch.time_ms)], by="admin", reason="case 17"), CLUSTER)
+    store_orders(days.target, CLUSTER, OrderBook(ErasureKeys(CLUSTER, [KEY.public]), [order]))
+    assert days.annas(*MIDDLE, key) == [6, 10]
+    assert "erased" in days.hints("user:anna", *MIDDLE, key)
+    assert [record["offset"] for record in days.run("list", "@erased:true", key).objects] == [8]
+    assert "did not apply 1 erasure order ('case 17')" in days.run("list", *MIDDLE).err
+
+    blank(days.root, days.files[4], 8)
+    days.fails(10, *MIDDLE)
+    days.log.add_messages(order.message(1))
+    days.archive()
+    marker = days.root / f"_erasures/{days.path_of(days.files[10])}.marker"
+    marker.parent.mkdir(parents=True)
+    marker.touch()
+    assert (days.annas(*MIDDLE, key), days.opened()) == ([6, 10], [2, 3, 4, 5, 6])
+    assert (days.annas(*MIDDLE), days.opened()) == ([6, 10], [2, 3, 4, 5, 6, 10])
+    assert "did not apply" not in days.run("list", *MIDDLE).err
+    shutil.rmtree(days.root / "_erasures")
+    assert (days.annas(*MIDDLE), days.opened()) == ([6, 10], list(range(2, 11)))
+
+
+def test_a_history_must_be_chosen_only_where_they_differ(days: Days) -> None:
+    days.restore(days.snapshots[14])  # in the middle of day 7
+    for day in range(10, 20):
+        days.add_day(day)
+    assert days.run("count", *MIDDLE).objects[0]["total"] == 6
+    assert (days.annas(*period(17, 17)), days.opened()) == ([29], [16, 17, 18])
+    days.fails(2, *period(9, 9))
+    del days.policies[0]
+    days.files[8].write_bytes(b"abandoned, so it does not matter")
+    assert days.annas(*period(6, 10), f"--log={directory_of(RESTORED)}") == [12, 14, 15]
+
+
+@pytest.mark.parametrize("seed", [0, 1, 2, 31, 43, 58])
+def test_random_periods_of_forked_histories_are_exact_or_fail(days: Days, seed: int) -> None:
+    random = Random(seed)
+    histories = {directory_of(ORIGIN): days.log}
+    for number in range(2, 5):
+        days.restore(random.choice(days.snapshots[-9:]), origin_of(CLUSTER, number, str(number) * 16))
+        for _ in range(random.randint(1, 4)):
+            days.add_day(len(days.files))
+        histories[directory_of(days.origin)] = days.log
+    for attempt in range(30):
+        directory = random.choice(list(histories))
+        first, last = sorted(random.choices(range(-1, len(days.files) + 1), k=2))
+        start = random.choice([0, random.randrange(30)])
+        stop = random.choice([99, random.randrange(30)])
+        expected = [
+            append.ids[0]
+            for append in histories[directory].appends[start:stop]
+            if first <= (append.batch.time_ms - START_MS) // DAY_MS <= last
+        ]
+        search = partial(days.run, "list", *period(first, last), f"--from={start}", f"--before={stop}")
+        ran = search(f"--log={directory}")
+        assert (ran.code, [record["id"] for record in ran.objects]) == (0, expected), (attempt, ran)
+
+        if directory != directory_of(days.origin):
+            continue
+        # Neither omitting --log nor losing a file may silently change the result for the cluster's current history.
+        ran = search()
+        assert ran.code == 2 or (ran.code, [record["id"] for record in ran.objects]) == (0, expected), (attempt, ran)
+        lost = random.choice(days.files[:-1])
+        lost.rename(days.root / "_lost")
+        ran = search(f"--log={directory}")
+        assert ran.code == 10 or (ran.code, [record["id"] for record in ran.objects]) == (0, expected), (attempt, ran)
+        (days.root / "_lost").rename(lost)
+
+
+def test_evidence_spans_tiles_segments_and_workers(days: Days, monkeypatch: pytest.MonkeyPatch) -> None:
+    random = Random(1)
+    expected = list(range(0, 20, 2))
+    for count in (235, 1, 700, 3, 66_000, 256):
+        for _ in range(1 + count // 2000):
+            for _ in range(random.randrange(2)):
+                expected.append(days.log.size)
+                days.post(b'{"user":"anna"}')
+            days.post(*[b"{}"] * min(count, 2000))
+        days.archive()
+    monkeypatch.setattr(findings, "SEGMENT_BYTES", 1)
+    assert days.annas("--newest-first") == expected[::-1]
+    monkeypatch.setattr(tasks, "workers_for", lambda _: 2)
+    assert days.annas("--last=12", "--limit=11") == expected[-12:-1]
+    assert days.opened() == []  # by this process
+
+
+def test_hints_report_what_a_result_may_miss(days: Days) -> None:
+    assert "similar fields: 'user'" in days.hints("usr:anna")["unknown_field"]
+    assert "wrong_type" in days.hints("user:>5")
+    assert "empty_stream" in days.hints("--stream=billing")
+    assert "undated" in days.hints("--every=1d", "--clock=event")
+    assert list(days.hints("user:anna", *MIDDLE)) == ["maybe_unsearchable"]
+    assert days.hints("user:anna", "--scan", *MIDDLE) == {}
+    days.post(json.dumps({"message": '{"user":"anna"}'}).encode(), b'{"cut":"sho')
+    days.archive()
+    assert "field_in_envelope" in days.hints("user:anna")
+    assert "unsearchable" in days.hints("user:anna", "--scan")
+
+
+def test_event_time_fields_are_configurable(days: Days) -> None:
+    days.post(b'{"at":"2020-01-02T00:00:00Z"}', b'{"at":"2020-01-01T00:00:00Z"}')
+    days.archive()
+    listed = days.run("list", "--order=event", "--limit=3", "--event-time=at").objects
+    assert [record["offset"] for record in listed] == [21, 20, 0]
+
+
+def test_keep_excuses_only_files_before_an_old_verified_one(days: Days, monkeypatch: pytest.MonkeyPatch) -> None:
+    days.add_day(0)  # a clock that was set back
+    monkeypatch.setattr("time.time", lambda: (START_MS + 10 * DAY_MS) / 1000)
+    for day in (0, 2):  # an erasure renews a file, so they need not expire in order
+        days.files[day].unlink()
+    assert [days.run("verify", *keep).code for keep in ([], ["--keep=8d"], ["--keep=6d"])] == [10, 10, 0]
+    days.files[9].unlink()
+    assert days.run("verify", "--keep=6d").code == 10
+    assert days.run("verify", "--keep=6m").code == 2
