@@ -17,6 +17,7 @@ EXEMPT = {
     "admin.proof_files.read_file": "returns bytes, which its callers parse",
     "admin.proof_files.read_policy": "reads a file by log.policy.parse_policy",
     "admin.proof_files.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
+    "archive.options.load_policies": "reads each file by admin.proof_files.read_policy",
     "admin.exported.read_exported": "reads a file by log.receipt.parse_receipt or wire.evidence.Evidence",
     "security.rfc3161.read_roots": "reads the user's own file with cryptography",
     "services.search.queries.request.parse_search": "reads a query by query.parser.parse_query",
