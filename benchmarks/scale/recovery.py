@@ -96,7 +96,7 @@ class Recovery:
         yield "scrub, CPU s", float(subprocess.check_output(command, env=self._env, cwd=self._checkout))
 
     def archive(self) -> Results:
-        """Convert the archive to a backup. The archive is written the first time, and kept for later runs."""
+        """Verify the archive and convert it to a backup. It is written the first time, and kept for later runs."""
         if not self._archive.exists():
             self._cluster.start()
             self._module("cli", "consumers", "add", "archive", "--from", "start")
@@ -105,6 +105,7 @@ class Recovery:
                 self._module("archive", "run", "--once", self._archive)
             self._cluster.stop()
         config = self._cluster.nodes[0].config_file
+        yield from self._timed("archive verify", "archive", "verify", self._archive, "--config", config)
         yield from self._timed(
             "archive restore", "archive", "restore", self._archive, "--config", config, "--out", self._file
         )
