@@ -206,7 +206,9 @@ class Gate:
                 connection.strike()
                 raise
             except asyncio.CancelledError:
-                if time.monotonic() - started_at < ABANDONED_S and not connection.is_closed:
+                # Posts time out in droves while a node is down, and the post limits already charge for them.
+                is_posted = call.rpc.is_post and bool(call.request)
+                if time.monotonic() - started_at < ABANDONED_S and not (is_posted or connection.is_closed):
                     connection.strike(ABANDONED_STRIKES)
                 raise
             finally:

@@ -23,6 +23,7 @@ from functools import partial
 from typing import NamedTuple
 
 from replicad.net.listening import raise_file_limit
+from replicad.v1 import log_pb2 as pb
 from tests.support import rawhttp2
 from tests.support.rawhttp2 import ACK, DATA, END_STREAM, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame
 
@@ -31,6 +32,7 @@ LOG = "/replicad.v1.Log"
 CALLS = 1000  # per connection
 MESSAGE_BYTES = 10 << 20
 EMPTY_MESSAGE = bytes(5)
+CANCEL = struct.pack(">I", 8)  # the error code
 DEFAULT_WINDOW = 65_535
 INITIAL_WINDOW_SIZE = 4  # the setting's number
 
@@ -129,6 +131,20 @@ def rpc_flood(target: Target, *, path: str | bytes, hangs_up: bool = False) -> N
             link.receive()
 
 
+def canceled_posts(target: Target) -> None:
+    """Send valid posts, and cancel the others as soon as the first one ends, which evades the limit on open RPCs."""
+    with closing(Http2(target)) as link:
+        while True:
+            streams = [link.new_stream() for _ in range(CALLS // 4)]
+            for stream in streams:
+                request = pb.PostRequest(id=os.urandom(8).hex()).SerializeToString()
+                body = struct.pack(">xI", len(request)) + request
+                link.send(rawhttp2.call_frames(stream, path=f"{LOG}/Post", token=target.token, body=body, end=True))
+            while link.ended.isdisjoint(streams):
+                link.receive()
+            link.send(b"".join(frame(RST_STREAM, 0, stream, CANCEL) for stream in streams))
+
+
 def idle_connections(target: Target, *, count: int, request: bytes = b"") -> None:
     """Hold connections until the server closes the first one."""
     with ExitStack() as stack:
@@ -197,6 +213,7 @@ ATTACKS = {
     "writer-flood": Attack(partial(rpc_flood, path=f"{LOG}/Post"), "writer"),
     "unknown-method-flood": Attack(partial(rpc_flood, path=b"/\xff")),
     "abandoned-flood": Attack(partial(rpc_flood, path=f"{LOG}/Status", hangs_up=True), "reader"),
+    "canceled-posts": Attack(canceled_posts, "writer"),
     "idle-grpc": Attack(partial(idle_connections, count=1100)),
     "idle-http": Attack(
         partial(idle_connections, count=1100, request=b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"), is_http=True

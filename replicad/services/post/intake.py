@@ -95,7 +95,7 @@ class RateLimits:
             take=take,
         )
         if wait_s:
-            text = f"rate limit reached: {limit}; try again in {wait_s:.3g} s"
+            text = f"rate limit reached: {limit}; try again in {max(round(wait_s, 3), 0.001):g} s"
             raise self._limit_log.rejection("rate", text, principal=author, retry_after_s=wait_s)
 
 

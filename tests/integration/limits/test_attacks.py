@@ -36,6 +36,7 @@ SLOW = pytest.mark.slow
         pytest.param("unfinished-anonymous", "node-1", "", marks=SLOW),
         pytest.param("reader-flood", "node-1", "", marks=SLOW),
         pytest.param("abandoned-flood", "node-1", "", marks=SLOW),
+        pytest.param("canceled-posts", "node-1", "", marks=SLOW),
         pytest.param("writer-flood", "node-2", "", marks=SLOW),
         pytest.param("unknown-method-flood", "node-1", "flood", marks=SLOW),
     ],

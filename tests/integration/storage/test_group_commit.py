@@ -88,7 +88,7 @@ async def test_bad_posts_do_not_affect_their_neighbors(log: PublicLog, cluster: 
     await asyncio.to_thread(cluster.start, "node-3")
 
 
-async def test_canceled_posts_stop_counting_as_pending(
+async def test_canceled_posts_count_neither_as_pending_nor_as_a_flood(
     log: PublicLog, logs: dict[str, RawLog], cluster: DevCluster
 ) -> None:
     await asyncio.to_thread(cluster.stop, "node-3")
@@ -97,11 +97,12 @@ async def test_canceled_posts_stop_counting_as_pending(
     async def are_stored() -> bool:
         return bool((await logs["node-1"].status()).size >= size)
 
-    for _ in range(5):  # together, they exceed waiting_posts
-        calls = [log.post(write_concern="all", timeout_ms=3_600_000) for _ in range(100)]
+    for _ in range(20):  # together, they exceed waiting_posts and the burst of a flood
+        calls = [log.post(write_concern="all", timeout_ms=3_600_000) for _ in range(280)]
         size += len(calls)
         await eventually(are_stored, what="the posts are admitted")
         assert all(call.cancel() for call in calls)
+    assert "reason=flood" not in cluster.master.log_file.read_text()
     await asyncio.to_thread(cluster.start, "node-3")
 
 
@@ -125,7 +126,6 @@ async def test_a_waiting_post_does_not_keep_its_canceled_neighbors_in_memory(tmp
                 survivors += calls[10::20]
                 for call in set(calls).difference(survivors):
                     call.cancel()
-                await asyncio.sleep(0.3)  # canceling any faster would count as a flood
             assert (await raw.status()).rss_bytes - before_bytes < 120 << 20
 
 
