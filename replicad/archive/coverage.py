@@ -164,9 +164,15 @@ class FileSelection:
         return histories[0]
 
     def _has_one_ancestor(self) -> bool:
-        """Return whether the chosen log starts after the window, and only one directory can lead up to it."""
-        first = self._of_log[0].first
-        return first >= self._window.stop and len({name.directory for name in self._names if name.first < first}) == 1
+        """Return whether the chosen log starts after the window, and provably continues the only earlier directory."""
+        fork = self._of_log[0]
+        earlier = [name for name in self._names if name.first < fork.first]
+        if fork.first < self._window.stop or len({name.directory for name in earlier}) != 1:
+            return False
+        # A renamed file could move the fork past the window. The files in between need not be read, because all
+        # checkpoints of one origin belong to one history.
+        files = self._reader.read([earlier[-1], fork], self._cluster).files
+        return len(files) == 2 and all(file.cosigned for file in files) and files[1].start in files[0].points
 
     def _links_in_window(self, history: History) -> tuple[ChainLink, ...]:
         return tuple(link for link in history.links if link.file.name.first < self._window.stop)
@@ -201,6 +207,9 @@ class FileSelection:
             origins = [origin for origin in self._reader.options.origins if cluster_of(origin) == self._cluster]
             text = "no files found for this log, although a policy lists it; omit that policy, or choose a --log"
             _reject(ArchiveProblem("missing", path, text) for path in map(directory_of, origins) if path not in known)
+        for name in self._reader.deleted if ends_early else ():
+            if (name.directory, name.first) == (history.directory, history.size):
+                self._warn(f"the bucket has a deleted version of {name.path}, which was not searched; run `verify`")
         if not self._log and self._all_names[-1] in archive.entries:  # any later file can declare a new hash
             _reject(problem for problem in hash_problems(archive, self._reader.options) if problem.path in paths)
         return Coverage(history, ends_early, self._verify_erasures(archive, paths))

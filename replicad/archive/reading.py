@@ -74,6 +74,8 @@ class ArchiveReader:
         self.stored: dict[FileName, StoredFile] = {}
         unknown = []
         listed = target.list("")
+        #: The files of which a bucket has only old versions.
+        self.deleted = [name for stored in listed if stored.current is None and (name := name_of(stored.path))]
         if search:
             listed = [stored._replace(versions=(stored.current,)) for stored in listed if stored.current is not None]
         self._listed = {stored.path: stored for stored in listed}

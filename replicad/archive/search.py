@@ -65,6 +65,8 @@ class ArchiveSearch:
         self._scan = RecordScan(self._parsed, event_time=plan.event_time)
         self._offsets = range(plan.request.from_offset or 0, plan.request.before_offset)
         self._orders_by_day: defaultdict[str, list[Order]] = defaultdict(list)  # of the cluster that is being read
+        self._unstored_orders: defaultdict[str, set[Order]] = defaultdict(set)  # signed, but only found in the log
+        self._must_repeat = False
         self.coverages: list[Coverage] = []
         self.total = 0
 
@@ -89,6 +91,7 @@ class ArchiveSearch:
         reader = ArchiveReader(target, options, progress, run=run, search=self)
         if others := sorted(set(reader.clusters) - set(logs)):
             warn(f"not searched, because no --policy lists them: the files of {', '.join(others)}")
+        self._must_repeat = False
         self.coverages = [self._read(reader, cluster, log, warn) for cluster, log in logs.items()]
         self.total = 0
         self._scan.observations = Observations()
@@ -102,11 +105,13 @@ class ArchiveSearch:
         # A node looks up the exact ID first. Having both kinds of match is too rare to plan for.
         if 0 < with_exact_id < self.total and exact_id_hides_keys(self._parsed.condition):
             self._plan = replace(self._plan, only_exact_id=True)
+            self._must_repeat = True
+        if self._must_repeat:
             self._spool.clear()
             self.run(target, options, logs, warn=lambda _: None, progress=progress, run=run)
 
     def _read(self, reader: ArchiveReader, cluster: str, log: str, warn: Callable[[str], None]) -> Coverage:
-        book = reader.book_of(cluster, stored_orders(reader.target, cluster, warn))
+        book = reader.book_of(cluster, [*stored_orders(reader.target, cluster, warn), *self._unstored_orders[cluster]])
         self._orders_by_day.clear()
         for order in book.trusted:
             for midnight_ms in {time_ms - time_ms % (DAY_S * 1000) for time_ms in order.times_ms}:
@@ -115,9 +120,14 @@ class ArchiveSearch:
         coverage = FileSelection(reader, cluster, times=times, offsets=self._offsets, log=log, warn=warn).read()
         offsets = self.offsets_of(coverage)
         erased = {offset for link in coverage.history.links for offset, _ in link.file.audit.erased()}
-        ignored = [order for order in dict.fromkeys([*book.orders, *coverage.orders]) if order not in book.trusted]
-        if unfinished := [order for order in ignored if not erased.issuperset(Orders([order]).offsets_in(offsets))]:
-            warn(unapplied_text(unfinished))
+        full_book = book.adding(coverage.orders)
+        ignored = [order for order in full_book.orders if order not in book.trusted]
+        unfinished = [order for order in ignored if not erased.issuperset(Orders([order]).offsets_in(offsets))]
+        if signed := full_book.signed.intersection(unfinished):
+            self._unstored_orders[cluster] |= signed
+            self._must_repeat = True
+        if unsigned := [order for order in unfinished if order not in signed]:
+            warn(unapplied_text(unsigned))
         return coverage
 
     def visitor_for(self, name: FileName) -> Callable[[], Visitor]:

@@ -10,7 +10,8 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from multiprocessing import resource_tracker
 from multiprocessing.connection import Connection, wait
 from typing import TypeVar, cast
 
@@ -48,7 +49,10 @@ def worker_pool(count: int) -> Iterator[Callable[[Callable[[], object]], Callabl
 
         def submit(task: Callable[[], object]) -> Callable[[], object]:
             if pool is not None:
-                with suppress(OSError, RuntimeError):  # a process could not be started, or has been killed
+                with (
+                    suppress(OSError, RuntimeError),
+                    _sigint_blocked(),
+                ):  # a process could not be started, or has been killed
                     future = pool.submit(task)
                     return lambda: None if future.exception() else future.result()
             return lambda: None
@@ -98,7 +102,7 @@ def _streaming_workers(count: int) -> Iterator[list[Connection]]:
     connections = []
     with ExitStack() as stack:
         lifeline, _ = map(stack.enter_context, context.Pipe(duplex=False))
-        with suppress(OSError):
+        with suppress(OSError), _sigint_blocked() if count else nullcontext():
             for _number in range(count):
                 ours, theirs = map(stack.enter_context, context.Pipe())
                 process = context.Process(target=_serve, args=(theirs, lifeline), daemon=True)
@@ -108,6 +112,17 @@ def _streaming_workers(count: int) -> Iterator[list[Connection]]:
                 stack.callback(process.kill)
                 connections.append(ours)
         yield connections
+
+
+@contextmanager
+def _sigint_blocked() -> Iterator[None]:
+    """Let new workers inherit a blocked SIGINT, so that Ctrl-C during their imports prints no traceback."""
+    resource_tracker.ensure_running()  # starting it would unblock the signal
+    previous = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous)
 
 
 def _serve(parent: Connection, lifeline: Connection) -> None:

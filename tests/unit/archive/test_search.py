@@ -196,6 +196,7 @@ def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days
     assert [record["offset"] for record in days.run("list", "@erased:true", key).objects] == [8]
     assert "did not apply 1 erasure order ('case 17')" in days.run("list", *MIDDLE).err
 
+    unerased = days.files[4].read_bytes()
     blank(days.root, days.files[4], 8)
     days.fails(10, *MIDDLE)
     days.log.add_messages(order.message(1))
@@ -208,6 +209,9 @@ def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days
     assert "did not apply" not in days.run("list", *MIDDLE).err
     shutil.rmtree(days.root / "_erasures")
     assert (days.annas(*MIDDLE), days.opened()) == ([6, 10], list(range(2, 11)))
+    days.files[4].unlink()
+    days.files[4].write_bytes(unerased)
+    assert days.annas("--from=6", key) == [6, 10, 12, 14, 16, 18]
 
 
 def test_a_history_must_be_chosen_only_where_they_differ(days: Days) -> None:
@@ -220,6 +224,22 @@ def test_a_history_must_be_chosen_only_where_they_differ(days: Days) -> None:
     del days.policies[0]
     days.files[8].write_bytes(b"abandoned, so it does not matter")
     assert days.annas(*period(6, 10), f"--log={directory_of(RESTORED)}") == [12, 14, 15]
+
+
+def test_a_renamed_file_cannot_move_a_fork_past_the_period(days: Days) -> None:
+    days.restore(days.snapshots[3])
+    days.add_day(10)
+    log = f"--log={directory_of(RESTORED)}"
+    assert days.annas(*MIDDLE, log) == []
+    days.files[10].rename(days.files[10].with_name(f"{20:020}.parquet"))
+    days.fails(10, *MIDDLE, log)
+
+
+def test_a_period_before_a_fork_skips_the_files_in_between(days: Days) -> None:
+    days.restore(days.snapshots[16])
+    days.add_day(10)
+    ran = days.run("count", *period(2, 2), f"--log={directory_of(RESTORED)}")
+    assert (ran.objects[0]["total"], days.opened()) == (2, [1, 2, 3, 8, 10])
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2, 31, 43, 58])

@@ -72,3 +72,9 @@ def test_a_streaming_task_that_fails_is_not_repeated_by_the_caller() -> None:
         list(stream_results([partial(range, 0, 1, 0)], 1))
     with pytest.raises(CommandRejected, match="was killed"):
         list(stream_results([partial(map, signal.raise_signal, [signal.SIGKILL])], 1))
+
+
+def test_workers_are_immune_to_ctrl_c_from_their_start() -> None:
+    blocked_signals = partial(signal.pthread_sigmask, signal.SIG_BLOCK, [])
+    assert signal.SIGINT in list(stream_results([blocked_signals], 1))
+    assert signal.SIGINT not in blocked_signals()
