@@ -207,9 +207,9 @@ class FileSelection:
             origins = [origin for origin in self._reader.options.origins if cluster_of(origin) == self._cluster]
             text = "no files found for this log, although a policy lists it; omit that policy, or choose a --log"
             _reject(ArchiveProblem("missing", path, text) for path in map(directory_of, origins) if path not in known)
-        for name in self._reader.deleted if ends_early else ():
-            if (name.directory, name.first) == (history.directory, history.size):
-                self._warn(f"the bucket has a deleted version of {name.path}, which was not searched; run `verify`")
+        for deleted in self._reader.deleted if ends_early else ():
+            if (deleted.directory, deleted.first) == (history.directory, history.size):
+                self._warn(f"the bucket has a deleted version of {deleted.path}, which was not searched; run `verify`")
         if not self._log and self._all_names[-1] in archive.entries:  # any later file can declare a new hash
             _reject(problem for problem in hash_problems(archive, self._reader.options) if problem.path in paths)
         return Coverage(history, ends_early, self._verify_erasures(archive, paths))
