@@ -7,10 +7,10 @@ import os
 import signal
 import threading
 import traceback
-from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Executor, ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from itertools import chain, islice
 from multiprocessing import resource_tracker
 from multiprocessing.connection import Connection, wait
 from typing import TypeVar, cast
@@ -60,27 +60,36 @@ def worker_pool(count: int) -> Iterator[Callable[[Callable[[], object]], Callabl
         yield submit
 
 
-def stream_results(tasks: Sequence[Callable[[], Iterable[T]]], count: int) -> Generator[T, None, None]:
+def stream_results(
+    tasks: Iterable[Callable[[], Iterable[T]]], count: int, *, in_order: bool = False
+) -> Generator[T, None, None]:
     """Run picklable tasks in up to ``count`` processes, and yield their items as they arrive.
 
     Unlike with :func:`worker_pool`, a result need not fit in memory, because a worker waits for each item to be
-    consumed. The items of different tasks are interleaved. If no process is started, the tasks run in this one.
+    consumed. The items of different tasks are interleaved unless ``in_order`` is set. Only ``count`` tasks are taken
+    ahead of time. If no process is started, the tasks run in this one.
 
     Raises:
         CommandRejected: A worker has died. Its task is not repeated here, where it could kill this process too.
         Exception: Whatever a task raises.
     """
-    pending = deque(tasks)
-    with _streaming_workers(min(count, len(tasks))) as idle:
-        while pending and not idle:
-            yield from pending.popleft()()
+    remaining = iter(tasks)
+    first = list(islice(remaining, count))
+    pending = chain(first, remaining)
+    with _streaming_workers(len(first)) as idle:
+        if not idle:
+            for task in pending:
+                yield from task()
         busy: list[Connection] = []
-        while pending or busy:
+        while True:
+            next_tasks = list(islice(pending, len(idle)))
+            if not (next_tasks or busy):
+                return
             try:
-                while pending and idle:
+                for task in next_tasks:
                     busy.append(idle.pop())
-                    busy[-1].send(pending.popleft())
-                worker = min(cast("list[Connection]", wait(busy)), key=busy.index)
+                    busy[-1].send(task)
+                worker = busy[0] if in_order else min(cast("list[Connection]", wait(busy)), key=busy.index)
                 item = worker.recv()
             except (EOFError, OSError) as exc:
                 remedy = "check the kernel log for a lack of memory, and try again"
@@ -91,7 +100,7 @@ def stream_results(tasks: Sequence[Callable[[], Iterable[T]]], count: int) -> Ge
             elif isinstance(item, Exception):
                 raise item
             else:
-                busy.append(worker)  # at the end, so that the others get their turn
+                busy.insert(0 if in_order else len(busy), worker)  # at the end, the others get their turn
                 yield item
 
 

@@ -121,19 +121,45 @@ class ReadingService(Service):
         """Handle Batches: return complete committed batches with their signatures, for the archiver to store."""
         request = parse_request(pb.StoredRequest, call.request)
         size = await self._reader.readable_size("committed", request.from_offset + 1)
+        if request.as_blocks:
+            return await self._blocks(call, request, range(request.from_offset, size))
         read = partial(self._runtime.store.verified_batches, request.from_offset, until_offset=size)
         batches = await self._reader.read(call.share, request.from_offset, read, bodies_bytes)
         if not batches:
             raise await self._reader.missing(call.share, request.from_offset)
         response = pb.StoredResponse(batches=map(encode_batch, batches))
         if request.with_edge:
-            # The edge is the small set of hashes that summarizes all earlier records. It lets the caller verify roots.
-            first = batches[0].first_offset
-            read_edge = partial(self._runtime.store.with_tree, first, lambda tree: edge_of(tree, first))
-            response.edge.extend(await self._runtime.read(read_edge, call.principal.name))
+            response.edge.extend(await self._edge(call, batches[0].first_offset))
         offsets = range(batches[0].first_offset, batches[-1].end)
         call.trace.returned(len(offsets), [offsets], only_system=_has_only_system_records(batches))
         return response.SerializeToString()
+
+    async def _blocks(self, call: Call, request: pb.StoredRequest, offsets: range) -> bytes:
+        """Return the first of these records with their salts, for an auditor who hashes them."""
+        part = await self._read(call, offsets.start, stop=offsets.stop)
+        if part is None:
+            raise await self._reader.missing(call.share, offsets.start)
+        response = pb.StoredResponse()
+        for block in part.blocks:
+            response.blocks.add(
+                first_offset=block.first_offset, count=block.count, content=block.content, salts=block.salts
+            )
+        if request.with_edge:
+            response.edge.extend(await self._edge(call, offsets.start))
+        if request.HasField("times"):
+            times = range(min(request.times.start, MAX_INT64), min(request.times.stop, MAX_INT64))
+            call.trace.set_filter(Filter(since_ms=times.start, until_ms=times.stop))
+            call.trace.searches(offsets)
+            look_up = partial(self._runtime.store.offsets_during, offsets, times=times)
+            during = await self._runtime.read(look_up, call.principal.name)
+            response.during.CopyFrom(pb.Span(start=during.start, stop=during.stop))
+        call.trace.returned(part.record_count, part.offsets, only_system=part.only_system)
+        return response.SerializeToString()
+
+    async def _edge(self, call: Call, size: int) -> Sequence[bytes]:
+        """Return the small set of hashes that summarizes all earlier records. It lets the caller verify roots."""
+        read = partial(self._runtime.store.with_tree, size, lambda tree: edge_of(tree, size))
+        return await self._runtime.read(read, call.principal.name)
 
     async def _read(
         self, call: Call, offset: int, *, stop: int, times: range = ALL_TIMES, limit: int = MAX_INT64

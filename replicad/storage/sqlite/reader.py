@@ -44,7 +44,7 @@ from replicad.storage.sqlite.state import (
     stored_start_offset,
     stored_state,
 )
-from replicad.storage.sqlite.times import first_within, last_within
+from replicad.storage.sqlite.times import first_within, offsets_within
 from replicad.storage.sqlite.tree import LeafHashCache, append_checked, edited_batch, read_tree, tree_hashes
 from replicad.storage.store import MAX_KEY_OFFSETS, parsing_block, records_from_blocks
 
@@ -300,11 +300,7 @@ class LogReader:
             check_kept(offsets.start, stored_start_offset(connection))
             if offsets.stop > intact_state(connection).size:
                 return offsets
-            first = first_within(connection, offsets, times)
-            if first is None:
-                return offsets[:0]
-            last = last_within(connection, range(first, offsets.stop), times)
-            return range(first, offsets.stop if last is None else last + 1)
+            return offsets_within(connection, offsets, times)
 
     def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
         blocks: list[EncodedBlock] = []

@@ -137,6 +137,15 @@ def last_within(connection: sqlite3.Connection, offsets: range, times: range) ->
         return next((span.stop - 1 for span in spans if span.overlaps(times)), None)
 
 
+def offsets_within(connection: sqlite3.Connection, offsets: range, times: range) -> range:
+    """Trim ``offsets`` to the first and last one with a timestamp in ``times``. Raises CorruptionError."""
+    first = first_within(connection, offsets, times)
+    if first is None:
+        return offsets[:0]
+    last = last_within(connection, range(first, offsets.stop), times)
+    return range(first, offsets.stop if last is None else last + 1)
+
+
 # --- writing --------------------------------------------------------------------------------------------------------
 
 #: The incomplete last span at each level, or None if it is empty. The writer caches these to avoid reads on append.

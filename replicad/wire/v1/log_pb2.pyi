@@ -152,30 +152,48 @@ class ListResponse(_message.Message):
     def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., stale: _Optional[bool] = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
 
 class Block(_message.Message):
-    __slots__ = ("first_offset", "count", "content")
+    __slots__ = ("first_offset", "count", "content", "salts")
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
+    SALTS_FIELD_NUMBER: _ClassVar[int]
     first_offset: int
     count: int
     content: bytes
-    def __init__(self, first_offset: _Optional[int] = ..., count: _Optional[int] = ..., content: _Optional[bytes] = ...) -> None: ...
+    salts: bytes
+    def __init__(self, first_offset: _Optional[int] = ..., count: _Optional[int] = ..., content: _Optional[bytes] = ..., salts: _Optional[bytes] = ...) -> None: ...
 
 class StoredRequest(_message.Message):
-    __slots__ = ("from_offset", "with_edge")
+    __slots__ = ("from_offset", "with_edge", "as_blocks", "times")
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     WITH_EDGE_FIELD_NUMBER: _ClassVar[int]
+    AS_BLOCKS_FIELD_NUMBER: _ClassVar[int]
+    TIMES_FIELD_NUMBER: _ClassVar[int]
     from_offset: int
     with_edge: bool
-    def __init__(self, from_offset: _Optional[int] = ..., with_edge: _Optional[bool] = ...) -> None: ...
+    as_blocks: bool
+    times: Span
+    def __init__(self, from_offset: _Optional[int] = ..., with_edge: _Optional[bool] = ..., as_blocks: _Optional[bool] = ..., times: _Optional[_Union[Span, _Mapping]] = ...) -> None: ...
 
 class StoredResponse(_message.Message):
-    __slots__ = ("batches", "edge")
+    __slots__ = ("batches", "edge", "blocks", "during")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     EDGE_FIELD_NUMBER: _ClassVar[int]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
+    DURING_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedScalarFieldContainer[bytes]
     edge: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    blocks: _containers.RepeatedCompositeFieldContainer[Block]
+    during: Span
+    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ..., during: _Optional[_Union[Span, _Mapping]] = ...) -> None: ...
+
+class Span(_message.Message):
+    __slots__ = ("start", "stop")
+    START_FIELD_NUMBER: _ClassVar[int]
+    STOP_FIELD_NUMBER: _ClassVar[int]
+    start: int
+    stop: int
+    def __init__(self, start: _Optional[int] = ..., stop: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ("knows_erasure",)

@@ -8,6 +8,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -78,3 +79,9 @@ def test_workers_are_immune_to_ctrl_c_from_their_start() -> None:
     blocked_signals = partial(signal.pthread_sigmask, signal.SIG_BLOCK, [])
     assert signal.SIGINT in list(stream_results([blocked_signals], 1))
     assert signal.SIGINT not in blocked_signals()
+
+
+def test_ordered_results_take_tasks_lazily() -> None:
+    tasks = (partial(range, 3 * number, 3 * number + 3) for number in itertools.count())
+    with closing(stream_results(tasks, 2, in_order=True)) as results:
+        assert list(itertools.islice(results, 30)) == list(range(30))
