@@ -13,6 +13,7 @@ SUBCOMMANDS = {
     "indexing": Subcommand("indexing", "throughput including search indexing"),
     "scale": Subcommand("scale.command", "cost of routine operations on up to 50 million records"),
     "recovery": Subcommand("scale.recovery", "time for backup, verify, restore, node replacement and the scrub"),
+    "audit": Subcommand("scale.audit", "CPU time for verifying a period and the completeness of an export"),
     "ids": Subcommand("scale.ids", "deduplication rate with 400 million stored IDs"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "attacks": Subcommand("attacks", "honest posts and alerts while one host attacks the cluster"),

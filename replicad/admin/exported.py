@@ -30,6 +30,7 @@ class ExportedProof:
     roots: dict[int, bytes] = field(default_factory=dict)  # of its checkpoints, by size
     leaf_hashes: dict[int, bytes] = field(default_factory=dict)  # of its records, by offset
     erased: set[int] = field(default_factory=set)  # the offsets of the entries without content
+    is_evidence: bool = False
 
     def add(self, proof: RecordProof) -> None:
         checkpoint = proof.checkpoint
@@ -76,20 +77,23 @@ def compare_with_cluster(client: Client, trusted: Checkpoint, proofs: Sequence[E
         )
 
 
-def read_exported(path: Path) -> ExportedProof:
+def read_exported(path: Path, *, may_be_empty: bool = False) -> ExportedProof:
     """Read a receipt or an evidence file, and verify all but its signatures. Raises VerificationError or OSError."""
     exported = ExportedProof(str(path))
     try:
         with path.open("rb") as file:
             start = file.read(MAX_TEXT_BYTES + 1)
+            if not start:
+                raise VerificationError("format", "the file is empty, so the export has probably failed; repeat it")
             if is_evidence(start):
+                exported.is_evidence = True
                 records = Evidence(evidence_lines(start, file), exported.add)
                 exported.erased = {record.offset for record in records if record.erased}
             else:
                 proof = parse_receipt(start)
                 proof.check()
                 exported.add(proof)
-        if not exported.leaf_hashes:
+        if not (exported.leaf_hashes or may_be_empty):
             raise VerificationError("count", "the file contains no records, so it proves nothing")
     except VerificationError as error:
         raise VerificationError(error.check, f"{path}: {error}") from error

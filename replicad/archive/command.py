@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from replicad import __version__
 from replicad.admin.evidence import fixed_policy
@@ -52,7 +53,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, record_options, show_receipt
-from replicad.cli.verify_period import period_check, period_options
+from replicad.cli.verify_period import period_options, period_options_of
 from replicad.config.file import load_for_tool
 from replicad.errors import ExitCode
 from replicad.log.policy import policy_keys
@@ -279,9 +280,14 @@ def verify(
     """Verify all files in TARGET without contacting the cluster.
 
     With --tsa-ca and --since, also check the newest history as `replicad-cli verify-period` does. That needs no policy.
+    An --erasure-key on the command line then also approves the erasures that it has signed, and fails on any other.
     """
     check_days("--keep", keep_s)
-    check = period_check(**period_arguments) if any(period_arguments.values()) else None
+    check = None
+    if any(value not in (None, (), []) for value in period_arguments.values()):
+        # The variable holds the keys that the operator trusts, which need not be the auditor's.
+        is_explicit = click.get_current_context().get_parameter_source("erasure_keys") is ParameterSource.COMMANDLINE
+        check = period_options_of(erasure_keys=erasure_keys if is_explicit else (), **period_arguments)
     target = open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive import reading

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from replicad.archive.layout import FileName, day_of, directory_of
+from replicad.archive.layout import LAST_DAY_MS, FileName, day_of, directory_of
 from replicad.archive.model import Archive, ArchiveFile, ChainLink, History, Point
 from replicad.archive.reading import ArchiveReader
 from replicad.archive.restore import no_choice_error
@@ -38,8 +38,6 @@ from replicad.archive.verify import (
 from replicad.errors import CommandRejected, ExitCode, invariant
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Orders
-
-_LAST_MS = 253_402_300_799_999  # the end of the year 9999, up to which dates sort as text
 
 
 class Coverage(NamedTuple):
@@ -90,8 +88,8 @@ class FileSelection:
     def _window_by_name(self) -> range:
         """Return the offsets at which the files in the window start. It extends to every saved checkpoint."""
         names = self._names
-        first_day = day_of(min(max(self._times.start, 0), _LAST_MS))
-        last_day = day_of(min(max(self._times.stop - 1, 0), _LAST_MS))
+        first_day = day_of(min(max(self._times.start, 0), LAST_DAY_MS))
+        last_day = day_of(min(max(self._times.stop - 1, 0), LAST_DAY_MS))
         start = min((name.first for name in names if name.day >= first_day), default=names[-1].first + 1)
         stop = max((name.first + 1 for name in names if name.day <= last_day), default=0)
         sizes = [kept.size for kept in self._kept.values()]

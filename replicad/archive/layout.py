@@ -64,6 +64,9 @@ def directory_of(origin: str) -> str:
     return f"log={origin.removeprefix('replicad/').replace('/', '-')}"
 
 
+LAST_DAY_MS = 253_402_300_799_999  # the end of the year 9999, up to which dates sort as text
+
+
 def day_of(time_ms: int) -> str:
     """Format a timestamp as a UTC date, YYYY-MM-DD."""
     return time.strftime("%Y-%m-%d", time.gmtime(time_ms // 1000))

@@ -2,55 +2,106 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import NamedTuple
 
-from replicad.admin.period.check import Period, PeriodCheck, PeriodReport
+from replicad.admin.period.options import Period, PeriodOptions
+from replicad.admin.period.reading import verify_period
+from replicad.admin.period.result import PeriodReport
+from replicad.admin.period.summary import Reader
 from replicad.archive import parquet
-from replicad.archive.layout import day_of
+from replicad.archive.layout import LAST_DAY_MS, FileName, day_of
 from replicad.archive.model import Archive, ArchiveFile
+from replicad.archive.orders import stored_orders
 from replicad.archive.target import Target, sha256_of
 from replicad.errors import Unavailable
-from replicad.log.tree import tree_from_edge
-from replicad.progress import Progress, ReportProgress
+from replicad.log.block import Block
+from replicad.log.erasure import Order
+from replicad.log.limits import MAX_INT64
+from replicad.log.record import Records
+from replicad.log.tree import Tree, tree_from_edge
+from replicad.progress import ReportProgress
 
 
-def check_archive(target: Target, archive: Archive, check: PeriodCheck, progress: ReportProgress) -> PeriodReport:
+class _FilePart(NamedTuple):
+    """The records of a file that belong to a history. Much smaller than an ArchiveFile, for sending to a worker."""
+
+    name: FileName
+    version: str
+    sha256: str
+    offsets: range
+
+    @classmethod
+    def of(cls, file: ArchiveFile, offsets: range) -> _FilePart:
+        return cls(file.name, file.version, file.sha256, offsets)
+
+
+class ArchiveSource:
+    """The newest history since its last gap. See :class:`replicad.admin.period.reading.Source`."""
+
+    def __init__(self, target: Target, archive: Archive) -> None:
+        history = archive.newest_history
+        self._target = target
+        self._archive = archive
+        self.cluster = history.last.name.cluster
+        self.offsets = range(history.unbroken_from, history.size)
+        self.commit_size = MAX_INT64
+        self.parts = {
+            file: _FilePart.of(file, range(file.name.first, stop))
+            for file, stop, _ in history.links
+            if file.name.first in self.offsets
+        }
+
+    def offsets_during(self, times: range) -> range:
+        parts = [part for part in self.parts.values() if _may_have_times(part.name, times)]
+        return range(parts[0].offsets.start, parts[-1].offsets.stop) if parts else range(0)
+
+    def tree_before(self, offset: int) -> Tree:
+        part = next(part for part in self.parts.values() if offset in part.offsets)
+        with self._target.open(part.name.path, part.version) as content:
+            return tree_from_edge(part.name.first, parquet.FileReader(content, part.name).footer.edge)
+
+    def readers(self, start: int) -> Iterator[Reader]:
+        return (partial(_read, self._target, part) for part in self.parts.values() if part.name.first >= start)
+
+    def orders(self) -> Sequence[Order]:
+        return [*self._archive.proofs.orders, *stored_orders(self._target, self.cluster, warn=lambda _: None)]
+
+
+def check_archive(target: Target, archive: Archive, options: PeriodOptions, progress: ReportProgress) -> PeriodReport:
     """Check an archive that has passed verification. Raises VerificationError, UnreadableFileError or Unavailable."""
-    history = archive.newest_history
-    begin = history.unbroken_from
-    stops = {file: stop for file, stop, _ in history.links if file.name.first >= begin}
-    first = next(iter(stops))
-    with target.open(first.name.path, first.version) as content:
-        edge = parquet.FileReader(content, first.name).footer.edge
-    check.start(first.name.cluster, tree_from_edge(begin, edge))
-    for file, stop in stops.items():
-        progress(Progress("checking timestamps", check.size - begin, history.size - begin))
-        for part in _ranges(target, file, cut=stop):
-            if part.block.end <= stop:
-                check.add(part.heads(roots_at=()), part.records, part.ids)
-    report = check.finish(archive.proofs.orders)
+    source = ArchiveSource(target, archive)
+    report = verify_period(source, options, progress)
 
     # Auditors go on to query the archive, and queries read every file. Neither signatures nor manifest entries can
     # vouch for a file here, because an administrator can create both.
     for file in archive.files:
         current = next((version for version in archive.entries[file.name].files if version.is_current), file)
+        connected_end = source.parts[file].offsets.stop if file in source.parts else 0
         if current.flaw:
             report.inconclusive.append(f"{file.name.path}: query engines may read other rows: {current.flaw}")
-        elif _has_records_in(check.period, target, file, from_offset=stops.get(file, 0)):
+        elif _has_records_in(options.period, target, _FilePart.of(file, range(connected_end, file.end.size))):
             text = "queries also return records of this period that are not connected to the newest history"
-            report.inconclusive.append(f"{file.name.path}: {text}, because of a restore, a missing file or a forgery")
+            text += ", because of a restore, a missing file or a forgery; verify the periods before and after them"
+            report.inconclusive.append(f"{file.name.path}: {text}")
     return report
 
 
-def _has_records_in(period: Period, target: Target, file: ArchiveFile, *, from_offset: int) -> bool:
-    if from_offset >= file.end.size or not day_of(period.since_ms) <= file.name.day <= day_of(period.until_ms):
+def _may_have_times(name: FileName, times: range) -> bool:
+    return day_of(times.start) <= name.day <= day_of(min(times.stop - 1, LAST_DAY_MS))
+
+
+def _has_records_in(period: Period, target: Target, part: _FilePart) -> bool:
+    if not (part.offsets and _may_have_times(part.name, range(period.since_ms, period.until_ms))):
         return False
-    blocks = (part.block for part in _ranges(target, file, cut=from_offset) if part.block.end > from_offset)
-    return any(period.contains(arrival.time_ms) for block in blocks for arrival in block.arrivals)
+    return any(period.contains(arrival.time_ms) for block, _ in _read(target, part) for arrival in block.arrivals)
 
 
-def _ranges(target: Target, file: ArchiveFile, *, cut: int) -> Iterator[parquet.ArchivedRange]:
-    with target.open(file.name.path, file.version) as content:
-        if sha256_of(content) != file.sha256:
-            raise Unavailable(f"{file.name.path} changed while it was being verified; try again")
-        yield from parquet.FileReader(content, file.name).ranges([cut])
+def _read(target: Target, part: _FilePart) -> Iterator[tuple[Block, Records]]:
+    with target.open(part.name.path, part.version) as content:
+        if sha256_of(content) != part.sha256:
+            raise Unavailable(f"{part.name.path} changed while it was being verified; try again")
+        for rows in parquet.FileReader(content, part.name).ranges([part.offsets.start, part.offsets.stop]):
+            if rows.block.end - 1 in part.offsets:
+                yield rows.block, rows.records

@@ -28,13 +28,8 @@ from replicad.log.erasure import Order, Orders
 from replicad.log.receipt import RecordProof
 from replicad.log.tree import inclusion_beyond
 from replicad.progress import ReportProgress, ignore_progress
-from replicad.query.extract import check_extract
-from replicad.query.parser import query_regexes
-from replicad.query.regexes import check_regexes
-from replicad.query.words import check_texts
 from replicad.services.search.engine.matching import exact_id_hides_keys
-from replicad.services.search.queries.request import parse_search
-from replicad.services.search.queries.scan import Observations, RecordScan, arrival_times
+from replicad.services.search.queries.scan import Observations, RecordScan, arrival_times, parse_scan
 from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S
 from replicad.v1 import log_pb2 as pb
@@ -53,13 +48,7 @@ class ArchiveSearch:
 
     def __init__(self, plan: SearchPlan, spool: ResultSpool) -> None:
         """Raises BadRequest if the query is invalid."""
-        match = plan.request.filter
-        check_texts(match.texts)
-        self._parsed = parse_search(plan.request)
-        if match.query:
-            check_regexes(query_regexes(match.query))
-        if match.extract:
-            check_extract(match.extract)
+        self._parsed = parse_scan(plan.request)
         self._plan = plan
         self._spool = spool
         self._scan = RecordScan(self._parsed, event_time=plan.event_time)

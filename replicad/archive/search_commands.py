@@ -31,7 +31,7 @@ from replicad.cli.listing import KEY_FILE_HELP, check_list_options, range_option
 from replicad.cli.options import FORMATS, FilePath, Session, epilog, key_file_option, output_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import policies_option
-from replicad.cli.records import RecordPrinter, field_names, printing_options
+from replicad.cli.records import RecordPrinter, event_time_option, printing_options
 from replicad.client.cursor import Range
 from replicad.client.evidence import describe
 from replicad.client.read.counting import count_request, kept_ranks
@@ -73,13 +73,7 @@ def _search_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option(
             "--log", "logs", multiple=True, metavar="FOLDER", help="The history to search, if a cluster has several."
         ),
-        click.option(
-            "--event-time",
-            multiple=True,
-            metavar="FIELD",
-            callback=field_names,
-            help="The fields in the nodes' search.event_time setting, which the archive does not contain.",
-        ),
+        event_time_option,
         click.option("--scan", is_flag=True, help="Parse every record, in order to detect all unparsed ones; slower."),
         spark_option,
     )

@@ -34,6 +34,15 @@ def field_names(_ctx: click.Context, _parameter: click.Parameter, lists: tuple[s
     return list(dict.fromkeys(names))
 
 
+event_time_option = click.option(
+    "--event-time",
+    multiple=True,
+    metavar="FIELD",
+    callback=field_names,
+    help="The fields in the nodes' search.event_time setting, which the log does not contain.",
+)
+
+
 def printing_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add --fields and --full, for :class:`RecordPrinter`."""
     fields = click.option(

@@ -24,7 +24,7 @@ from typing import TypeVar, cast
 
 from replicad.errors import PromiseLostError, StorageError, VerificationError
 from replicad.log.base import tree_of
-from replicad.log.erasure import NO_CHAIN, Erasure, Order
+from replicad.log.erasure import NO_CHAIN, Erasure
 from replicad.log.keyring import Keyring
 from replicad.log.order_book import OrderBook
 from replicad.log.tree import Tree, root_at
@@ -33,11 +33,9 @@ from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.errors import translated
 from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite import database
 from replicad.storage.sqlite.ids.repair import bucket_ranges
-from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, Visit, inspecting
-from replicad.storage.sqlite.orders import stored_orders
-from replicad.storage.sqlite.state import stored_state
+from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, inspecting
 from replicad.storage.sqlite.steps import Signatures
 from replicad.storage.store import Corruption
 
@@ -94,7 +92,6 @@ def verify_directory(
     evidence: Evidence = NO_EVIDENCE,
     all_signatures: bool = False,
     progress: ReportProgress = ignore_progress,
-    visit: Visit | None = None,
 ) -> VerificationReport:
     """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
 
@@ -107,7 +104,6 @@ def verify_directory(
         evidence: The operator's policy and checkpoints.
         all_signatures: Check the root and signature of every batch instead of a sample, which is much slower.
         progress: Receives progress reports.
-        visit: Receives all records in order, which confines their check to one core. May raise VerificationError.
 
     Returns:
         A report, even if the log is invalid.
@@ -118,21 +114,13 @@ def verify_directory(
         CorruptionError: The database is completely unreadable.
     """
     signatures = Signatures(cluster, keyring.accepting_erased(), all_signatures)
-    with _locked_database(data_dir) as path:
-        return _verify_file(path, signatures, keyring.order_book(), evidence, progress=progress, visit=visit)
-
-
-def stored_claims(data_dir: Path) -> tuple[str, int, list[Order]]:
-    """Return a copy's unverified cluster name, commit size and orders. Raises as :func:`verify_directory` does."""
-    with _locked_database(data_dir) as path, database.open_read_only(path) as connection:
-        cluster = schema.read_meta(connection, path).get("cluster", "")
-        with translated(f"read {path}"):
-            schema.check_schema(connection)
-            return cluster, stored_state(connection).commit_size, stored_orders(connection)
+    with locked_database(data_dir) as path:
+        return _verify_file(path, signatures, keyring.order_book(), evidence, progress=progress)
 
 
 @contextmanager
-def _locked_database(data_dir: Path) -> Iterator[Path]:
+def locked_database(data_dir: Path) -> Iterator[Path]:
+    """Yield the database file of a backup or a stopped node, and keep that node from starting meanwhile."""
     path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
         database.check_backup(path, may_have_wal=path.resolve().name == database.DATABASE_NAME)
@@ -149,11 +137,10 @@ def _verify_file(
     evidence: Evidence,
     *,
     progress: ReportProgress,
-    visit: Visit | None,
 ) -> VerificationReport:
     """Verify a database file, recording the first error as the report's fault."""
     with inspecting(path, cluster=signatures.cluster) as stored:
-        verification = _Verification(path, stored, signatures, order_book, visit)
+        verification = _Verification(path, stored, signatures, order_book)
         try:
             with translated(f"read {path}"):
                 verification.check_intact(progress)
@@ -193,10 +180,7 @@ def _run_in_worker(path: Path, cluster: str, check: Callable[[Inspection], T]) -
 class _Verification:
     """One pass over the log. Its attributes describe the records that have been verified so far."""
 
-    def __init__(
-        self, path: Path, stored: Inspection, signatures: Signatures, order_book: OrderBook, visit: Visit | None
-    ) -> None:
-        self._visit = visit
+    def __init__(self, path: Path, stored: Inspection, signatures: Signatures, order_book: OrderBook) -> None:
         self._path = path
         self._stored = stored
         self._signatures = signatures
@@ -223,9 +207,7 @@ class _Verification:
 
             structure = start(Inspection.check_structure)  # first, because it cannot be divided
             check_part = partial(Inspection.check_part, signatures=self._signatures)
-            part_results: dict[range, Callable[[], Part | None]] = dict.fromkeys(parts, lambda: None)
-            if self._visit is None:
-                part_results = {offsets: start(partial(check_part, offsets=offsets)) for offsets in parts}
+            part_results = {offsets: start(partial(check_part, offsets=offsets)) for offsets in parts}
             bucket_results = {
                 numbers: start(partial(Inspection.check_buckets, numbers=numbers)) for numbers in bucket_ranges()
             }
@@ -246,7 +228,7 @@ class _Verification:
                 if part and (part.root_before, part.epoch_before) == (verified.tree.root(), verified.last_epoch):
                     verified.extend(part.verified)
                 else:
-                    stored.check_batches(verified, until=offsets.stop, signatures=self._signatures, visit=self._visit)
+                    stored.check_batches(verified, until=offsets.stop, signatures=self._signatures)
                 progress(Progress("verifying", self.size - stored.begin, end - stored.begin))
             stored.check_surplus_tiles(verified)
         except InvalidLogError:

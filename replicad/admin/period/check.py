@@ -3,7 +3,7 @@
 A token proves that the records before it existed at its time. Whoever changes a record has to discard all later tokens,
 and cannot obtain new ones for the past. Node keys play no part, because that person holds them too.
 
-1. Every record is hashed, to the end of the copy, because backdated records and erasure orders come after the period.
+1. Every record between the enclosing tokens is hashed, and so is any other that claims a time in the period.
 2. A token counts if it chains to a trusted root, names this cluster, covers the previous counted timestamp record, and
    is dated between that token and its own record's arrival. Others are ignored, which can only widen a gap.
 3. A counted token must match the Merkle root computed here.
@@ -12,78 +12,37 @@ and cannot obtain new ones for the past. Node keys play no part, because that pe
 5. A record is misdated if it claims to have arrived more than ``max_gap_ms`` before the preceding token, or after the
    covering one. Otherwise, root could append a record today and date it last March.
 6. Every erased record requires an order.
+7. An accepted gap excuses a window within it that a counted token closes. A later rewrite discards that token, so the
+   window grows beyond the gap. It never excuses a deleted start of the log, which can be cut off at any time.
+8. It excuses a misdated record only if it also contains both enclosing tokens, so nothing can be backdated into it.
+9. If the auditor names origins, the tokens that the result depends on must name one of them.
 """
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterable, Sequence
+from itertools import filterfalse
+from operator import attrgetter
 from typing import Literal, NamedTuple
 
 from replicad.admin.exported import ExportedProof
+from replicad.admin.period.erasures import applied_orders
+from replicad.admin.period.options import PeriodOptions
+from replicad.admin.period.result import AppliedOrder, Misdated, PeriodReport, Window
+from replicad.admin.period.summary import ArrivalRun, RangeSummary
 from replicad.errors import VerificationError, invariant
-from replicad.log.batch import Batch
 from replicad.log.checkpoint import cluster_of
-from replicad.log.erasure import ErasureAudit, Order
+from replicad.log.erasure import ErasureAudit, Order, Orders
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import TIMESTAMP_PREFIX, Records
 from replicad.log.timestamp import TimestampRecord, digest_of, parse_timestamp_record
-from replicad.log.tree import Tree, leaf_hashes
-from replicad.security.rfc3161 import Roots, Token, verify_token
+from replicad.log.tree import Tree
+from replicad.security.rfc3161 import Token, verify_token
+from replicad.text.human import count_text
 
 #: How far a timestamp record may follow the records that it covers, which takes seconds. This bounds the memory.
 MAX_PENDING_RECORDS = 400_000
-
-
-class Period(NamedTuple):
-    """What the auditor wants verified. Never take these values from the log, or truncating it would go unnoticed."""
-
-    since_ms: int
-    until_ms: int  # exclusive
-    max_gap_ms: int
-
-    def contains(self, time_ms: int) -> bool:
-        return self.since_ms <= time_ms < self.until_ms
-
-
-class Window(NamedTuple):
-    """A time span in which records may have been changed, added or removed."""
-
-    kind: Literal["start", "gap", "end"]
-    start_ms: int
-    end_ms: int
-    offsets: range
-
-
-class Misdated(NamedTuple):
-    """Consecutive records whose arrival times contradict the timestamps around them."""
-
-    offsets: range
-    claimed_ms: int  # the earliest arrival time
-    appended: Literal["after", "before"]
-    timestamp_ms: int
-
-
-@dataclass(slots=True)
-class PeriodReport:
-    """The result for a copy that no token contradicts."""
-
-    period: Period
-    offsets: range = range(0)  # the records between the enclosing tokens
-    longest_interval_ms: int = 0
-    origins: list[str] = field(default_factory=list)
-    authorities: Counter[str] = field(default_factory=Counter)  # the number of tokens that each has signed
-    ignored: Counter[str] = field(default_factory=Counter)  # the number of timestamp records, by reason
-    windows: list[Window] = field(default_factory=list)
-    misdated: list[Misdated] = field(default_factory=list)
-    erasures: dict[Order, list[int]] = field(default_factory=dict)  # the period's offsets that each order erased
-    proofs: list[str] = field(default_factory=list)  # the exported files whose records are all within ``offsets``
-    inconclusive: list[str] = field(default_factory=list)  # other reasons why the period is not proved
-
-    @property
-    def is_proved(self) -> bool:
-        return not (self.windows or self.misdated or self.inconclusive)
 
 
 class _Timestamp(NamedTuple):
@@ -96,116 +55,164 @@ class _Timestamp(NamedTuple):
     authority: str
 
 
-class _Arrival(NamedTuple):
-    """The time that a batch claims."""
-
-    time_ms: int
-    first_offset: int
-    end: int
-
-
 class PeriodCheck:
-    """Applies the rules. Call :meth:`start`, then :meth:`add` for all records in order, and then :meth:`finish`.
+    """Applies the rules. Call :meth:`add` for consecutive records, and then :meth:`finish`.
 
-    The last two raise VerificationError if the copy contradicts a token or an exported proof.
+    Both raise VerificationError if the copy contradicts a token or an exported proof.
+
+    Attributes:
+        begin: The offset of the first record.
     """
 
-    def __init__(
-        self, period: Period, roots: Roots, *, proofs: Sequence[ExportedProof] = (), now_ms: Callable[[], int]
-    ) -> None:
-        self.period = period
-        self._roots = roots
-        self._proofs = proofs
-        self._now_ms = now_ms
-        self._report = PeriodReport(period)
+    def __init__(self, options: PeriodOptions, cluster: str, tree: Tree, *, commit_size: int = MAX_INT64) -> None:
+        """Start after the records in ``tree``, which the first counted token authenticates.
+
+        Proofs are compared only up to ``commit_size``, because the cluster may have replaced a node's later records.
+        """
+        if options.origins and cluster not in map(cluster_of, options.origins):
+            raise VerificationError("origin", f"this is a log of the cluster {cluster!r}, which no --origin names")
+        self.period = options.period
+        self.begin = tree.size
+        self._options = options
+        self._proofs = options.proofs
+        self._cluster = cluster
+        self._commit_size = commit_size
+        self._report = PeriodReport(self.period)
         self._erasures = ErasureAudit()
-        self._cluster = ""
-        self._begin = 0
-        self._commit_size = MAX_INT64
+        self._early_tokens = 0  # counted ones that are at least max_gap_ms older than the period
         self._previous: _Timestamp | None = None
         self._last_reported: _Timestamp | None = None
         self._period_end = 0  # the offset after the last record that plausibly arrived during the period
+        self._uncovered: list[Misdated] = []  # by a token, so far
         # The tree lags behind the records, because the next token may be for any size since the previous one.
-        self._tree = Tree()
+        self._tree = tree.copy()
         self._pending_hashes: list[bytes] = []
-        self._pending_arrivals: deque[_Arrival] = deque()
-        self._proof_sizes = deque(sorted({size for proof in proofs for size in proof.roots}))
+        self._pending_arrivals: deque[ArrivalRun] = deque()
+        self._proof_sizes = deque(sorted({size for proof in self._proofs for size in proof.roots}))
+        self._exports = None
+        if options.selection:
+            from replicad.admin.period.matching import ExportCheck  # noqa: PLC0415 - needs the server extra
+
+            self._exports = ExportCheck(options.selection, options.proofs)
 
     @property
     def size(self) -> int:
         """The offset of the next record."""
         return self._tree.size + len(self._pending_hashes)
 
-    def start(self, cluster: str, tree: Tree, *, commit_size: int = MAX_INT64) -> None:
-        """Set the Merkle tree of the records that precede the copy. The first counted token authenticates it.
+    @property
+    def erased_records(self) -> int:
+        return self._erasures.erased_records
 
-        Proofs are compared only up to ``commit_size``, because the cluster may have replaced a node's later records.
-        """
-        self._commit_size = commit_size
-        self._cluster = cluster
-        self._tree = tree.copy()
-        self._begin = tree.size
+    @property
+    def erasure_records(self) -> int:
+        return len(self._erasures.erasures)
 
-    def add(self, heads: Sequence[Batch], records: Records, ids: Sequence[str]) -> None:
-        """Add consecutive batches, whose content and times the caller has compared with their leaves."""
+    @property
+    def starts_early_enough(self) -> bool:
+        """Whether no record before ``begin`` can have arrived during the period."""
+        return self._early_tokens >= 2  # the first has no predecessor that would expose a wrong date
+
+    def has_passed(self, size: int) -> bool:
+        """Return whether a token covers this many records, and no later one can have arrived during the period."""
+        last = self._previous
+        if last is None or last.size < size or self._needs_more_than(last) or self._uncovered:
+            return False
+        return last.time_ms >= self.period.until_ms + self.period.max_gap_ms
+
+    def has_orders(self, other_orders: Sequence[Order]) -> bool:
+        """Return whether the orders so far leave no erasure unexplained or unapproved. See :meth:`finish`."""
+        if self._erasures.uncovered(Orders(self._orders(other_orders))) is not None:
+            return False
+        return all(erasure.is_approved is not False for erasure in self._applied_orders(other_orders))
+
+    def add(self, summary: RangeSummary) -> None:
         first = self.size
-        invariant(heads[0].first_offset == first, "records must be added in order")
-        hashes = leaf_hashes(records.leaves)
-        self._pending_hashes += hashes
-        self._erasures.add_records(records, ids, first_offset=first)
+        invariant(summary.first_offset == first, "records must be added in order")
+        self._pending_hashes += summary.hashes
+        self._erasures.extend(summary.erasures)
+        if self._exports and summary.matches:
+            self._exports.add(summary.matches)
         for proof in self._proofs:
-            proof.compare_leaves(hashes[: max(0, self._commit_size - first)], first_offset=first)
-        timestamps = deque(offset for offset, name in enumerate(ids, first) if name.startswith(TIMESTAMP_PREFIX))
-        for head in heads:
-            arrival = _Arrival(head.time_ms, head.first_offset, head.end)
-            # A master gives each token its own batch, but a forger may not.
-            while timestamps and timestamps[0] < head.end:
+            proof.compare_leaves(summary.hashes[: max(0, self._commit_size - first)], first_offset=first)
+        timestamps = deque(summary.timestamps)
+        for run in summary.arrivals:
+            arrival = run
+            while timestamps and timestamps[0] < run.end:
                 offset = timestamps.popleft()
                 self._add_arrival(arrival._replace(end=offset + 1))
-                self._add_timestamp(records.payloads[offset - first], offset=offset, arrival_ms=head.time_ms)
+                self._add_timestamp(summary.timestamps[offset], offset=offset, arrival_ms=run.time_ms)
                 arrival = arrival._replace(first_offset=offset + 1)
             if arrival.first_offset < arrival.end:
                 self._add_arrival(arrival)
         if len(self._pending_hashes) > MAX_PENDING_RECORDS * 5 // 4:
             arrivals = self._advance(self.size - MAX_PENDING_RECORDS)
-            # If any of them is dated after its covering token, then so is the latest.
+            # If any of them is dated after its covering token, then so is the latest, which stands for all of them.
             in_period = [arrival for arrival in arrivals if self.period.contains(arrival.time_ms)]
-            self._pending_arrivals.extendleft({max(group) for group in (arrivals, in_period) if group})
+            outside = [arrival for arrival in arrivals if not self.period.contains(arrival.time_ms)]
+            kept = [max(outside)] if outside else []
+            if in_period:
+                start = min(arrival.first_offset for arrival in in_period)
+                kept.append(ArrivalRun(max(in_period).time_ms, start, max(arrival.end for arrival in in_period)))
+            self._pending_arrivals.extendleft(kept)
 
-    def finish(self, other_orders: Iterable[Order] = ()) -> PeriodReport:
+    def finish(self, other_orders: Sequence[Order] = ()) -> PeriodReport:
         """Return the report. ``other_orders`` authorize erasures in addition to the copy's erasure records."""
         report = self._report
         period = self.period
         previous = self._previous
         self._advance(self.size)
         if previous is None:
-            self._add_window(Window("start", period.since_ms, period.until_ms, range(self._begin, self.size)))
+            self._add_start_window(period.until_ms, self.size, is_closed=False)
         elif self._needs_more_than(previous):
-            end_ms = period.until_ms if previous.time_ms < period.until_ms else self._now_ms()
+            end_ms = period.until_ms if previous.time_ms < period.until_ms else self._options.now_ms()
             self._report_timestamp(previous)
             self._add_window(Window("end", previous.time_ms, end_ms, range(previous.size, self.size)))
-        self._report_erasures([*(erasure.order for erasure in self._erasures.erasures), *other_orders])
+        for misdated in report.misdated:
+            span_ms = misdated.span_ms
+            misdated.is_accepted = span_ms is not None and self._options.accepts(*span_ms)
+        self._erasures.check(other_orders)
+        report.erasures = self._applied_orders(other_orders)
         for proof in self._proofs:
             if doubt := self._doubt_about(proof):
                 report.inconclusive.append(f"{proof.name}: {doubt}")
             else:
                 report.proofs.append(proof.name)
+        if self._exports:
+            offsets = (offset for misdated in report.misdated for offset in misdated.offsets)
+            report.completeness = self._exports.finish(filterfalse(self._claims_period, offsets))
+            if omitted := report.completeness.omitted.count:
+                report.inconclusive.append(f"the evidence omits {count_text(omitted, 'matching record')}")
+            report.inconclusive += [hint.text for hint in report.completeness.mistakes]
         return report
 
     def _doubt_about(self, proof: ExportedProof) -> str:
         """Return why a proof that nothing contradicts is not confirmed either, or ""."""
         for offset in proof.leaf_hashes:
-            if not self._begin <= offset < min(self.size, self._commit_size):
+            if not self.begin <= offset < min(self.size, self._commit_size):
                 return f"offset {offset} is not in this copy; use an archive or a backup that contains it"
-            if offset not in self._report.offsets:
+            # With a clock that is slightly off, one of the period's records can lie outside the enclosing tokens.
+            is_covered = self._previous is not None and offset < self._previous.size
+            if offset not in self._report.offsets and not (is_covered and self._claims_period(offset)):
                 return f"offset {offset} is outside the period; widen the period"
         if withheld := proof.erased.difference(offset for offset, _ in self._erasures.erased()):
             return f"offset {min(withheld)} is marked as erased, but this copy has its content"
         return ""
 
-    def _add_arrival(self, arrival: _Arrival) -> None:
+    def _claims_period(self, offset: int) -> bool:
+        arrived = self._report.arrived
+        index = bisect_right(arrived, offset, key=attrgetter("start")) - 1
+        return index >= 0 and offset in arrived[index]
+
+    def _add_arrival(self, arrival: ArrivalRun) -> None:
         self._pending_arrivals.append(arrival)
         previous = self._previous
+        if self.period.contains(arrival.time_ms):
+            arrived = self._report.arrived
+            start = arrival.first_offset
+            if arrived and arrived[-1].stop == start:
+                start = arrived.pop().start
+            arrived.append(range(start, arrival.end))
         if previous and arrival.time_ms < previous.time_ms - self.period.max_gap_ms:
             self._add_misdated(arrival, "after", previous.time_ms)
         elif self.period.contains(arrival.time_ms):
@@ -214,10 +221,12 @@ class PeriodCheck:
     def _add_timestamp(self, payload: bytes, *, offset: int, arrival_ms: int) -> None:
         try:
             record = parse_timestamp_record(payload)
-            token = verify_token(record.token, self._roots)
+            token = verify_token(record.token, self._options.roots)
         except VerificationError as error:
             self._report.ignored["the record is malformed" if error.check == "format" else str(error)] += 1
             return
+        if self._previous is None and record.size < self.begin:
+            return  # it was requested just before the first record that we read
         if reason := self._reason_to_ignore(record, token, arrival_ms):
             self._report.ignored[reason] += 1
             return
@@ -231,6 +240,12 @@ class PeriodCheck:
             if arrival.time_ms > token.time_ms + self.period.max_gap_ms:
                 self._add_misdated(arrival, "before", token.time_ms)
         timestamp = _Timestamp(token.time_ms, self._tree.size, offset, record.origin, token.authority)
+        if token.time_ms <= self.period.since_ms - self.period.max_gap_ms:
+            self._early_tokens += 1
+        for misdated in self._uncovered:
+            if misdated.offsets.stop <= timestamp.size:
+                misdated.covering_ms = token.time_ms
+        self._uncovered = [misdated for misdated in self._uncovered if misdated.covering_ms is None]
         if timestamp.time_ms > self.period.since_ms:
             self._add_interval(self._previous, timestamp)
         self._previous = timestamp
@@ -242,7 +257,7 @@ class PeriodCheck:
         if previous and record.size <= previous.offset:
             return "the token does not cover the previous timestamp"
         if record.size < self._tree.size:
-            return "the token covers only expired records, or was appended too late"
+            return "the token was appended too late"
         # Without these two, a single token from an authority with a wrong clock would spoil all periods in between.
         if previous and token.time_ms < previous.time_ms:
             return "the token is dated before the previous timestamp"
@@ -250,11 +265,11 @@ class PeriodCheck:
             return "the token is dated more than --max-gap after its record's arrival"
         return ""
 
-    def _advance(self, size: int) -> list[_Arrival]:
+    def _advance(self, size: int) -> list[ArrivalRun]:
         """Extend the tree to this size, and return the pending arrivals that start below it."""
         while self._proof_sizes and self._proof_sizes[0] <= size:
             proof_size = self._proof_sizes.popleft()
-            if self._begin <= proof_size <= self._commit_size:
+            if self.begin <= proof_size <= self._commit_size:
                 self._extend_tree(proof_size)
                 for proof in self._proofs:
                     proof.compare_root(self._tree)
@@ -276,27 +291,38 @@ class PeriodCheck:
 
     def _add_interval(self, previous: _Timestamp | None, timestamp: _Timestamp) -> None:
         if previous is None:
-            offsets = range(self._begin, timestamp.size)
-            self._add_window(Window("start", self.period.since_ms, timestamp.time_ms, offsets))
+            self._add_start_window(timestamp.time_ms, timestamp.size, is_closed=True)
         elif self._needs_more_than(previous):
             offsets = range(previous.size, timestamp.size)
             interval_ms = timestamp.time_ms - previous.time_ms
             self._report_timestamp(previous)
             self._include(offsets)
-            self._report.longest_interval_ms = max(self._report.longest_interval_ms, interval_ms)
+            is_accepted = False
             if interval_ms > self.period.max_gap_ms:
-                self._add_window(Window("gap", previous.time_ms, timestamp.time_ms, offsets))
+                is_accepted = self._options.accepts(previous.time_ms, timestamp.time_ms)
+                self._add_window(Window("gap", previous.time_ms, timestamp.time_ms, offsets, is_accepted))
+            if not is_accepted:
+                self._report.longest_interval_ms = max(self._report.longest_interval_ms, interval_ms)
         else:
             return
         self._report_timestamp(timestamp)
 
     def _report_timestamp(self, timestamp: _Timestamp) -> None:
         """List a token on which the result depends."""
+        if self._options.origins and timestamp.origin not in self._options.origins:
+            text = f"the timestamp at offset {timestamp.offset} is for the log {timestamp.origin}"
+            raise VerificationError("origin", f"{text}, which no --origin names: it is another log, or was restored")
         if timestamp is not self._last_reported:
             self._last_reported = timestamp
             self._report.authorities[timestamp.authority] += 1
             if timestamp.origin not in self._report.origins:
                 self._report.origins.append(timestamp.origin)
+
+    def _add_start_window(self, end_ms: int, size: int, *, is_closed: bool) -> None:
+        since_ms = self.period.since_ms
+        self._report.deleted_below = self.begin
+        is_accepted = is_closed and self.begin == 0 and self._options.accepts(since_ms, end_ms)
+        self._add_window(Window("start", since_ms, end_ms, range(self.begin, size), is_accepted))
 
     def _add_window(self, window: Window) -> None:
         self._report.windows.append(window)
@@ -306,31 +332,38 @@ class PeriodCheck:
         earlier = self._report.offsets
         self._report.offsets = range(earlier.start, offsets.stop) if earlier else offsets
 
-    def _add_misdated(self, arrival: _Arrival, appended: Literal["after", "before"], timestamp_ms: int) -> None:
+    def _add_misdated(self, arrival: ArrivalRun, appended: Literal["after", "before"], timestamp_ms: int) -> None:
         """Note a batch that claims to have arrived during the period, or that may really have."""
         since_ms, until_ms, max_gap_ms = self.period
         earliest_ms = timestamp_ms if appended == "after" else timestamp_ms - max_gap_ms
         if not (self.period.contains(arrival.time_ms) or since_ms - max_gap_ms < earliest_ms < until_ms):
             return
         ranges = self._report.misdated
-        misdated = Misdated(range(arrival.first_offset, arrival.end), arrival.time_ms, appended, timestamp_ms)
+        claimed_ms = arrival.time_ms
         if ranges and (ranges[-1].offsets.stop, ranges[-1].appended) == (arrival.first_offset, appended):
-            last = ranges.pop()
-            misdated = misdated._replace(
-                offsets=range(last.offsets.start, arrival.end),
-                claimed_ms=min(last.claimed_ms, arrival.time_ms),
-                timestamp_ms=last.timestamp_ms if appended == "after" else timestamp_ms,
-            )
-        ranges.append(misdated)
+            misdated = ranges[-1]
+            misdated.offsets = range(misdated.offsets.start, arrival.end)
+            misdated.claimed_ms = min(misdated.claimed_ms, claimed_ms)
+            misdated.last_claimed_ms = max(misdated.last_claimed_ms, claimed_ms)
+        else:
+            offsets = range(arrival.first_offset, arrival.end)
+            preceding_ms = self._previous.time_ms if self._previous else None
+            misdated = Misdated(offsets, claimed_ms, claimed_ms, appended, timestamp_ms, preceding_ms, None)
+            ranges.append(misdated)
+        if appended == "before":
+            misdated.timestamp_ms = timestamp_ms
+            misdated.covering_ms = timestamp_ms
+        elif not self._uncovered or self._uncovered[-1] is not misdated:
+            misdated.covering_ms = None
+            self._uncovered.append(misdated)
 
-    def _report_erasures(self, orders: Sequence[Order]) -> None:
-        self._erasures.check(orders)
-        report = self._report
+    def _orders(self, other_orders: Iterable[Order]) -> list[Order]:
+        return [*(erasure.order for erasure in self._erasures.erasures), *other_orders]
+
+    def _applied_orders(self, other_orders: Iterable[Order]) -> list[AppliedOrder]:
         erased = {
             (offset, time_ms)
             for offset, time_ms in self._erasures.erased()
-            if offset in report.offsets or self.period.contains(time_ms)
+            if offset in self._report.offsets or self.period.contains(time_ms)
         }
-        for order in orders:
-            if records := erased.intersection(zip(order.offsets, order.times_ms, strict=True)):
-                report.erasures[order] = sorted(offset for offset, _ in records)
+        return applied_orders(erased, self._orders(other_orders), cluster=self._cluster, options=self._options)

@@ -1,15 +1,21 @@
-"""Feed a cluster's log, a backup or a data directory to a :class:`PeriodCheck`."""
+"""Verify a period of a cluster's log, a backup or a data directory. See :class:`~.reading.Source`."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
-from replicad.admin.period.check import PeriodCheck, PeriodReport
+from replicad.admin.period.options import PeriodOptions
+from replicad.admin.period.reading import verify_period
+from replicad.admin.period.result import PeriodReport
+from replicad.admin.period.summary import Reader
 from replicad.client import Client
-from replicad.client.archiving import stored_batches
+from replicad.client.archiving import stored_blocks
+from replicad.client.orders import fetch_orders
+from replicad.client.sync import run_with_nodes
 from replicad.errors import (
     CommandRejected,
-    CorruptionError,
     ExitCode,
     Forbidden,
     OffsetExpired,
@@ -17,30 +23,18 @@ from replicad.errors import (
     Unavailable,
     VerificationError,
 )
-from replicad.log.body import decode_records
-from replicad.log.check import check_erased, check_records
+from replicad.log.block import Block, EncodedBlock, join_blocks
 from replicad.log.checkpoint import cluster_of
-from replicad.log.keyring import NoKeyring
-from replicad.log.range_check import CheckedRange
+from replicad.log.erasure import Order
+from replicad.log.record import Records
 from replicad.log.tree import Tree, tree_from_edge
-from replicad.progress import Progress, ReportProgress
-
-# A record may be erased while we read, by an order that follows the size that we saw at the start. Each round therefore
-# reads what the cluster has committed during the previous one.
-_ROUNDS = 3
+from replicad.progress import ReportProgress
 
 
-def check_cluster(client: Client, check: PeriodCheck, progress: ReportProgress) -> PeriodReport:
-    """Read all retained records from a cluster. Raises VerificationError or ServiceError."""
+def check_cluster(client: Client, options: PeriodOptions, progress: ReportProgress) -> PeriodReport:
+    """Raises VerificationError, CommandRejected or ServiceError."""
     try:
-        origin = client.checkpoint().origin
-        check.start(cluster_of(origin), _tree_at_start(client))
-        begin = check.size
-        for _ in range(_ROUNDS):
-            size = client.checkpoint().size
-            while check.size < size:
-                _add_next_batches(client, check)
-                progress(Progress("verifying", min(size, check.size) - begin, size - begin))
+        return verify_period(ClusterSource(client), options, progress)
     except PeerError as exc:
         raise VerificationError("record", f"a node sent invalid records: {exc}") from exc
     except OffsetExpired as exc:
@@ -52,52 +46,58 @@ def check_cluster(client: Client, check: PeriodCheck, progress: ReportProgress) 
     except Unavailable as exc:
         if exc.offset is None:
             raise
-        raise VerificationError("record", f"no node sent intact records after offset {check.size}") from exc
-    return check.finish()
+        raise VerificationError("record", f"no node sent intact records before offset {exc.offset}") from exc
 
 
-def _tree_at_start(client: Client) -> Tree:
-    try:
-        first = stored_batches(client, 0, with_edge=True)
-    except OffsetExpired as exc:
-        first = stored_batches(client, exc.offset or 0, with_edge=True)
-    try:
-        return tree_from_edge(first.batches[0].first_offset, first.edge)
-    except ValueError as exc:
-        raise PeerError("malformed", str(exc)) from exc
-
-
-def _add_next_batches(client: Client, check: PeriodCheck) -> None:
-    """Add one response. As in the range check, roots are not computed per batch, because the tokens cover them all."""
-    keyring = NoKeyring().accepting_erased()
-    for batch in stored_batches(client, check.size).batches:
-        if batch.first_offset != check.size:
-            raise PeerError("gap", f"a batch starts at offset {batch.first_offset} instead of {check.size}")
-        records = decode_records(batch.body)
-        ids = check_records(batch, records)
-        check_erased(records, keyring)
-        check.add([batch], records, ids)
-
-
-def check_copy(path: Path, check: PeriodCheck, progress: ReportProgress) -> PeriodReport:
+def check_copy(path: Path, options: PeriodOptions, progress: ReportProgress) -> PeriodReport:
     """Read a backup or a stopped node's data directory. Raises VerificationError or DataDirectoryError."""
-    from replicad.storage.verify import stored_claims, verify_directory  # noqa: PLC0415 - needs the server extra
+    from replicad.storage.excerpts import open_excerpts  # noqa: PLC0415 - needs the server extra
 
     if any(path.glob("log=*")):
         remedy = f"run `replicad-archive verify {path}` with the same options"
         raise CommandRejected(f"{path} is an archive", exit_code=ExitCode.USAGE, remedy=remedy)
+    with open_excerpts(path) as source:
+        return verify_period(source, options, progress)
 
-    def visit(checked: CheckedRange) -> None:
-        if not check.size:
-            check.start(cluster, checked.before, commit_size=commit_size)
-        check.add(checked.heads, checked.records, checked.ids)
 
-    try:
-        cluster, commit_size, orders = stored_claims(path)
-        copy = verify_directory(path, cluster=cluster, keyring=NoKeyring(), progress=progress, visit=visit)
-    except CorruptionError as exc:
-        raise VerificationError("record", f"{path} is corrupt or incomplete: {exc}") from exc
-    # A copy can store an order whose erasure record it lacks. Without keys, neither is more credible than the other.
-    if copy.fault and copy.fault.check != "erasure":
-        raise VerificationError(copy.fault.check or "record", f"{path}: {copy.fault.reason}")
-    return check.finish(orders)
+class ClusterSource:
+    """The records that a cluster has committed so far."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        checkpoint = client.checkpoint()
+        self.cluster = cluster_of(checkpoint.origin)
+        self.commit_size = checkpoint.size
+        try:
+            stored_blocks(client, 0)
+            begin = 0
+        except OffsetExpired as exc:
+            begin = exc.offset or 0
+        self.offsets = range(begin, checkpoint.size)
+
+    def offsets_during(self, times: range) -> range:
+        offsets = stored_blocks(self._client, self.offsets.start, times=times).during
+        return self.offsets if offsets is None else offsets
+
+    def tree_before(self, offset: int) -> Tree:
+        stored = stored_blocks(self._client, offset, with_edge=True)
+        try:
+            return tree_from_edge(stored.blocks[0].first_offset, stored.edge)
+        except ValueError as exc:
+            raise PeerError("malformed", str(exc)) from exc
+
+    def readers(self, start: int) -> Iterator[Reader]:
+        while start < self.offsets.stop:
+            stored = stored_blocks(self._client, start)
+            stop = min(stored.blocks[-1].end, self.offsets.stop)
+            yield partial(_decode, stored.blocks, range(start, stop))
+            start = stop
+
+    def orders(self) -> Sequence[Order]:
+        return run_with_nodes(self._client, partial(fetch_orders, known_digest="")).orders
+
+
+def _decode(blocks: Sequence[EncodedBlock], offsets: range) -> Iterator[tuple[Block, Records]]:
+    """No signed root is checked, because the tokens cover every record that the result depends on."""
+    block = join_blocks([block.decode() for block in blocks]).cut(offsets.start, offsets.stop)
+    yield block, block.records()

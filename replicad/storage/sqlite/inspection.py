@@ -8,7 +8,7 @@ ignored because they may not have been swept yet.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -37,6 +37,7 @@ from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.orders import stored_orders
 from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
 from replicad.storage.sqlite.steps import Signatures, check_step
+from replicad.storage.sqlite.times import offsets_within
 from replicad.storage.sqlite.tree import LeafHashCache, read_tree, stored_row, tree_hashes
 from replicad.storage.store import Corruption
 from replicad.storage.tiles import partial_tiles
@@ -46,6 +47,7 @@ PART_RECORDS = 8192
 _PART_BYTES = 32 << 20
 _MAX_PARTS = 4096
 _STEP_BYTES = 4 << 20
+_NO_SIGNATURES = Signatures()
 
 _BATCH_CONTAINING = "SELECT max(first_offset) FROM batches WHERE first_offset <= ?"
 # Rows below the start offset are skipped. Negative offsets are included so that they are reported as orphans.
@@ -56,8 +58,6 @@ _SURPLUS_BLOCK = "SELECT first_offset FROM blocks WHERE first_offset < 0 OR firs
 
 _COUNT_EXPIRED_TILES = 'SELECT count(*) FROM tiles WHERE level = ? AND "index" >= 0 AND "index" < ?'
 _COUNT_KEPT_BATCHES = "SELECT count(*) FROM batches WHERE first_offset NOT BETWEEN 0 AND ? - 1"
-
-Visit = Callable[[CheckedRange], None]
 
 
 class InvalidLogError(Exception):
@@ -122,7 +122,7 @@ def _surplus_id(offset: int) -> InvalidLogError:
 
 
 @contextmanager
-def inspecting(path: Path, *, cluster: str) -> Iterator[Inspection]:
+def inspecting(path: Path, *, cluster: str | None) -> Iterator[Inspection]:
     """Open a database read-only. Raises DataDirectoryError if it is not this cluster's log, or StorageError."""
     with database.open_read_only(path) as connection:
         yield Inspection(connection, schema.read_meta(connection, path, cluster=cluster))
@@ -138,6 +138,7 @@ class Inspection:
         self._connection = connection
         self._meta_keys = set(meta)
         self._version = int(meta["schema_version"])
+        self.cluster = meta.get("cluster", "")
         self.node = meta.get("node", "")
         self.note = meta.get(schema.CHECKPOINT_KEY)  # a backup's embedded checkpoint, if any
         # Set by start(). If it fails, the report uses these defaults.
@@ -179,41 +180,54 @@ class Inspection:
         starts = {self.begin}
         with suppress(sqlite3.DatabaseError):  # reported with its offset by the part that cannot be read
             for offset in range(self.begin + width, self.state.size, width):
-                (start,) = self._connection.execute(_BATCH_CONTAINING, (offset,)).fetchone()
-                starts.add(max(self.begin, start or 0))
+                starts.add(self.batch_start(offset))
         return [range(start, stop) for start, stop in pairwise([*sorted(starts), MAX_INT64])]
+
+    def batch_start(self, offset: int) -> int:
+        """Return the first offset of the retained batch that contains this offset."""
+        (start,) = self._connection.execute(_BATCH_CONTAINING, (offset,)).fetchone()
+        return max(self.begin, start) if isinstance(start, int) else self.begin
+
+    def offsets_during(self, times: range) -> range:
+        """Look up arrival times in the time index, which is not verified."""
+        return offsets_within(self._connection, range(self.begin, self.state.size), times)
+
+    def summary_at(self, offset: int) -> Verified:
+        """Return an empty summary that starts at a batch, with the stored tree, which is not verified."""
+        if offset <= self.begin:
+            return Verified(tree_of(self.base))
+        return Verified(read_tree(self._connection, offset), log_end(self._connection, offset).last_epoch)
 
     def check_part(self, offsets: range, signatures: Signatures) -> Part:
         """Verify one of :meth:`parts` without waiting for the earlier ones, by starting from the stored tree."""
-        verified = Verified(tree_of(self.base))
-        if offsets.start > self.begin:
-            verified = Verified(read_tree(self._connection, offsets.start))
-            verified.last_epoch = log_end(self._connection, offsets.start).last_epoch
+        verified = self.summary_at(offsets.start)
         part = Part(verified.tree.root(), verified.last_epoch, verified)
         self.check_batches(verified, until=offsets.stop, signatures=signatures)
         return part
 
-    def check_batches(
-        self, verified: Verified, *, until: int, signatures: Signatures, visit: Visit | None = None
-    ) -> None:
+    def check_batches(self, verified: Verified, *, until: int, signatures: Signatures) -> None:
         """Verify the batches that follow ``verified`` and start below ``until``, and add them to it."""
+        for checked in self.checked_ranges(verified, until=until, signatures=signatures):
+            self._check_ids(checked)
+            self._add(checked, verified)
+
+    def checked_ranges(
+        self, after: Verified, *, until: int, signatures: Signatures = _NO_SIGNATURES
+    ) -> Iterator[CheckedRange]:
+        """Like :meth:`check_batches`, but yield the batches instead, and ignore the ID index."""
+        tree = after.tree
+        last_epoch = after.last_epoch
         while True:
             ranges, error = check_step(
-                self._connection,
-                verified.tree,
-                last_epoch=verified.last_epoch,
-                until=until,
-                max_bytes=_STEP_BYTES,
-                signatures=signatures,
+                self._connection, tree, last_epoch=last_epoch, until=until, max_bytes=_STEP_BYTES, signatures=signatures
             )
             for checked in ranges:
-                self._check_ids(checked)
-                self._add(checked, verified)
-                if visit:
-                    visit(checked)
+                yield checked
+                tree = checked.tree
+                last_epoch = checked.heads[-1].epoch
             if isinstance(error, PeerError):
                 unknown_key = error.reason in ("signer", "signature")
-                raise InvalidLogError(verified.tree.size, f"{error.reason}: {error}", unknown_key=unknown_key)
+                raise InvalidLogError(tree.size, f"{error.reason}: {error}", unknown_key=unknown_key)
             if isinstance(error, CorruptionError):
                 raise InvalidLogError(error.offset, str(error))
             if error:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
+
+import tantivy
 
 from replicad.dev import DevNode
 from replicad.log.batch import Append
@@ -16,6 +19,7 @@ from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import load_signer
+from replicad.services.search.index import splits
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.database import database_path
@@ -66,3 +70,21 @@ def set_checkpoint(file: Path, note: str | None) -> None:
         database.execute("DELETE FROM meta WHERE key = 'checkpoint'")
         if note is not None:
             database.execute("INSERT INTO meta VALUES ('checkpoint', ?)", (note,))
+
+
+def hide_from_index(data_dir: Path, offset: int) -> None:
+    """Delete a record from a stopped node's search index, and correct the checksums."""
+    for manifest_file in list(data_dir.glob("search/0*/split.json")):
+        split = manifest_file.parent
+        manifest = json.loads(manifest_file.read_text())
+        manifest_file.unlink()
+        index = tantivy.Index.open(str(split))
+        writer = index.writer()
+        writer.delete_documents_by_query(tantivy.Query.term_query(index.schema, "offset", offset))
+        writer.commit()
+        writer.wait_merging_threads()
+        manifest["checksums"] = {
+            file.name: splits.checksum_of(file) for file in split.iterdir() if file.suffix != ".lock"
+        }
+        manifest["size_bytes"] = 128 << 20  # a full split is never merged
+        splits.seal(split, splits.Manifest(**manifest))

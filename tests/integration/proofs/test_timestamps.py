@@ -26,12 +26,12 @@ from replicad.security import signing_key
 from replicad.security.rfc3161 import make_request
 from replicad.text.json_text import time_text
 from tests.faults.release import ROOT, previous_release
-from tests.integration.proofs.forging import rewrite
+from tests.integration.proofs.forging import hide_from_index, rewrite
 from tests.support.archives import archive_program, client_of, restore_all_nodes
 from tests.support.authority import Authority, new_authority, running_authority
 from tests.support.clocks import DAY_S, LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
-from tests.support.erasure import KEY, erase_records, reconfigure
+from tests.support.erasure import KEY, OTHER_KEY, erase_records, reconfigure
 from tests.support.nodes import edit_config, running_cluster
 from tests.support.scraping import get, samples_in
 from tests.support.tuned_node import set_tuning
@@ -141,7 +141,15 @@ def test_eventful_period_verifies_on_cluster_backup_and_archive(authority: Autho
         until = f"--until={next_timestamp(client)}"
         for code, report in results("first.backup", f"--since={since}", until, "--proof=kept"):
             assert (code, report["period_proved"], report["proofs"]) == (16, True, ["kept"])
-            assert report["erasures"] == [{"offsets": [secret.offset], "by": "test", "reason": "case 17"}]
+            [erasure] = report["erasures"]
+            assert (erasure["offsets"], erasure["signers"]) == ([secret.offset], [KEY.public.split("+")[1]])
+        (tmp_path / "export").write_text("".join(client.evidence(query="kept")))
+        audit = ("first.backup", f"--since={since}", until, "--proof=export", f"--origin={client.checkpoint().origin}")
+        for key, query, expected in ((KEY, "kept", 0), (KEY, "kept OR marker", 17), (OTHER_KEY, "kept", 10)):
+            runs = results(*audit, f"--erasure-key={key.public}", f"--all-matching={query}")
+            assert [(code, report["matching"]["erased"]["offsets"]) for code, report in runs] == [
+                (expected, [secret.offset])
+            ] * 3
         # Only the archive still reaches back this far.
         older = results("first.backup", f"--since={early}", until, "--proof=expired")
         assert [(code, len(report["inconclusive"])) for code, report in older] == [(17, 1), (17, 1), (16, 0)]
@@ -197,6 +205,30 @@ def test_rewrite_with_all_keys_and_evidence_from_a_fork_are_detected(authority: 
         assert cli.fails(10, *verify, str(node.data_dir))["check"] == "timestamp"
         cluster.start()
         assert cli.fails(10, *verify)["check"] == "timestamp"
+
+
+def test_a_record_that_root_has_removed_from_the_index_is_named(authority: Authority, tmp_path: Path) -> None:
+    settings = {"timestamps": authority.settings, "tuning": QUICK}
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster, client_of(cluster) as client:
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        since = protected_since(client)
+        refunds = [client.post({"user": "mara", "refund": amount}).offset for amount in (5, 90_000, 7)]
+        list(client.post_many([{"user": "bo"}] * 3000))
+        period = (f"--tsa-ca={authority.root_file}", f"--since={since}", f"--until={next_timestamp(client)}")
+        eventually_true(lambda: list(cluster.master.data_dir.glob("search/0*/split.json")), what="a split is sealed")
+        cluster.stop()
+        hide_from_index(cluster.master.data_dir, refunds[1])
+        cluster.start()
+
+        def audit(*options: str) -> tuple[int, list[int]]:
+            export = cli.run("list", "user:mara", "--output=evidence", *options).out
+            (tmp_path / "export").write_text(export)
+            ran = cli.run("verify-period", *period, "--proof=export", "--all-matching=user:mara", "--output=json")
+            return ran.code, ran.objects[0]["matching"]["omitted"]["offsets"]
+
+        eventually_true(lambda: client.count(query="user:mara").total == 2, what="the forged index is in use")
+        assert audit() == (17, [refunds[1]])
+        assert audit("--scan") == (0, [])
 
 
 def test_hostile_authority_causes_only_a_warning(authority: Authority, tmp_path: Path) -> None:
@@ -383,7 +415,9 @@ def test_master_of_previous_release_ignores_untrusted_tokens(authority: Authorit
         for node in cluster.nodes:
             (node.directory / "release").symlink_to(ROOT if node == cluster.master else tmp_path / "previous")
         cluster.start()
-        next_timestamp(client)
+        since = protected_since(client)
+        client.post("during the period")
+        period = (f"--since={since}", f"--until={next_timestamp(client)}")
         authority.respond = renewed.respond_honestly
         eventually_true(lambda: untrusted_times_ms(client), what="an untrusted token is stored")
         before = client.status(cluster.master.address)
@@ -398,6 +432,8 @@ def test_master_of_previous_release_ignores_untrusted_tokens(authority: Authorit
         assert "timestamp_overdue" in [problem.reason for problem in after.problems]
         samples = samples_in(get(master.metrics_address, "/metrics")[1])
         assert round(samples["outside_timestamp_seconds"] * 1000) == before.timestamp_ms
+        # The remaining nodes send batches instead of blocks.
+        CommandLine.of(cluster).succeeds("verify-period", f"--tsa-ca={authority.root_file}", *period)
 
 
 def test_disabling_timestamps_is_audited(authority: Authority, tmp_path: Path) -> None:

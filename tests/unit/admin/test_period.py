@@ -4,151 +4,67 @@ from __future__ import annotations
 
 import json
 import shutil
-import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
-from functools import cache
 from pathlib import Path
 from types import ModuleType
 
 import grpc
 import pytest
+from asn1crypto import cms
+from cryptography import x509
 
 from replicad.admin.exported import ExportedProof
-from replicad.admin.period import check
+from replicad.admin.period import check, erasures, options, reading, result, summary
+from replicad.admin.period.options import Period, PeriodOptions
+from replicad.admin.period.result import PeriodReport
+from replicad.admin.period.summary import summarize
+from replicad.archive.orders import store_orders
+from replicad.archive.target import Directory
 from replicad.cli.main import main
 from replicad.errors import Erased, VerificationError
-from replicad.log.base import Base, RetentionRecord
-from replicad.log.batch import Append
+from replicad.log.block import block_of
 from replicad.log.checkpoint import origin_of
-from replicad.log.erasure import Orders, apply_orders, make_order
-from replicad.log.record import TIMESTAMP_PREFIX, Messages
-from replicad.log.state import Membership
-from replicad.log.timestamp import TimestampRecord, digest_of
+from replicad.log.erasure import make_order
+from replicad.log.order_book import ErasureKeys, OrderBook
+from replicad.log.record import TIMESTAMP_PREFIX
 from replicad.log.tree import leaf_hashes
-from replicad.storage.sqlite import SqliteStore
+from replicad.security.rfc3161 import Token, verify_token
+from replicad.storage import excerpts
+from replicad.storage.sqlite import SqliteStore, inspection
+from replicad.storage.sqlite.state import stored_state
 from replicad.wire import rpcs
 from replicad.wire.errors import STATUS_TRAILER, failure
-from tests.support.authority import Identity, issue, new_authority
-from tests.support.builders import CLUSTER, LISTS, LogBuilder
-from tests.support.erasure import KEY
+from tests.support.builders import CLUSTER, LogBuilder
+from tests.support.erasure import KEY, OTHER_KEY, ErasureKey
+from tests.unit.admin.period_logs import (
+    END,
+    MIDDLE,
+    ORIGIN,
+    RESTORED_ORIGIN,
+    SINCE,
+    TSA,
+    UNTIL,
+    VICTIM,
+    Log,
+    at,
+    erased,
+    event,
+    honest,
+    period_arguments,
+    plant,
+    replayed,
+    rewritten,
+    stored,
+    verify_period,
+    with_clock_error,
+    with_one_token,
+    write_evidence,
+)
 
 pytestmark = pytest.mark.extended
-
-ORIGIN = origin_of(CLUSTER, 1, "a" * 16)
-RESTORED_ORIGIN = origin_of(CLUSTER, 2, "b" * 16)
-SINCE = 20
-VICTIM = 32  # when the incriminating record arrives
-MIDDLE = 40
-UNTIL = 90
-END = 110
-TSA = new_authority()
-
-
-def at(minute: int) -> int:
-    """Return the Unix time in milliseconds of a minute on 2024-03-01."""
-    return 1_709_251_200_000 + 60_000 * minute
-
-
-def event(record_id: str, payload: bytes = b"login") -> Messages:
-    return Messages([record_id], [payload], [], len(payload))
-
-
-class Log(LogBuilder):
-    """A log under construction, which may start as a prefix of another."""
-
-    def __init__(self, prefix: Sequence[Append] = ()) -> None:
-        super().__init__()
-        self.origin = ORIGIN
-        self.base: Base | None = None
-        self.appends += prefix
-        self.tree.append(leaf_hashes(leaf for append in prefix for leaf in append.records.leaves))
-        if not prefix:
-            self.time_ms = at(0) - 1
-            self.add_epoch(1)
-
-    def post(self, *messages: Messages, time_ms: int) -> Log:
-        self.time_ms = time_ms - 1
-        self.add_messages(*messages)
-        return self
-
-    def token(self, time_ms: int, tsa: Identity = TSA) -> Messages:
-        token = issue(tsa, digest_of(self.origin, self.size, self.tree.root()), time_ms)
-        return TimestampRecord(self.origin, self.size, token).message(time_ms=0, authority="")
-
-    def run(self, start: int, stop: int = END, *, posts: bool = True, tokens: bool = True, skew: int = 0) -> Log:
-        """Operate honestly from ``start`` through ``stop``."""
-        for minute in range(start, stop + 1):
-            if tokens and minute % 5 == 0:
-                self.post(self.token(at(minute)), time_ms=at(minute + skew))
-            elif posts and minute == VICTIM:
-                self.post(event("victim", b"pay 100"), time_ms=at(minute))
-            elif posts and minute % 5 == 3:
-                self.post(event(f"event-{minute}"), time_ms=at(minute + skew))
-        return self
-
-    def named(self, origin: str) -> Log:
-        self.origin = origin
-        return self
-
-    def dropping(self, minute: int) -> Log:
-        dropped = honest(before=minute).tree
-        self.base = Base(RetentionRecord(dropped.size, 1, 0, LISTS.encode()), dropped.edge())
-        return self.post(self.base.retain.message(), time_ms=at(END))
-
-
-@cache
-def _honest() -> Log:
-    return Log().run(0)
-
-
-def honest(before: int = END + 1) -> Log:
-    return Log([append for append in _honest().appends if append.batch.time_ms < at(before)])
-
-
-def rewritten(tokens: str, *, remove: bool = False, new_times: bool = False, now: int = UNTIL) -> Log:
-    """Change or remove the victim at the time ``now``, and append the later records again."""
-    log = honest(VICTIM)
-    for old in honest(now).appends[len(log.appends) :]:
-        time_ms = at(now) if new_times else old.batch.time_ms
-        if old.ids[0].startswith(TIMESTAMP_PREFIX) and tokens != "kept":
-            if tokens == "fresh":
-                log.post(log.token(at(now)), time_ms=time_ms)
-            elif tokens == "own":
-                log.post(log.token(time_ms, new_authority()), time_ms=time_ms)
-        elif not (remove and old.ids == ["victim"]):
-            log.post(event(old.ids[0], old.records.payloads[0].replace(b"pay 100", b"pay 900")), time_ms=time_ms)
-    return log.run(now)
-
-
-def erased(record_id: str, *, with_order: bool = True) -> Log:
-    log = honest()
-    [append] = [append for append in log.appends if append.ids == [record_id]]
-    order = make_order([(append.batch.first_offset, append.batch.time_ms)], by="admin", reason="request 17")
-    log.appends[log.appends.index(append)] = apply_orders(append, Orders([order]))
-    return log.post(order.message(1), time_ms=at(END)) if with_order else log
-
-
-def replayed(*, renewed: bool = False) -> Log:
-    """Remove the victim, and fill the period with copies of a token, or with timely tokens for one old size."""
-    log = honest(VICTIM)
-    frozen = honest(VICTIM)
-    for minute in range(VICTIM + 3, UNTIL, 5):
-        [payload] = frozen.token(at(minute)).payloads if renewed else frozen.appends[-1].records.payloads
-        log.post(event(f"{TIMESTAMP_PREFIX}x{minute}", payload), time_ms=at(minute))
-    return log.run(UNTIL)
-
-
-def with_one_token(time_ms: int, *others: Messages) -> Log:
-    log = honest(MIDDLE)
-    return log.post(log.token(time_ms), *others, time_ms=at(MIDDLE)).run(MIDDLE)
-
-
-def with_clock_error(minutes: int) -> Log:
-    return honest(MIDDLE).run(MIDDLE, MIDDLE + 9, skew=minutes).run(MIDDLE + 10)
-
 
 #: The expected exit code, and a function that builds the log.
 CASES: dict[str, tuple[int, Callable[[], Log]]] = {
@@ -192,42 +108,21 @@ CASES: dict[str, tuple[int, Callable[[], Log]]] = {
 }
 
 
-def period_arguments(tmp_path: Path) -> list[str]:
-    return [f"--tsa-ca={TSA.write_root(tmp_path / 'tsa.pem')}", "--since=2024-03-01T00:20", "--until=2024-03-01T01:30"]
-
-
-def verify_period(log: Log, tmp_path: Path, *options: str) -> int:
-    directory = tmp_path / "data"
-    if not directory.exists():
-        directory.mkdir()
-        with closing(SqliteStore(directory, cluster=CLUSTER, node="n1")) as store:
-            store.set_promise(1, "n1", Membership())
-            store.append(log.appends, commit_size=log.size)
-            if log.base:
-                store.drop(log.base)
-    return main(["verify-period", str(directory), *period_arguments(tmp_path), *options])
-
-
-def report_of(
-    log: Log, *proofs: ExportedProof, module: ModuleType = check, commit_size: int = 1000
-) -> check.PeriodReport:
-    period = check.Period(at(SINCE), at(UNTIL), 900_000)
-    checker: check.PeriodCheck = module.PeriodCheck(period, TSA.chain[-1:], proofs=proofs, now_ms=lambda: at(END))
+def report_of(log: Log, *proofs: ExportedProof, commit_size: int = 1000) -> PeriodReport:
+    period = Period(at(SINCE), at(UNTIL), 900_000)
+    wanted = PeriodOptions(period=period, roots=TSA.chain[-1:], proofs=proofs, now_ms=lambda: at(END))
     begin = log.base.begin if log.base else 0
-    checker.start(CLUSTER, Log(log.appends[:begin]).tree if begin else LogBuilder().tree, commit_size=commit_size)
+    tree = Log(log.appends[:begin]).tree if begin else LogBuilder().tree
+    checker = check.PeriodCheck(wanted, CLUSTER, tree, commit_size=commit_size)
     for append in log.appends[begin:]:
-        checker.add([append.batch], append.records, append.ids)
+        checker.add(summarize(block_of(append), append.records))
     return checker.finish()
 
 
-def exit_code_of(log: Log, module: ModuleType) -> int:
-    try:
-        report = report_of(log, module=module)
-    except VerificationError:
-        return 10
-    if not report.is_proved:
-        return 17
-    return 16 if report.erasures else 0
+@pytest.fixture(autouse=True)
+def _read_as_little_as_possible(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reading, "FIRST_LOOKBACK", 1)
+    monkeypatch.setattr(excerpts, "EXCERPT_RECORDS", 1)
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -240,52 +135,174 @@ def test_honest_and_attacked_logs(case: str, tmp_path: Path, capsys: pytest.Capt
         assert "was issued for other records" in err
 
 
-#: A case, and an edit of check.py that must change its result.
-PLANTED_BUGS = [
-    ("backdated", "        first = self.size\n", "        if self.size > 44: return\n        first = self.size\n"),
-    ("rewrite, own authority", "verify_token(record.token, self._roots)", "trusting(record.token)"),
-    ("tokens for another cluster", "cluster_of(record.origin) != self._cluster", "False"),
-    ("renewed tokens for an old size", "record.size <= previous.offset", "False"),
-    ("one token from the past", "token.time_ms < previous.time_ms:", "False:"),
-    ("one token from the future", "token.time_ms > arrival_ms", "0 > arrival_ms"),
-    ("rewrite, tokens kept", '(token.algorithm, token.digest) != ("sha256", digest)', "False"),
-    ("authority down", "interval_ms > self.period.max_gap_ms", "False"),
-    ("early deletion", 'self._add_window(Window("start", self.period', 'id(Window("start", self.period'),
-    ("no tokens", 'self._add_window(Window("start", period', 'id(Window("start", period'),
-    ("end removed", 'self._add_window(Window("end"', 'id(Window("end"'),
-    ("slightly backdated after truncation", "timestamp.size < self._period_end", "False"),
-    ("clock 1 hour slow", 'self._add_misdated(arrival, "after", previous.time_ms)', "pass"),
-    ("clock 1 hour fast", 'self._add_misdated(arrival, "before", token.time_ms)', "pass"),
-    ("erasure without an order", "self._erasures.check(orders)", "pass"),
-    ("erasure", "report.erasures[order] =", "_ ="),
-]
-_TRUSTING = """
-def trusting(token):
-    from asn1crypto import cms
-    from cryptography import x509
+def gap(since: int, until: int) -> str:
+    return f"--accept-gap={at(since)}/{at(until)}"
+
+
+def outage() -> Log:
+    """The last token before the outage is from minute 35, and the next one from minute 70."""
+    return honest(MIDDLE).run(70)
+
+
+def with_early_token_before_a_burst() -> Log:
+    log = honest(16)
+    log.post(log.token(at(-500)), time_ms=at(16))
+    for number in range(3):
+        log.post(event(f"burst-{number}"), time_ms=at(16))
+    return log.run(SINCE + 1)
+
+
+def rewritten_later(minute: int) -> Log:
+    """Remove the records from this minute until after the outage, once the outage has been accepted."""
+    return honest(min(minute, MIDDLE)).run(UNTIL - 5)
+
+
+def erased_with(*keys: ErasureKey, record_id: str = "victim", cluster: str = CLUSTER) -> Log:
+    """Erase a record, and commit its order once for each key."""
+    log = honest().run(END + 1, END + 30)
+    order = log.blank(record_id)
+    for number, key in enumerate(keys, start=1):
+        log.post(key.sign(order, cluster).message(number), time_ms=at(END + 30))
+    return log
+
+
+def erased_twice() -> Log:
+    log = erased_with(OTHER_KEY)
+    return log.post(KEY.sign(log.blank("victim", reason="again"), CLUSTER).message(2), time_ms=at(END + 30))
+
+
+APPROVED = f"--erasure-key={KEY.public}"
+BY_DIGEST = f"--accept-order={erasures.order_digest(honest().blank('victim'))}"
+OUTAGE = gap(35, 70)
+
+#: The expected exit code, a function that builds the log, and the auditor's options.
+OPTION_CASES: dict[str, tuple[int, Callable[[], Log], list[str]]] = {
+    "accepted outage": (0, outage, [OUTAGE]),
+    "gap starts too late": (17, outage, [gap(36, 70)]),
+    "gap ends too early": (17, outage, [gap(35, 69)]),
+    "two gaps do not add up": (17, outage, [gap(35, 50), gap(50, 70)]),
+    "later rewrite inside the gap": (17, lambda: rewritten_later(50), [OUTAGE]),
+    "later rewrite before the gap": (17, lambda: rewritten_later(VICTIM), [OUTAGE]),
+    "contradiction inside the gap": (10, lambda: rewritten("kept"), [gap(0, END)]),
+    "backdated into the gap": (17, lambda: outage().post(event("alibi"), time_ms=at(50)).run(END + 1, 120), [OUTAGE]),
+    "backdated and not covered": (17, lambda: outage().post(event("alibi"), time_ms=at(50)), [gap(35, 200)]),
+    "backdated at the end of the gap": (
+        17,
+        lambda: honest(MIDDLE).run(70, 70).post(event("alibi"), time_ms=at(50)).run(71),
+        [OUTAGE],
+    ),
+    "postdated into the gap": (
+        17,
+        lambda: honest(4).post(event("alibi"), time_ms=at(50)).run(5, 35).run(70),
+        [OUTAGE],
+    ),
+    "accepted slow clock": (0, lambda: with_clock_error(-60), [gap(-20, 50)]),
+    "accepted fast clock": (0, lambda: with_clock_error(60), [gap(35, END)]),
+    "claims before the gap": (17, lambda: with_clock_error(-60), [gap(35, 50)]),
+    "claims after the gap": (17, lambda: with_clock_error(60), [gap(35, 105)]),
+    "accepted late start": (0, lambda: Log().run(0, 29, tokens=False).run(30), [gap(SINCE, 30)]),
+    "deletion up to the end of the gap": (17, lambda: outage().dropping(MIDDLE), [gap(SINCE, 70)]),
+    "first token that is read has a wrong date": (0, with_early_token_before_a_burst, []),
+    "open end": (17, lambda: honest(VICTIM), [gap(0, END)]),
+    "no token closes the start": (17, lambda: Log().run(0, tokens=False), [gap(0, END)]),
+    "start between tokens": (0, lambda: honest(SINCE).run(SINCE + 1), []),
+    "expected log": (0, honest, [f"--origin={ORIGIN}"]),
+    "another log": (10, honest, [f"--origin={RESTORED_ORIGIN}"]),
+    "another cluster": (10, lambda: Log().run(0, tokens=False), [f"--origin={origin_of('other', 1, 'a' * 16)}"]),
+    "unexpected restore": (10, CASES["restore"][1], [OUTAGE, f"--origin={ORIGIN}"]),
+    "expected restore": (0, CASES["restore"][1], [OUTAGE, f"--origin={ORIGIN}", f"--origin={RESTORED_ORIGIN}"]),
+    "approved erasure": (0, lambda: erased_with(KEY), [APPROVED]),
+    "erasure with root's key": (10, lambda: erased_with(OTHER_KEY), [APPROVED, gap(0, END)]),
+    "signature for another cluster": (10, lambda: erased_with(KEY, cluster="other"), [APPROVED]),
+    "signature added later": (0, lambda: erased_with(OTHER_KEY, KEY), [APPROVED]),
+    "second order removed nothing": (0, erased_twice, [APPROVED]),
+    "root's erasure before the period": (0, lambda: erased_with(OTHER_KEY, record_id="event-13"), [APPROVED]),
+    "unsigned order": (10, lambda: erased("victim"), [APPROVED]),
+    "accepted unsigned order": (0, lambda: erased("victim"), [BY_DIGEST]),
+    "another unsigned order": (10, lambda: erased("event-33"), [BY_DIGEST]),
+}
+
+
+@pytest.mark.parametrize("case", OPTION_CASES)
+def test_auditors_options(case: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    expected, build, arguments = OPTION_CASES[case]
+    assert verify_period(build(), tmp_path, *arguments) == expected
+    out = capsys.readouterr().out
+    assert ("\nverified" in out) == (expected == 0)
+    assert ("\nverified, except" in out) == (expected == 0 and "accept-gap" in "".join(arguments))
+
+
+#: By module: a case, and an edit that must change its result.
+PLANTED_BUGS = {
+    check: [
+        ("rewrite, own authority", "verify_token(record.token, self._options.roots)", "trusting(record.token)"),
+        ("tokens for another cluster", "cluster_of(record.origin) != self._cluster", "False"),
+        ("renewed tokens for an old size", "record.size <= previous.offset", "False"),
+        ("one token from the past", "token.time_ms < previous.time_ms:", "False:"),
+        ("one token from the future", "token.time_ms > arrival_ms", "0 > arrival_ms"),
+        ("rewrite, tokens kept", '(token.algorithm, token.digest) != ("sha256", digest)', "False"),
+        ("authority down", "interval_ms > self.period.max_gap_ms", "False"),
+        ("early deletion", "self._add_start_window(timestamp.time_ms, timestamp.size, is_closed=True)", "pass"),
+        ("no tokens", "self._add_start_window(period.until_ms, self.size, is_closed=False)", "pass"),
+        ("end removed", 'self._add_window(Window("end"', 'id(Window("end"'),
+        ("slightly backdated after truncation", "timestamp.size < self._period_end", "False"),
+        ("backdated", 'self._add_misdated(arrival, "after", previous.time_ms)', "pass"),
+        ("clock 1 hour fast", 'self._add_misdated(arrival, "before", token.time_ms)', "pass"),
+        ("erasure without an order", "self._erasures.check(other_orders)", "pass"),
+        ("erasure", "report.erasures =", "_ ="),
+        ("no token closes the start", "is_closed and self", "self"),
+        ("deletion up to the end of the gap", "self.begin == 0 and ", ""),
+        ("first token that is read has a wrong date", "self._early_tokens >= 2", "self._early_tokens >= 1"),
+        ("another log", "timestamp.origin not in self._options.origins", "False"),
+        ("another cluster", "cluster not in map(cluster_of, options.origins)", "False"),
+        ("signature added later", "return all(erasure.is_approved is not False", "return True or (None"),
+        ("start between tokens", "self._early_tokens >= 2", "True"),
+    ],
+    options: [
+        ("gap starts too late", "gap.since_ms <= since_ms and ", ""),
+        ("later rewrite inside the gap", " and until_ms <= gap.until_ms", ""),
+    ],
+    result: [
+        ("backdated at the end of the gap", "max(self.last_claimed_ms, self.covering_ms)", "self.last_claimed_ms"),
+        ("postdated into the gap", "min(self.claimed_ms, self.preceding_ms)", "self.claimed_ms"),
+        ("claims before the gap", "min(self.claimed_ms, self.preceding_ms)", "self.preceding_ms"),
+        ("claims after the gap", "max(self.last_claimed_ms, self.covering_ms)", "self.covering_ms"),
+    ],
+    erasures: [
+        ("erasure with root's key", "if order in book.signed or", "if order.signatures or"),
+        ("another unsigned order", "order_digest(order) in options.order_digests", "options.order_digests"),
+        ("second order removed nothing", "erased if order in approved else unexplained", "erased"),
+    ],
+    reading: [("backdated", "check.has_passed(wanted.stop)", "check.has_passed(0)")],
+}
+
+
+@pytest.mark.parametrize(
+    ("module", "case", "correct", "wrong"),
+    [pytest.param(module, *bug, id=bug[0]) for module, bugs in PLANTED_BUGS.items() for bug in bugs],
+)
+def test_planted_bug_is_caught(
+    *, module: ModuleType, case: str, correct: str, wrong: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expected, build, arguments = OPTION_CASES.get(case) or (*CASES[case], [])
+    monkeypatch.setattr(check, "trusting", trusting, raising=False)
+    plant(monkeypatch, module, correct, wrong)
+    assert verify_period(build(), tmp_path, *arguments) in {0, 10, 16, 17} - {expected}
+
+
+def trusting(token: bytes) -> Token:
     [own] = cms.ContentInfo.load(token)["content"]["certificates"]
     return verify_token(token, [x509.load_der_x509_certificate(own.chosen.dump())])
-"""
-
-
-@pytest.mark.parametrize(("case", "correct", "wrong"), PLANTED_BUGS, ids=[case for case, _, _ in PLANTED_BUGS])
-def test_planted_bug_is_caught(case: str, correct: str, wrong: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    source = Path(check.__file__).read_text()
-    assert source.count(correct) == 1
-    broken = ModuleType("broken")
-    monkeypatch.setitem(sys.modules, "broken", broken)
-    exec(source.replace(correct, wrong) + _TRUSTING, vars(broken))  # noqa: S102
-    expected, build = CASES[case]
-    log = build()
-    assert exit_code_of(log, check) == expected
-    assert exit_code_of(log, broken) != expected
 
 
 def test_report_names_the_exact_window(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     log = rewritten("discarded").post(event("alibi"), time_ms=at(38))
     verify_period(log, tmp_path)
-    assert capsys.readouterr().out.splitlines()[2:4] == [
-        "unprotected: 2024-03-01T00:30:00Z to 2024-03-01T01:30:00Z (1h), offsets 13 to 26: no timestamp",
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[:2] + lines[4:6] == [
+        "protected: 14.285% of the period, and 21.052% of its 19 records",
+        "longest unprotected window: 2024-03-01T00:30:00Z/2024-03-01T01:30:00Z (1h)",
+        "unprotected: 2024-03-01T00:30:00Z/2024-03-01T01:30:00Z (1h), offsets 13 to 26: no timestamp",
         "misdated: offsets 36 to 36 claim arrival from 2024-03-01T00:38:00Z, but were appended after "
         "2024-03-01T01:50:00Z",
     ]
@@ -297,11 +314,71 @@ def test_report_names_the_exact_window(tmp_path: Path, capsys: pytest.CaptureFix
             "until": "2024-03-01T01:30:00.000Z",
             "first": 13,
             "end": 27,
+            "accepted": False,
         }
     ]
     shutil.rmtree(tmp_path / "data")
     assert verify_period(rewritten("discarded"), tmp_path, "--max-gap=2h") == 0
     assert "timestamped at least every 1h " in capsys.readouterr().out
+
+
+def test_a_deleted_period_is_described_as_deleted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    log = honest().dropping(UNTIL + 5)
+    assert verify_period(log, tmp_path) == 17
+    out = capsys.readouterr().out
+    assert out.startswith("protected: 0% of the period, whose records were deleted\n")
+    assert "no records" not in out
+
+
+def test_only_the_surroundings_of_the_period_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = Log(start=-500).run(-500, 600)
+    order = KEY.sign(log.blank("victim"), CLUSTER)
+    log.post(order.message(1), time_ms=at(600))
+    with closing(SqliteStore(stored(log, tmp_path / "data"), cluster=CLUSTER, node="n1")) as store:
+        store.store_orders([order])
+    hashed: list[bytes] = []
+
+    def counting(leaves: list[bytes]) -> list[bytes]:
+        hashed.extend(leaves)
+        return leaf_hashes(leaves)
+
+    monkeypatch.setattr(summary, "leaf_hashes", counting)
+    victim = log.offset_of("victim")
+    assert verify_period(log, tmp_path, APPROVED, write_evidence(log, [victim + 1], tmp_path / "genuine")) == 0
+    assert len(hashed) < log.size / 5
+
+    # The records in this export are genuine, but its checkpoint is not.
+    fork = Log(log.appends[:-9]).post(event("invented"), time_ms=at(600))
+    assert verify_period(log, tmp_path, APPROVED, write_evidence(fork, [victim + 1], tmp_path / "forked")) == 10
+
+
+def test_a_forged_time_index_cannot_pass_off_a_backdated_record(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log = Log().run(0, 300).post(event("alibi"), time_ms=at(VICTIM))
+    monkeypatch.setattr(excerpts.Excerpts, "offsets_during", lambda *_: range(30, 31))
+    assert verify_period(log, tmp_path, write_evidence(log, [log.size - 1], tmp_path / "alibi")) == 17
+
+
+def test_a_record_at_the_edge_of_the_period_can_be_exported(tmp_path: Path) -> None:
+    log = honest(SINCE).post(event("edge", b"anna"), time_ms=at(SINCE) + 200).run(SINCE)  # precedes a token for SINCE
+    proof = write_evidence(log, [log.offset_of("edge")], tmp_path / "export")
+    assert verify_period(log, tmp_path, proof, "--all-matching=anna") == 0
+
+
+def test_a_backup_cannot_claim_more_records_than_it_can_hold(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    directory = stored(honest(), tmp_path / "data")
+    monkeypatch.setattr(inspection, "stored_state", lambda connection: stored_state(connection)._replace(size=1 << 62))
+    assert main(["verify-period", str(directory), *period_arguments(tmp_path)]) == 10
+
+
+def test_summaries_are_handed_over_before_they_exhaust_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(summary, "GROUP_BYTES", 1000)
+    log = Log()
+    for number in range(3):
+        log.post(event(f"{TIMESTAMP_PREFIX}{number}", bytes(1000)), time_ms=at(0))
+    parts = [(block_of(append), append.records) for append in log.appends]
+    assert list(map(len, summary.read_summaries(lambda: parts, None))) == [2, 1, 1, 0]
 
 
 def test_bounded_memory_does_not_hide_a_misdated_record(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -381,3 +458,19 @@ def test_recreated_archive_does_not_verify(tokens: str, expected: int, tmp_path:
     arguments = ["verify", str(tmp_path / "archive"), f"--policy={tmp_path / 'policy'}"]
     assert command.main(arguments) == 0
     assert command.main([*arguments, *period_arguments(tmp_path)]) == expected
+
+
+def test_archive_judges_erasures_only_by_keys_on_the_command_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archives = pytest.importorskip("tests.support.archives", reason="requires the `archive` extra")
+    command = pytest.importorskip("replicad.archive.command")
+    log = erased_with(OTHER_KEY)
+    archives.write_file(tmp_path / "archive", log, 0)
+    weekly = ["verify", str(tmp_path / "archive")]
+    arguments = [*weekly, *period_arguments(tmp_path)]
+    monkeypatch.setenv("REPLICAD_ERASURE_KEYS", KEY.public)
+    assert [command.main(run) for run in ([*weekly, APPROVED], arguments, [*arguments, APPROVED])] == [0, 16, 10]
+    signed_later = OrderBook(ErasureKeys(CLUSTER, [KEY.public]), [KEY.sign(log.blank("victim"), CLUSTER)])
+    store_orders(Directory(tmp_path / "archive"), CLUSTER, signed_later)
+    assert command.main([*arguments, APPROVED]) == 0

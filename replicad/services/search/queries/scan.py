@@ -16,8 +16,12 @@ from replicad.log.record import ENCRYPTION_HEADER, ERASED_HEADER
 from replicad.log.streams import Streams
 from replicad.query.conditions import Condition, During, all_of, flag, required_parts
 from replicad.query.event import HEADER_PREFIX, TIME, UNPARSED, Event, is_builtin_field
+from replicad.query.extract import check_extract
 from replicad.query.filters import condition_of, streams_condition
+from replicad.query.parser import query_regexes
 from replicad.query.preconditions import has_any_value
+from replicad.query.regexes import check_regexes
+from replicad.query.words import check_texts
 from replicad.services.search.engine.matching import Matcher
 from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
 from replicad.services.search.queries.explanation import (
@@ -29,9 +33,10 @@ from replicad.services.search.queries.explanation import (
     similar_names,
     write_hints,
 )
-from replicad.services.search.queries.request import ParsedRequest
+from replicad.services.search.queries.request import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.hints import HintCode
+from replicad.wire.public import ReadRequest
 from replicad.wire.records import block_records
 
 
@@ -49,6 +54,18 @@ class Observations:
         self.has_skipped |= other.has_skipped
         self.met |= other.met
         self.names.update(sorted(other.names - self.names)[: COMPARED_NAMES - len(self.names)])
+
+
+def parse_scan(request: ReadRequest) -> ParsedRequest:
+    """Parse a request, including the checks that a node makes in its search process. Raises BadRequest."""
+    match = request.filter
+    check_texts(match.texts)
+    parsed = parse_search(request)
+    if match.query:
+        check_regexes(query_regexes(match.query))
+    if match.extract:
+        check_extract(match.extract)
+    return parsed
 
 
 def arrival_times(condition: Condition) -> range:
@@ -94,14 +111,22 @@ class RecordScan:
 
     def matches(self, block: Block) -> Iterator[Event]:
         """Yield a block's matches in order. Raises BadRequest, or ValueError if a record is malformed."""
+        return filter(None, map(self.match, self.candidates(block)))
+
+    def match(self, candidate: Event) -> Event | None:
+        """Return the event with its extracted fields if it matches. Raises BadRequest."""
+        return self._matcher.match(candidate)
+
+    def candidates(self, block: Block) -> Iterator[Event]:
+        """Yield the records in the requested streams that the prefilter does not rule out. Raises ValueError."""
         request = self._parsed.request
         stop = min(block.end, request.before_offset)
         for start in range(max(block.first_offset, request.from_offset or 0), stop, BLOCK_RECORDS):
             small = block.cut(start, min(stop, start + BLOCK_RECORDS))
             if any(arrival.time_ms in self._times for arrival in small.arrivals):
-                yield from self._matches_in(small)
+                yield from self._candidates_in(small)
 
-    def _matches_in(self, block: Block) -> Iterator[Event]:
+    def _candidates_in(self, block: Block) -> Iterator[Event]:
         seen = self.observations
         content = BlockBytes(block.encode(), self._parsed.streams)
         if not content.included:
@@ -128,8 +153,7 @@ class RecordScan:
             for probe in [probe for probe in self._candidate_probes if probe.matches(event)]:
                 seen.met.add(probe)
                 self._candidate_probes.remove(probe)
-            if match := self._matcher.match(event):
-                yield match
+            yield event
 
     def explanation(self) -> pb.Explanation:
         """Explain the result as a node would, based on :attr:`observations`."""
