@@ -196,12 +196,12 @@ def _now_ms() -> int:
         """\
 JSON fields: period_proved, since, until, protected_ms, records,
   protected_records, longest_window_ms, deleted_below, max_gap_ms,
-  longest_interval_ms, first and end (offsets), origins, authorities, ignored,
-  unprotected and misdated (since, until, first, end, accepted), erasures
-  (offsets, by, reason, signers, digest, approved), proofs, inconclusive, and
-  matching (complete, query, query_version, release, matches, extra, hints,
-  and omitted, unparsed, encrypted, erased and misdated, each with count and
-  the first 10,000 offsets).
+  longest_interval_ms, first and end (offsets), origins, authorities,
+  ignored, unprotected and misdated (since, until, first, end, accepted),
+  erasures (offsets, by, reason, signers, digest, approved), proofs,
+  inconclusive, and matching (complete, query, query_version, release,
+  matches, extra, hints, and omitted, unparsed, encrypted, erased and
+  misdated, each with count and the first 10,000 offsets).
 Exit code 10: the records contradict a timestamp, a --proof or --origin, are
   corrupt, or were erased without an order or without your approval; 17: not
   proved, or the evidence is incomplete; 16: verified, but records were
