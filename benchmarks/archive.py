@@ -95,6 +95,7 @@ def measure_searches(directory: Path) -> None:
         ),
         "Evidence for one stream": (["list", "--stream=cloud", "--output=evidence"], ""),
     }
+    duckdb.execute("SET enable_progress_bar = false")
     duckdb.read_parquet(f"{directory}/archive/log=*/*/*.parquet").create_view("log")
     print("| | Elapsed | CPU | Driver's share | Largest process | DuckDB, elapsed |\n|---|--:|--:|--:|--:|--:|")
     for title, ([name, *arguments], sql) in rows.items():
