@@ -170,7 +170,7 @@ def count_command(session: Session, /, **options: Any) -> None:
     """
     cut = checked_cut(options)
     output = Output(session)
-    arguments = ("by", "every", "distinct", "sum", "scan", "from_offset", "before_offset")
+    arguments = ("by", "every", "timezone", "distinct", "sum", "scan", "from_offset", "before_offset")
     request = count_request(_filter_of(session, options), **{name: options[name] for name in arguments})
     kept = kept_ranks(top=options["top"], rarest=options["rarest"], has_field=bool(request.by))
     with _searching(output, decode_count(request.SerializeToString()), options, is_count=True) as search:

@@ -13,14 +13,14 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
-from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, period, timeout_option
+from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option, use_timezone
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
-from replicad.client.read.counting import COUNT_LEVELS, CountRow, Counts, counts_json
+from replicad.client.read.counting import COUNT_LEVELS, CountRow, Counts, counts_json, parse_every, result_periods
+from replicad.errors import BadRequest
 from replicad.text.csv_text import csv_head, csv_line
 from replicad.text.human import escape_text
-from replicad.text.json_text import time_text
 from replicad.text.periods import Periods
 from replicad.text.units import DAY_S
 from replicad.wire.sums import EXACT, sum_text
@@ -34,7 +34,10 @@ _TIME_CHARS = {DAY_S * 1000: 10, 60_000: 16, 1000: 19, 1: 23}
 
 def _checked_period(text: str) -> str:
     """Validate a time period and return it unparsed, because the client library needs to know which unit was used."""
-    period(text)
+    try:
+        parse_every(text)
+    except BadRequest as exc:
+        raise click.BadParameter(exc.message) from exc
     return text
 
 
@@ -62,7 +65,14 @@ def count_options(command: Callable[..., None]) -> Callable[..., None]:
             "--every",
             type=_checked_period,
             metavar="PERIOD",
-            help="Group by UTC time period, such as 10m, 1d, 1w (ISO weeks) or 1y (calendar years).",
+            help="Group by time period, such as 10m, 1d, 1w (ISO weeks), 1mo (calendar months) or 1y.",
+        ),
+        click.option(
+            "--timezone",
+            metavar="ZONE",
+            is_eager=True,
+            callback=use_timezone,
+            help="Time zone for --since, --until and periods of whole days, such as America/New_York.  [default: UTC]",
         ),
         filter_options,
         click.option("--from", "from_offset", type=offset, metavar="N", help="Only records at or after this offset."),
@@ -94,10 +104,10 @@ Without --by or --every, text output is just the total. Otherwise, piped
   values (- if the field is missing), and the count. --distinct and --sum
   add a last column, or replace the total.
 JSON output is one object: total, by, every_ms, rows (time, values, count),
-  distinct (the number of groups), missing, from_offset, before_offset,
-  stale, explanation.
-  --distinct adds distinct_field and rows[].distinct; --sum adds sum_field,
-  not_numbers and rows[].sum, which is a string so that it stays exact.""",
+  groups (also as distinct), missing, from_offset, before_offset, stale,
+  explanation, and every_months and timezone if they apply.
+  --distinct adds distinct_field, total_distinct and rows[].distinct; --sum
+  adds sum_field, not_numbers and rows[].sum, a string that stays exact.""",
         """\
 Examples:
   # Count deletions in the last 24 hours
@@ -158,6 +168,10 @@ def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
     has_rows = counts.by or counts.every_ms
     rows = counts.rows if has_rows or counts.rows else [CountRow(None, (), counts.total)]
     measure = _measure_title(counts)
+    periods = result_periods(counts)
+
+    def time_cell(row: CountRow) -> list[str]:
+        return [periods.start_text(row.time_ms or 0)] if periods else []
 
     def numbers(row: CountRow) -> list[Decimal]:
         return [Decimal(row.count), _ranked_number(row)] if measure else [Decimal(row.count)]
@@ -166,12 +180,12 @@ def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
         time_title = ["time"] if counts.every_ms else []
         output.write(csv_head([*time_title, *counts.by, "count", *measure]))
         for row in rows:
-            output.write(csv_line([*_time_cell(row), *row.values, *numbers(row)]))
+            output.write(csv_line([*time_cell(row), *row.values, *numbers(row)]))
     elif output.json or not has_rows:
         output.show("" if has_rows else f"{numbers(rows[0])[-1]:f}", counts_json(counts))
     elif not output.terminal:
         for row in rows:
-            output.lines(["\t".join([*_time_cell(row), *map(value_in_pipe, row.values), *map(sum_text, numbers(row))])])
+            output.lines(["\t".join([*time_cell(row), *map(value_in_pipe, row.values), *map(sum_text, numbers(row))])])
     elif counts.rows:
         head, *lines = _chart(counts, bar_ends=_EIGHTHS if output.is_utf8 else "#")
         output.lines([output.style(head, bold=True), *lines, output.style(_summary(counts, cut), dim=True)])
@@ -190,26 +204,22 @@ def _ranked_number(row: CountRow) -> Decimal:
     return Decimal(row.count if row.distinct is None else row.distinct)
 
 
-def _time_cell(row: CountRow) -> list[str]:
-    return [] if row.time_ms is None else [time_text(row.time_ms)]
-
-
 def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
     """Render the counts as a bar chart with a header line. Field values go in the last column, as they can be long."""
-    every_ms = counts.every_ms
+    periods = result_periods(counts)
     greatest = max(map(_ranked_number, counts.rows))
     measure = _measure_title(counts)
     bar_width = min(MAX_BAR_WIDTH, shutil.get_terminal_size().columns // (5 if counts.by else 2))
-    time_title = [f"{counts.explanation.clock.upper()} (UTC)"] if every_ms else []
+    time_title = [f"{counts.explanation.clock.upper()} ({periods.timezone or 'UTC'})"] if periods else []
     titles = [measure[0].upper(), "", "COUNT"] if measure else ["COUNT", ""]
     table = [[*time_title, *titles, *map(escape_text, counts.by)]]
     previous_ms = None
     for row in counts.rows:
         time_cell = []
-        if row.time_ms is not None:
+        if periods and row.time_ms is not None:
             if previous_ms is not None:
-                table += _empty_rows(Periods(every_ms), after_ms=previous_ms, before_ms=row.time_ms)
-            time_cell = ["" if row.time_ms == previous_ms else _period_text(row.time_ms, every_ms)]
+                table += _empty_rows(periods, after_ms=previous_ms, before_ms=row.time_ms)
+            time_cell = ["" if row.time_ms == previous_ms else _period_text(row.time_ms, periods)]
             previous_ms = row.time_ms
         number = _ranked_number(row)
         bar = _bar(bar_width * float(number / greatest), bar_ends) if number > 0 else ""
@@ -223,12 +233,12 @@ def _empty_rows(periods: Periods, *, after_ms: int, before_ms: int) -> list[list
     numbers = range(periods.number_at(after_ms) + 1, periods.number_at(before_ms))
     if len(numbers) > MAX_EMPTY_ROWS:
         return [[f"({len(numbers):,} periods)", "0"]]
-    return [[_period_text(periods.start_ms(number), periods.every_ms), "0"] for number in numbers]
+    return [[_period_text(periods.start_ms(number), periods), "0"] for number in numbers]
 
 
-def _period_text(start_ms: int, every_ms: int) -> str:
-    length = next(length for unit_ms, length in _TIME_CHARS.items() if every_ms % unit_ms == 0)
-    return time_text(start_ms)[:length].replace("T", " ")
+def _period_text(start_ms: int, periods: Periods) -> str:
+    length = next(length for unit_ms, length in _TIME_CHARS.items() if periods.every_ms % unit_ms == 0)
+    return periods.start_text(start_ms)[: len("2027-01") if periods.every_months else length].replace("T", " ")
 
 
 def _bar(width: float, ends: str) -> str:
@@ -244,8 +254,8 @@ def _bar(width: float, ends: str) -> str:
 def _summary(counts: Counts, cut: str) -> str:
     text = "1 record" if counts.total == 1 else f"{counts.total:,} records"
     shown = len({row.values for row in counts.rows})
-    if shown < counts.distinct:
-        text += f"; the {cut} {shown:,} of {counts.distinct:,} values"
+    if shown < counts.groups:
+        text += f"; the {cut} {shown:,} of {counts.groups:,} values"
         if counts.missing:
             text += ", counting (none) as one"
     if sum(row.count for row in counts.rows) > counts.total:

@@ -18,7 +18,9 @@ from replicad.files import DEFAULT_CONFIG, is_dir, our_user, unwritable
 from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 from replicad.log.streams import STREAM_VARIABLE, Streams, stream_fault, stream_in_environment
 from replicad.text.units import DAY_S, parse_duration, parse_filter_time, parse_period, parse_size
+from replicad.text.zones import parse_zone
 
+_ZONE = "replicad.zone"  # a key in the context
 FORMATS = ("text", "json")
 # These options may be repeated, and the last value wins, so that users can override a value preset in a shell alias.
 _OVERRIDABLE = ("output", "timeout_s", "ca", "certificate", "key")
@@ -265,10 +267,22 @@ def count(text: str) -> int:
     return offset(text, "a count")
 
 
+def use_timezone(ctx: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
+    """Make :func:`timestamp` use this zone. The option must be eager, so that it is parsed before any timestamp."""
+    if text is not None:
+        try:
+            ctx.meta[_ZONE] = parse_zone(text)
+        except ValueError as exc:
+            raise click.BadParameter(str(exc)) from exc
+    return text
+
+
 def timestamp(text: str) -> datetime:
-    """Parse a timestamp. See :func:`replicad.text.units.parse_filter_time`."""
+    """Parse a timestamp in the command's --timezone, if any. See :func:`replicad.text.units.parse_filter_time`."""
+    context = click.get_current_context(silent=True)
+    zone = context.meta.get(_ZONE, UTC) if context else UTC
     try:
-        return parse_filter_time(text, now=datetime.now(UTC))
+        return parse_filter_time(text, now=datetime.now(UTC), zone=zone)
     except ValueError as exc:
         raise click.BadParameter(f"{text!r} is not a valid time; {exc}") from exc
 

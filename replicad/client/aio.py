@@ -717,6 +717,7 @@ class AsyncClient:
         *,
         by: str | Sequence[str] | None = None,
         every: timedelta | str | None = None,
+        timezone: str | None = None,
         distinct: str | None = None,
         sum: str | None = None,
         top: int | None = None,
@@ -735,8 +736,10 @@ class AsyncClient:
         Args:
             query: See :meth:`list`. Default: all records.
             by: The field to group by, or a list of two fields. A record is counted once per distinct value.
-            every: The time bucket width, such as "1h". Weeks start on Monday, years on January 1, and other buckets at
-                multiples of their width since 1970, all in UTC.
+            every: The time bucket width, such as "1h" or "1mo". Weeks start on Monday, months and years follow the
+                calendar, and other buckets start at multiples of their width since 1970.
+            timezone: The zone in which days begin, such as "Asia/Shanghai", for buckets of whole days and for ``since``
+                and ``until``. Default: UTC.
             distinct: Also count this field's distinct values in each row, and rank the rows by that number.
             sum: Also add up this field's numbers in each row, and rank the rows by the sum. Excludes ``distinct``.
             top: Return only the N most frequent values of ``by``, ranked across all buckets.
@@ -762,11 +765,12 @@ class AsyncClient:
             >>> counts.total, [(row.values, row.count) for row in counts.rows]
             (3, [(('anna',), 2), (('li',), 1)])
         """
-        match = filter_of({"query": query, **filters}, default_stream=self._stream)
+        match = filter_of({"query": query, **filters}, default_stream=self._stream, timezone=timezone)
         request = counting.count_request(
             match,
             by=by,
             every=every,
+            timezone=timezone,
             distinct=distinct,
             sum=sum,
             level=level,

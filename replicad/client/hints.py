@@ -243,6 +243,14 @@ def check_explained(match: pb.Filter, response: Response) -> None:
         raise old_release_error()
 
 
+def check_calendar(request: pb.CountRequest, response: pb.CountResponse) -> None:
+    """Raise Unavailable if the node has ignored the count's months or time zone."""
+    if (request.every_months or request.timezone) and not response.calendar:
+        raise Unavailable(
+            "counting by month or time zone requires release 0.8; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE
+        )
+
+
 def old_release_error() -> Unavailable:
     """Return the error for a node whose release is too old to serve the request.
 

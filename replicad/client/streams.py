@@ -32,7 +32,9 @@ def chosen_stream(stream: StreamChoice, *, default: str) -> str:
     return stream
 
 
-def filter_of(filters: Filters, *, default_stream: str, include_system: bool = False) -> Filter:
+def filter_of(
+    filters: Filters, *, default_stream: str, include_system: bool = False, timezone: str | None = None
+) -> Filter:
     """Build the filter for a read. Raises BadRequest.
 
     ``default_stream`` and ``include_system`` apply unless ``filters`` overrides them.
@@ -43,7 +45,7 @@ def filter_of(filters: Filters, *, default_stream: str, include_system: bool = F
         arguments["stream"] = default_stream or None
     elif stream is False:
         arguments["stream"] = None
-    match = Filter.of(**arguments)
+    match = Filter.of(**arguments, timezone=timezone)
     check_texts(match.texts)
     return match
 

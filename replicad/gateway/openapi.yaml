@@ -346,15 +346,19 @@ paths:
         - name: every
           in: query
           description: >-
-            The time bucket width. Weeks start on Monday, years on January 1, and other buckets at multiples of their
-            width since 1970, all in UTC.
+            The time bucket width. Weeks start on Monday, months (`1mo`) and years follow the calendar, and other
+            buckets start at multiples of their width since 1970.
           schema: {type: string}
           example: 1h
+        - name: timezone
+          in: query
+          description: The zone in which days begin, for buckets of whole days and for `since` and `until`.
+          schema: {type: string, default: UTC}
         - name: buckets
           in: query
           description: >-
             Choose the bucket width automatically (minimum one second) so that the matches span at most this many
-            buckets. Cannot be combined with `every`, `by`, `distinct` or `sum`.
+            buckets. Cannot be combined with `every`, `timezone`, `by`, `distinct` or `sum`.
           schema: {type: integer, minimum: 2, maximum: 1000}
         - {name: level, in: query, schema: {type: string, enum: [committed, linearizable], default: committed}}
         - $ref: "#/components/parameters/from"
@@ -1058,11 +1062,13 @@ components:
             streams.
     Counts:
       type: object
-      required: [total, by, every_ms, rows, distinct, missing, from_offset, before_offset, since, until, stale, explanation]
+      required: [total, by, every_ms, rows, groups, distinct, missing, from_offset, before_offset, since, until, stale, explanation]
       properties:
         total: {type: integer, format: int64, description: The number of matching records. A record with several values is counted in several rows.}
         by: {type: array, items: {type: string}}
-        every_ms: {type: integer, format: int64, description: "The bucket width, or 0 without buckets. A calendar year is reported as 366 days."}
+        every_ms: {type: integer, format: int64, description: "The bucket width, or 0 without buckets. A month is reported as 31 days, and a year as 366."}
+        every_months: {type: integer, description: "The bucket width, if it is in months."}
+        timezone: {type: string, description: "The zone of the buckets, if one was requested."}
         rows:
           type: array
           description: >-
@@ -1080,9 +1086,11 @@ components:
               distinct: {type: integer, description: The number of distinct values of `distinct_field`.}
               sum: {type: string, description: "The exact decimal sum of `sum_field`, as a string to prevent rounding."}
         distinct_field: {type: string, description: The request's `distinct`.}
+        total_distinct: {type: integer, description: "The number of distinct values of `distinct_field` across all rows, including excluded ones."}
         sum_field: {type: string, description: The request's `sum`.}
         not_numbers: {type: integer, format: int64, description: How many values the sums omit because they are not numbers.}
-        distinct: {type: integer, description: "The number of distinct `values`, including those excluded by `top` or `rarest`."}
+        groups: {type: integer, description: "The number of different `values`, including those excluded by `top` or `rarest`."}
+        distinct: {type: integer, description: "The same as `groups`, despite its name. See `total_distinct`."}
         missing:
           type: integer
           format: int64

@@ -51,7 +51,7 @@ from replicad.query.words import check_texts
 from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Request, checked_name, place_of
-from replicad.wire.filters import Filter
+from replicad.wire.filters import Filter, zone_of
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 from replicad.wire.timeline import ORDERS
 
@@ -299,12 +299,17 @@ def _with_unwrapping(parse: Parser, options: Mapping[str, str]) -> Parser:
 def line_defaults(request: web.BaseRequest) -> LineDefaults:
     """Parse the time zone, year and program of an ingest request. The caller must check for repeated parameters."""
     options = {name: request.query[name] for name in DEFAULT_OPTIONS if name in request.query}
-    if "timezone" in options:  # an unescaped plus sign, as in +01:00, is decoded as a space
-        options["timezone"] = options["timezone"].replace(" ", "+")
+    if timezone := _timezone(options):
+        options["timezone"] = timezone
     try:
         return LineDefaults(**options)
     except ValueError as exc:
         raise BadRequest(str(exc)) from exc
+
+
+def _timezone(options: Mapping[str, str]) -> str | None:
+    # An unescaped plus sign, as in +01:00, is decoded as a space.
+    return options["timezone"].replace(" ", "+") if "timezone" in options else None
 
 
 def batch_routing(request: web.BaseRequest) -> Routing:
@@ -481,7 +486,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
     """Parse the parameters of a count query."""
     known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset", "format")
     options, record_filter = _options_and_filter(
-        request, *known, "distinct", "sum", "progress", "skip_costly", repeatable=("by",)
+        request, *known, "timezone", "distinct", "sum", "progress", "skip_costly", repeatable=("by",)
     )
     count_format = options.get("format", "json")
     if count_format not in ("json", "prometheus"):
@@ -504,10 +509,13 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         raise BadRequest("format=prometheus does not support `distinct`; use format=json")
     if "buckets" in options and ("distinct" in options or "sum" in options):
         raise BadRequest("`buckets` cannot be combined with `distinct` or `sum`; specify a width, such as every=1h")
+    if "buckets" in options and "timezone" in options:
+        raise BadRequest("`buckets` cannot be combined with `timezone`; specify a width, such as every=1d")
     count_request = counting.count_request(
         record_filter,
         by=request.query.getall("by", None),
         every=options.get("every"),
+        timezone=_timezone(options),
         distinct=options.get("distinct"),
         sum=options.get("sum"),
         level=options.get("level", "committed"),
@@ -736,7 +744,8 @@ def _flag(options: Mapping[str, str], name: str) -> bool:
 
 
 def _time(options: Mapping[str, str], name: str) -> datetime | None:
+    zone = zone_of(_timezone(options))
     try:
-        return parse_filter_time(options[name], now=datetime.now(UTC)) if name in options else None
+        return parse_filter_time(options[name], now=datetime.now(UTC), zone=zone) if name in options else None
     except ValueError as exc:
         raise BadRequest(f"{name} {options[name][:32]!r} is not a valid time; {exc}") from exc

@@ -6,68 +6,120 @@ Periods are numbered consecutively, and all times are Unix milliseconds.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
+from functools import lru_cache
 
+from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S, WEEK_S, YEAR_S
+from replicad.text.zones import parse_zone
 
 DAY_MS = 1000 * DAY_S
 WEEK_MS = 1000 * WEEK_S
+MONTH_MS = 31 * DAY_MS  # the width that is reported for a calendar month
 YEAR_MS = 1000 * YEAR_S
+MAX_MONTHS = 360
 
 _EPOCH = date(1970, 1, 1)
+_EPOCH_TIME = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND = timedelta(milliseconds=1)
 _MONDAY_MS = -3 * DAY_MS
+_ZONE_STEP_MS = 15 * 60_000  # all UTC offsets in use today are multiples of this
 # The calendar repeats every 400 years, which lets us handle times from a faulty clock beyond datetime's year 9999.
-_CYCLE_YEARS = 400
+_CYCLE_MONTHS = 400 * 12
 _CYCLE_DAYS = 146_097
+_LAST_ZONE_MS = 8000 * 365 * DAY_MS  # later times use the UTC offset of this one
 
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """Divides time into consecutive periods of ``every_ms`` milliseconds. ``every_ms`` must be positive.
+    """Divides time into consecutive periods. Raises ValueError.
 
-    If ``every_ms`` is a multiple of YEAR_MS, the periods are aligned to calendar years. If it is a multiple of WEEK_MS,
-    they are aligned to ISO weeks.
+    Attributes:
+        every_ms: The positive width of a period. Multiples of YEAR_MS are calendar years, and other multiples of
+            WEEK_MS are ISO weeks.
+        every_months: If not 0, periods consist of this many calendar months instead.
+        timezone: The zone in which days start at midnight, or "" for UTC. See :func:`parse_zone`.
     """
 
     every_ms: int
+    every_months: int = 0
+    timezone: str = ""
+
+    def __post_init__(self) -> None:
+        if self.every_months > MAX_MONTHS:
+            raise ValueError(f"a period cannot exceed {MAX_MONTHS} months")
+        if self.timezone:
+            parse_zone(self.timezone)
+            if not self.every_ms or self.every_ms % DAY_MS:
+                raise ValueError("timezone requires periods of whole days; set every to a value such as 1d, 1w or 1mo")
 
     @property
     def bucket_ms(self) -> int:
         """The width of the time buckets in which the search index counts records.
 
-        For calendar weeks and years, this is one day, because the index supports only buckets that are aligned to the
-        Unix epoch. The node adds up the daily counts.
+        The index supports only buckets that are aligned to the Unix epoch, so for calendar periods and time zones, the
+        node adds up smaller ones.
         """
-        return DAY_MS if self._years or self._origin_ms else self.every_ms
+        if self.timezone:
+            return _ZONE_STEP_MS
+        return DAY_MS if self._months or self._origin_ms else self.every_ms
 
     @property
-    def _years(self) -> int:
-        return 0 if self.every_ms % YEAR_MS else self.every_ms // YEAR_MS
+    def _months(self) -> int:
+        return self.every_months or (0 if self.every_ms % YEAR_MS else 12 * self.every_ms // YEAR_MS)
 
     @property
     def _origin_ms(self) -> int:
         return 0 if self.every_ms % WEEK_MS else _MONDAY_MS
 
+    def start_at(self, time_ms: int) -> int:
+        """Return the start of the period that contains this time."""
+        if not self.timezone and (self.every_ms % DAY_MS or self.every_ms == DAY_MS):  # fast path; this runs per record
+            return time_ms - time_ms % self.every_ms
+        return _start_ms(self, self.number_at(time_ms))
+
     def number_at(self, time_ms: int) -> int:
         """Return the number of the period that contains this time."""
-        if not self._years:
+        if self.timezone:
+            time_ms += self._local(time_ms).utcoffset() // _MILLISECOND  # type: ignore[operator]
+        if not self._months:
             return (time_ms - self._origin_ms) // self.every_ms
         cycles, days = divmod(time_ms // DAY_MS, _CYCLE_DAYS)
-        return (cycles * _CYCLE_YEARS + (_EPOCH + timedelta(days)).year) // self._years
+        day = _EPOCH + timedelta(days)
+        return (cycles * _CYCLE_MONTHS + 12 * day.year + day.month - 1) // self._months
 
     def start_ms(self, number: int) -> int:
         """Return a period's start time. Negative times are clamped to 0, because times are unsigned on the wire."""
-        if not self._years:
-            return max(0, self._origin_ms + number * self.every_ms)
-        cycles, years = divmod(number * self._years - _EPOCH.year, _CYCLE_YEARS)
-        return max(0, cycles * _CYCLE_DAYS + (date(_EPOCH.year + years, 1, 1) - _EPOCH).days) * DAY_MS
+        if self._months:
+            cycles, months = divmod(number * self._months - 12 * _EPOCH.year, _CYCLE_MONTHS)
+            first_day = date(_EPOCH.year + months // 12, 1 + months % 12, 1)
+            start_ms = (cycles * _CYCLE_DAYS + (first_day - _EPOCH).days) * DAY_MS
+        else:
+            start_ms = self._origin_ms + number * self.every_ms
+        if self.timezone:
+            midnight = _datetime_of(max(-DAY_MS, start_ms)).replace(tzinfo=parse_zone(self.timezone))
+            start_ms -= midnight.utcoffset() // _MILLISECOND  # type: ignore[operator]
+        return max(0, start_ms)
+
+    def start_text(self, start_ms: int) -> str:
+        """Format a period's start in ISO 8601, with the zone's UTC offset if there is a zone."""
+        if not self.timezone or start_ms > _LAST_ZONE_MS:
+            return time_text(start_ms)
+        return self._local(start_ms).isoformat(timespec="milliseconds")
+
+    def _local(self, time_ms: int) -> datetime:
+        return _datetime_of(time_ms).astimezone(parse_zone(self.timezone))
 
 
-def period_start_ms(time_ms: int, *, every_ms: int) -> int:
-    """Return the start of the period that contains this time, or 0 if ``every_ms`` is 0."""
-    if not every_ms:
-        return 0
-    if every_ms % DAY_MS or every_ms == DAY_MS:  # fast path, since this runs per record
-        return time_ms - time_ms % every_ms
-    periods = Periods(every_ms)
-    return periods.start_ms(periods.number_at(time_ms))
+_start_ms = lru_cache(1024)(Periods.start_ms)
+
+
+def _datetime_of(time_ms: int) -> datetime:
+    return _EPOCH_TIME + min(time_ms, _LAST_ZONE_MS) * _MILLISECOND
+
+
+def periods_of(every_ms: int, *, every_months: int = 0, timezone: str = "") -> Periods | None:
+    """Return the periods of a count request, or None if it is not grouped by time. Raises ValueError."""
+    if not (every_ms or every_months or timezone):
+        return None
+    return Periods(every_months * MONTH_MS or every_ms, every_months, timezone)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta, tzinfo
 
 DAY_S = 86_400
 WEEK_S = 7 * DAY_S
@@ -25,7 +25,7 @@ _1970 = datetime(1970, 1, 1, tzinfo=UTC)
 _ISO_TIME = re.compile(
     r"(?P<day>\d{4}-\d\d-\d\d|\d{8})"
     r"(?:[T ](?P<time>\d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?)?)"
-    r"(?: ?(?:Z|UTC)|(?: ?(?P<sign>[+-])| )(?P<offset>\d\d(?::?\d\d)?))?)?",
+    r"(?: ?(?P<utc>Z|UTC)|(?: ?(?P<sign>[+-])| )(?P<offset>\d\d(?::?\d\d)?))?)?",
     re.ASCII | re.IGNORECASE,
 )
 #: Seconds or milliseconds, from 2001 to 2286. Any other length indicates a mistake or a different unit.
@@ -71,25 +71,26 @@ def period_text(seconds: float) -> str:
     return f"{seconds // 1:.0f}s"
 
 
-def parse_time(value: object) -> datetime:
-    """Convert an ISO 8601 string, or a YAML date or timestamp, to a datetime. The time zone defaults to UTC."""
+def parse_time(value: object, *, zone: tzinfo = UTC) -> datetime:
+    """Convert an ISO 8601 string, or a YAML date or timestamp, to a datetime. The time zone defaults to ``zone``."""
     if isinstance(value, str) and (match := _ISO_TIME.fullmatch(value)):
         time_of_day = match["time"] or "00"
         sign = match["sign"] or "+"
-        offset = match["offset"] or "00"
+        offset = f"{sign}{match['offset']}" if match["offset"] else "Z" if match["utc"] else ""
         with suppress(ValueError):  # an impossible date remains a string and is rejected below
-            value = datetime.fromisoformat(f"{match['day']}T{time_of_day}{sign}{offset}")
+            value = datetime.fromisoformat(f"{match['day']}T{time_of_day}{offset}")
     if isinstance(value, date) and not isinstance(value, datetime):
         value = datetime(value.year, value.month, value.day)
     if not isinstance(value, datetime):
         raise ValueError("use a value such as 2027-01-31T12:00:00Z or 2027-01-31")
-    return value if value.tzinfo else value.replace(tzinfo=UTC)
+    return value if value.tzinfo else value.replace(tzinfo=zone).astimezone(UTC)
 
 
-def parse_filter_time(text: str, *, now: datetime) -> datetime:
+def parse_filter_time(text: str, *, now: datetime, zone: tzinfo = UTC) -> datetime:
     """Parse the value of a ``since`` or ``until`` filter.
 
-    Accepts ISO 8601, an age such as ``2h`` or ``7d``, ``now``, or a Unix time in seconds or milliseconds.
+    Accepts ISO 8601 (in ``zone`` unless it states one), an age such as ``2h`` or ``7d``, ``now``, or a Unix time in
+    seconds or milliseconds.
     """
     age = "0s" if text == "now" else text.removeprefix("-").removesuffix(" ago")  # journalctl style: -2h, 2h ago
     with suppress(ValueError, OverflowError):
@@ -98,7 +99,7 @@ def parse_filter_time(text: str, *, now: datetime) -> datetime:
         elif _has_unit(age) and _NUMBER_AND_UNIT.fullmatch(age):
             time = now - timedelta(seconds=parse_duration(age))
         else:
-            time = parse_time(text)
+            time = parse_time(text, zone=zone)
         if time >= _1970:
             return time
     raise ValueError(

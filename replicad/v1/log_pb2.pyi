@@ -327,7 +327,7 @@ class ListResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ..., retention: _Optional[str] = ...) -> None: ...
 
 class CountRequest(_message.Message):
-    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum", "skip_costly")
+    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum", "skip_costly", "every_months", "timezone")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     BY_FIELD_NUMBER: _ClassVar[int]
     EVERY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -339,6 +339,8 @@ class CountRequest(_message.Message):
     DISTINCT_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
     SKIP_COSTLY_FIELD_NUMBER: _ClassVar[int]
+    EVERY_MONTHS_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
     filter: Filter
     by: _containers.RepeatedScalarFieldContainer[str]
     every_ms: int
@@ -350,7 +352,9 @@ class CountRequest(_message.Message):
     distinct: str
     sum: str
     skip_costly: SkipCostly
-    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ...) -> None: ...
+    every_months: int
+    timezone: str
+    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ..., every_months: _Optional[int] = ..., timezone: _Optional[str] = ...) -> None: ...
 
 class SkipCostly(_message.Message):
     __slots__ = ("authors", "only_author")
@@ -361,7 +365,7 @@ class SkipCostly(_message.Message):
     def __init__(self, authors: _Optional[_Iterable[str]] = ..., only_author: _Optional[str] = ...) -> None: ...
 
 class CountResponse(_message.Message):
-    __slots__ = ("rows", "total", "next_offset", "has_more", "stale", "size", "begin", "explanation", "author_cpu_seconds", "skipped_authors", "skip_costly")
+    __slots__ = ("rows", "total", "next_offset", "has_more", "stale", "size", "begin", "explanation", "author_cpu_seconds", "skipped_authors", "skip_costly", "calendar")
     class AuthorCpuSecondsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -380,6 +384,7 @@ class CountResponse(_message.Message):
     AUTHOR_CPU_SECONDS_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_AUTHORS_FIELD_NUMBER: _ClassVar[int]
     SKIP_COSTLY_FIELD_NUMBER: _ClassVar[int]
+    CALENDAR_FIELD_NUMBER: _ClassVar[int]
     rows: _containers.RepeatedCompositeFieldContainer[CountRow]
     total: int
     next_offset: int
@@ -391,7 +396,8 @@ class CountResponse(_message.Message):
     author_cpu_seconds: _containers.ScalarMap[str, float]
     skipped_authors: _containers.RepeatedScalarFieldContainer[str]
     skip_costly: bool
-    def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., author_cpu_seconds: _Optional[_Mapping[str, float]] = ..., skipped_authors: _Optional[_Iterable[str]] = ..., skip_costly: _Optional[bool] = ...) -> None: ...
+    calendar: bool
+    def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., author_cpu_seconds: _Optional[_Mapping[str, float]] = ..., skipped_authors: _Optional[_Iterable[str]] = ..., skip_costly: _Optional[bool] = ..., calendar: _Optional[bool] = ...) -> None: ...
 
 class CountRow(_message.Message):
     __slots__ = ("time_ms", "value", "second_value", "count", "distinct_values", "sum", "not_numbers", "author")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -18,6 +18,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADERS
 from replicad.log.streams import ALL_STREAMS, Streams, id_in_stream
 from replicad.text.units import parse_filter_time
+from replicad.text.zones import parse_zone
 from replicad.v1 import log_pb2 as pb
 
 CLOCK_NUMBERS = {"arrival": pb.CLOCK_ARRIVAL, "event": pb.CLOCK_EVENT}
@@ -64,10 +65,12 @@ class Filter:
         clock: str = "arrival",
         include_system: bool = True,
         extract: str | None = None,
+        timezone: str | None = None,
     ) -> Self:
         """Build a filter from user-supplied arguments. Raises BadRequest.
 
-        If exactly one stream is specified, the stream's ``NAME:`` prefix is prepended to ``id``.
+        If exactly one stream is specified, the stream's ``NAME:`` prefix is prepended to ``id``. ``timezone``
+        applies to ``since`` and ``until`` strings that do not state a zone.
         """
         for name, value in (("query", query), ("id", id), ("author", author), ("extract", extract)):
             if value == "":  # probably an unset variable; it would match all records
@@ -77,8 +80,9 @@ class Filter:
         if not isinstance(include_system, bool):
             raise BadRequest(f"include_system must be True or False, not {include_system!r}")
         now = datetime.now(UTC)
-        since = _time_of("since", since, now=now)
-        until = _time_of("until", until, now=now)
+        zone = zone_of(timezone)
+        since = _time_of("since", since, now=now, zone=zone)
+        until = _time_of("until", until, now=now, zone=zone)
         if since and until and since > until:  # for example "since 1h, until 2h", which can never match
             raise BadRequest(f"since ({since.isoformat()}) is later than until ({until.isoformat()}); swap them")
         # Round-trip through protobuf to check the types and apply the same validation as a node.
@@ -168,11 +172,23 @@ def timestamp_of(time_ms: int) -> Timestamp:
     return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
 
 
-def _time_of(name: str, time: datetime | str | None, *, now: datetime) -> datetime | None:
+def zone_of(timezone: str | None) -> tzinfo:
+    """Convert a count's ``timezone`` argument, which defaults to UTC. Raises BadRequest."""
+    if timezone is None:
+        return UTC
+    if not isinstance(timezone, str):
+        raise BadRequest(f"timezone must be a name such as 'America/New_York', not {timezone!r}")
+    try:
+        return parse_zone(timezone)
+    except ValueError as exc:
+        raise BadRequest(str(exc)) from exc
+
+
+def _time_of(name: str, time: datetime | str | None, *, now: datetime, zone: tzinfo) -> datetime | None:
     """Convert a ``since`` or ``until`` value to a timezone-aware datetime. "1h" means one hour before ``now``."""
     if isinstance(time, str):
         try:
-            return parse_filter_time(time, now=now)
+            return parse_filter_time(time, now=now, zone=zone)
         except ValueError as exc:
             raise BadRequest(f"invalid {name} value {time!r}: {exc}") from exc
     if time is not None and (not isinstance(time, datetime) or time.utcoffset() is None):

@@ -15,6 +15,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.log.record import ENCRYPTION_HEADER, MAX_AUTHOR_BYTES, decode_headers
 from replicad.log.results import FrameResult, Run
+from replicad.text.periods import Periods, periods_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.filters import Filter
@@ -126,7 +127,7 @@ class ReadRequest:
     newest_first: bool = False
     scan: bool = False  # read all records instead of using the search index
     by: tuple[str, ...] = ()  # the fields by which a count is grouped
-    every_ms: int = 0
+    periods: Periods | None = None  # the time buckets of a count
     distinct: str = ""  # at most one of these two fields is set
     sum: str = ""
     event_order: FirstKeys | None = None  # list keys instead of records
@@ -174,13 +175,21 @@ def decode_count(data: bytes) -> ReadRequest:
         _read_request(request),
         scan=request.scan,
         by=tuple(request.by),
-        every_ms=request.every_ms,
+        periods=count_periods(request),
         distinct=request.distinct,
         sum=request.sum,
         skip_costly=request.HasField("skip_costly"),
         skipped_authors=tuple(authors),
         only_author=only_author,
     )
+
+
+def count_periods(request: pb.CountRequest) -> Periods | None:
+    """Return the time buckets that a count requests, if any. Raises BadRequest."""
+    try:
+        return periods_of(request.every_ms, every_months=request.every_months, timezone=request.timezone)
+    except ValueError as exc:
+        raise BadRequest(str(exc)) from exc
 
 
 def decode_fields(data: bytes) -> ReadRequest:

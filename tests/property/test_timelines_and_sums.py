@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
 from itertools import product
@@ -22,14 +23,17 @@ from hypothesis import strategies as st
 
 from replicad.client.cursor import Range
 from replicad.client.read import timeline
+from replicad.client.read.counting import counts_json
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.log.streams import Streams
 from replicad.security.roles import ANONYMOUS
-from replicad.services.search.engine import collectors
+from replicad.services.search.engine import collectors, lookup
 from replicad.services.search.engine.execution import SearchLimits
 from replicad.services.search.index.splits import IndexLimits
+from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
+from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog, examined_offsets
 
 START_S = 1_700_000_000
@@ -76,7 +80,11 @@ def random_log(random: Random) -> Iterator[tuple[SearchedLog, Filter, Events]]:
                 matches[offset] = event
             if offset in build_at:
                 log.build()
-        with patch.object(collectors, "ENOUGH_BYTES", random.choice([400, 1 << 17])):
+        page_bytes = random.choice([400, 1 << 17])
+        with (
+            patch.multiple(collectors, ENOUGH_BYTES=page_bytes, LARGE_PAGE_BYTES=2 * page_bytes),
+            patch.object(lookup, "JOIN_RECORD_S", random.choice([-1, 1])),  # always join, or never
+        ):
             yield log, Filter(query=query, clock="event"), matches
         assert not log.index.suspects  # a failing lookup falls back to a scan, which would hide a bug
 
@@ -134,6 +142,22 @@ def test_distinct_counts_and_sums_are_exact(seed: int) -> None:
                     assert ranked == sorted(ranked, reverse=True)
 
 
+@SEEDS
+@given(seed=st.integers(min_value=0))
+def test_limited_pages_end_at_the_same_records_as_a_scan(seed: int) -> None:
+    """Otherwise, they would reveal the boundaries of splits, which depend on other streams."""
+    random = Random(seed)
+    with random_log(random) as (log, match, _):
+        log.principal = replace(ANONYMOUS, streams=Streams.of(["own"]))
+        measure: dict[str, Any] = random.choice([{}, {"sum": "size"}, {"distinct": "size"}])
+        request = ReadRequest(0, "committed", 0, 0, match, by=("ip", "time"), **measure)
+        indexed, scanned = (
+            [(list(page.rows), end) for page, end in log.pages(pb.CountResponse, replace(request, scan=scan), None)]
+            for scan in (False, True)
+        )
+        assert indexed == scanned
+
+
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[SearchedLog]:
     with closing(SearchedLog(tmp_path, IndexLimits(min_records=1))) as searched:
@@ -168,3 +192,62 @@ def test_index_answers_without_reading_records_or_sending_each_value(log: Search
         assert log.counts(Filter(), sum="size").rows[0].sum == Decimal(499_500)
         assert log.timeline(Timeline(Range(0, limit=3, newest_first=True))) == [799, 399, 798]
     assert [offset for offset in examined if offset < 960] == [399, 798, 799]  # hints examine the last block
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("stream", [None, "own"])
+def test_thousands_of_groups_are_counted_without_reading_records(log: SearchedLog, stream: str | None) -> None:
+    events = [
+        {"ip": f"10.0.{number % 8000}", "path": f"/{number % 997}", "size": number % 1009} for number in range(9000)
+    ]
+    add(log, *events)
+    log.build()
+    match = Filter.of(stream=stream)
+    for options in ({"by": "ip", "sum": "size"}, {"by": "ip", "distinct": "path"}, {"by": ["ip", "path"]}):
+        with examined_offsets() as examined:
+            rows = log.counts(match, **options).rows
+        assert len(examined) < 500  # hints examine the first and last blocks
+        assert rows == log.counts(match, **options, scan=True).rows
+
+
+def test_total_distinct_counts_values_and_groups_counts_rows(log: SearchedLog) -> None:
+    add(log, {"ip": "a", "user": ["anna", "li"]}, {"ip": "b", "user": ["li", "mira"]})
+    for by, groups in ((None, 1), ("ip", 2)):
+        document = counts_json(log.counts(Filter(), by=by, distinct="user"))
+        assert (document["total_distinct"], document["groups"], document["distinct"]) == (3, groups, groups)
+
+
+@pytest.mark.parametrize(
+    ("every", "timezone", "starts"),
+    [
+        ("1mo", None, ["2025-03-01T00:00:00.000Z", "2025-04-01T00:00:00.000Z"]),
+        ("3mo", "Asia/Shanghai", ["2024-10-01T00:00:00.000+08:00", "2025-01-01T00:00:00.000+08:00"]),
+        ("1d", "Asia/Kathmandu", ["2025-03-14T00:00:00.000+05:45", "2025-03-15T00:00:00.000+05:45"]),
+        ("1d", "+05:20", ["2025-03-14T00:00:00.000+05:20", "2025-03-15T00:00:00.000+05:20"]),
+        # Days of 23 and 25 hours, a day without a midnight, and one with two
+        ("1d", "America/New_York", ["2025-03-09T00:00:00.000-05:00", "2025-03-10T00:00:00.000-04:00"]),
+        ("1d", "America/New_York", ["2025-11-02T00:00:00.000-04:00", "2025-11-03T00:00:00.000-05:00"]),
+        ("1d", "America/Havana", ["2025-03-08T00:00:00.000-05:00", "2025-03-09T01:00:00.000-04:00"]),
+        ("1d", "America/Havana", ["2025-11-01T00:00:00.000-04:00", "2025-11-02T00:00:00.000-04:00"]),
+        ("1w", "Pacific/Auckland", ["2025-03-31T00:00:00.000+13:00", "2025-04-07T00:00:00.000+12:00"]),
+        ("1y", "-03:30", ["2024-01-01T00:00:00.000-03:30", "2025-01-01T00:00:00.000-03:30"]),
+    ],
+)
+def test_periods_follow_the_local_calendar(
+    log: SearchedLog, every: str, timezone: str | None, starts: list[str]
+) -> None:
+    first_ms, second_ms = (1000 * int(datetime.fromisoformat(start).timestamp()) for start in starts)
+    add(log, *({"time": time_ms, "ip": "a"} for time_ms in (first_ms, second_ms - 1, second_ms)))
+    log.build()
+    for scan, by in product((False, True), (None, "ip")):
+        counts = log.counts(Filter(clock="event"), every=every, timezone=timezone, by=by, scan=scan)
+        rows: Any = counts_json(counts)["rows"]
+        assert [(row["time"], row["count"]) for row in rows] == list(zip(starts, [2, 1], strict=True))
+    assert not log.index.suspects
+
+
+def test_timezone_applies_to_dates_and_requires_whole_days(log: SearchedLog) -> None:
+    match = Filter.of(since="2025-03-14", until="2025-03-15T00:00Z", timezone="Asia/Shanghai")
+    assert match == Filter.of(since="2025-03-13T16:00", until="2025-03-15")
+    with pytest.raises(BadRequest, match="whole days"):
+        log.counts(match, every="1h", timezone="Asia/Shanghai")

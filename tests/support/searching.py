@@ -36,6 +36,7 @@ from replicad.services.search.index.splits import IndexLimits
 from replicad.services.search.process.pool import ProcessPool
 from replicad.services.search.queries.responder import SearchResponder
 from replicad.storage.sqlite import SqliteStore
+from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest, decode_count, decode_list
@@ -159,7 +160,7 @@ class SearchedLog:
         scan: bool = False,
     ) -> tuple[int, Counter[tuple[int | str | None, ...]]]:
         """Return the total across all pages, and the counts keyed by time bucket and ``by`` field values."""
-        request = ReadRequest(0, "committed", 0, 0, match, scan=scan, by=tuple(by), every_ms=every_ms)
+        request = ReadRequest(0, "committed", 0, 0, match, scan=scan, by=tuple(by), periods=periods_of(every_ms))
         responses = self.responses(pb.CountResponse, request, offsets)
         counts = Counter[tuple[int | str | None, ...]]()
         for response in responses:

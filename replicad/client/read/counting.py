@@ -14,6 +14,7 @@ rules keep the result exact:
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
@@ -41,13 +42,12 @@ from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
 from replicad.errors import BadRequest, OffsetExpired, PeerError
 from replicad.log.limits import MAX_UINT32
-from replicad.text.json_text import time_text
-from replicad.text.periods import WEEK_MS, YEAR_MS
+from replicad.text.periods import MONTH_MS, WEEK_MS, YEAR_MS, Periods, periods_of
 from replicad.text.units import parse_period
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.hints import HintCode
-from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
+from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, count_periods
 from replicad.wire.sums import EXACT, SUM_TEXT, sum_text
 
 # Writers control field names and values, and all of them stay in memory until the result is complete.
@@ -57,6 +57,7 @@ MAX_VALUE_CHARS = 32_000_000  # total for all rows
 ENOUGH_FIELDS = 10_000
 
 RESTARTS = 2  # how many times a count restarts after retention deletes part of its range
+_MONTHS = re.compile(r"([1-9][0-9]{0,3}) ?mo")
 COUNT_LEVELS = ("committed", "linearizable")
 
 Values = tuple[str | None, ...]
@@ -95,9 +96,9 @@ class Counts:
         total: The number of matching records. A record with a multi-valued field contributes to several rows.
         rows: Sorted by bucket, oldest first, then by descending frequency across all buckets. Ties are sorted by value,
             with None last. ``rarest`` reverses the order within each bucket.
-        distinct: The number of distinct ``values``, including those excluded by ``top`` or ``rarest``.
+        distinct: The same as ``groups``, despite its name. See ``total_distinct``.
         by: The field names that correspond to ``values``.
-        every_ms: The bucket width, or 0 without ``every``. A calendar year is represented as 366 days.
+        every_ms: The bucket width, or 0 without ``every``. A month is represented as 31 days, and a year as 366.
         offsets: The offsets that were searched.
         stale: Whether the node was out of sync with the master, in which case recent records may be missing.
         explanation: How the node interpreted the request.
@@ -106,6 +107,9 @@ class Counts:
         sum_field: Likewise for ``sum``.
         not_numbers: How many values the sums omit because they are not numbers, including those of excluded rows.
         total_sum: The sum across all rows, including excluded ones, or 0 without ``sum``.
+        total_distinct: The number of different values of ``distinct_field`` across all rows, including excluded ones.
+        every_months: The bucket width if it is in months, or else 0.
+        timezone: The ``timezone`` argument, or "".
     """
 
     total: int
@@ -121,6 +125,14 @@ class Counts:
     sum_field: str = ""
     not_numbers: int = 0
     total_sum: Decimal = Decimal(0)
+    total_distinct: int = 0
+    every_months: int = 0
+    timezone: str = ""
+
+    @property
+    def groups(self) -> int:
+        """The number of different ``values``, including those excluded by ``top`` or ``rarest``."""
+        return self.distinct
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +175,7 @@ def count_request(
     *,
     by: str | Sequence[str] | None = None,
     every: timedelta | str | None = None,
+    timezone: str | None = None,
     distinct: str | None = None,
     sum: str | None = None,
     level: str = "committed",
@@ -174,13 +187,19 @@ def count_request(
     """Build a request from the arguments to :meth:`AsyncClient.count`. Raises BadRequest."""
     request = pb.CountRequest(
         filter=match.encode(),
-        every_ms=0 if every is None else _bucket_ms(every),
         level=LEVEL_NUMBERS[checked_level(level, COUNT_LEVELS)],
         scan=scan,
         from_offset=checked_number("from_offset", from_offset),
         before_offset=checked_number("before_offset", before_offset),
         min_offset=checked_number("min_offset", min_offset),
     )
+    if every is not None:
+        periods = parse_every(every)
+        request.every_ms = periods.every_ms
+        request.every_months = periods.every_months
+    if timezone is not None and every is not None:  # otherwise, it applies only to the filter's times
+        request.timezone = timezone
+    count_periods(request)  # rejects invalid combinations
     try:
         request.by.extend([by] if isinstance(by, str) else by or ())
     except (TypeError, ValueError) as exc:
@@ -195,12 +214,15 @@ def count_request(
     return request
 
 
-def _bucket_ms(every: timedelta | str) -> int:
+def parse_every(every: timedelta | str) -> Periods:
+    """Convert the ``every`` argument of :meth:`AsyncClient.count`. Raises BadRequest."""
     text = f"{every.total_seconds():f}s" if isinstance(every, timedelta) else str(every)
     try:
+        if months := _MONTHS.fullmatch(text):
+            return Periods(int(months[1]) * MONTH_MS, every_months=int(months[1]))
         every_ms = round(parse_period(text) * 1000)
     except ValueError as exc:
-        raise BadRequest(f"invalid value {every!r} for `every`: {exc}") from exc
+        raise BadRequest(f"invalid value {every!r} for `every`: {exc}; for calendar months, use 1mo") from exc
     if (text.endswith("w") and every_ms % WEEK_MS) or (text.endswith("y") and every_ms % YEAR_MS):
         raise BadRequest(f"every={every!r} is not a calendar period; specify whole weeks or years, or use days")
     if text.endswith("w") and not every_ms % YEAR_MS:
@@ -208,7 +230,7 @@ def _bucket_ms(every: timedelta | str) -> int:
             f"every={every!r} equals a whole number of 366-day years, so it would be interpreted as calendar years; "
             "specify the period in years, or use fewer weeks"
         )
-    return every_ms
+    return Periods(every_ms)
 
 
 def fields_request(match: Filter, *, limit: int = PAGE_RECORDS, min_offset: int | None = None) -> pb.FieldsRequest:
@@ -396,6 +418,9 @@ class CountTotals:
             request.sum,
             self.not_numbers,
             self.total_sum,
+            len(set().union(*self._distinct.values())),
+            request.every_months,
+            request.timezone,
         )
 
     def missing(self) -> int:
@@ -500,19 +525,28 @@ async def with_further_hints(result: _Result, match: Filter, read_page: ReadPage
     return replace(result, explanation=with_hints(result.explanation, hints))
 
 
+def result_periods(counts: Counts) -> Periods | None:
+    """Return the time buckets of a result, if it has any."""
+    return periods_of(counts.every_ms, every_months=counts.every_months, timezone=counts.timezone)
+
+
 def counts_json(counts: Counts) -> dict[str, object]:
     """Convert a count result to the JSON format used by the CLI and the gateway."""
+    periods = result_periods(counts)
+    calendar = {"every_months": counts.every_months, "timezone": counts.timezone}
     measure: dict[str, object] = {}
     if counts.distinct_field:
-        measure = {"distinct_field": counts.distinct_field}
+        measure = {"distinct_field": counts.distinct_field, "total_distinct": counts.total_distinct}
     elif counts.sum_field:
         measure = {"sum_field": counts.sum_field, "not_numbers": counts.not_numbers}
     return {
         "total": counts.total,
         "by": list(counts.by),
         "every_ms": counts.every_ms,
+        **{name: value for name, value in calendar.items() if value},
         **measure,
-        "rows": list(map(_row_json, counts.rows)),
+        "rows": [_row_json(row, periods) for row in counts.rows],
+        "groups": counts.groups,
         "distinct": counts.distinct,
         "missing": counts.missing,
         "from_offset": counts.offsets.start,
@@ -522,8 +556,8 @@ def counts_json(counts: Counts) -> dict[str, object]:
     }
 
 
-def _row_json(row: CountRow) -> dict[str, object]:
-    time = None if row.time_ms is None else time_text(row.time_ms)
+def _row_json(row: CountRow, periods: Periods | None) -> dict[str, object]:
+    time = periods.start_text(row.time_ms or 0) if periods else None
     fields: dict[str, object] = {"time": time, "values": list(row.values), "count": row.count}
     if row.distinct is not None:
         fields["distinct"] = row.distinct

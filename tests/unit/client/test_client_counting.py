@@ -12,7 +12,7 @@ import pytest
 from replicad.client import BadRequest, CountRow, Field, OffsetExpired, PeerError
 from replicad.client.read.counting import MAX_ROWS, count_all, count_request, recent_fields, with_deleted_hint
 from replicad.text.json_text import time_text
-from replicad.text.periods import period_start_ms
+from replicad.text.periods import Periods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, timestamp_of
 
@@ -203,7 +203,7 @@ async def test_years_and_weeks_follow_the_calendar(every: str, expected: dict[st
         times_ms = [1000 * int(datetime.fromisoformat(time).timestamp()) for time in times]
         return pb.CountResponse(
             explanation=pb.Explanation(query_version=2),
-            rows=[pb.CountRow(time_ms=period_start_ms(ms, every_ms=request.every_ms), count=1) for ms in times_ms],
+            rows=[pb.CountRow(time_ms=Periods(request.every_ms).start_at(ms), count=1) for ms in times_ms],
         )
 
     counts = await count_all(count_request(Filter(), every=every), count)

@@ -12,7 +12,8 @@ from copy import copy
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import reduce
-from typing import NamedTuple, Self
+from itertools import product
+from typing import Self
 
 from google.protobuf.message import Message
 
@@ -32,15 +33,16 @@ from replicad.query.event import (
 )
 from replicad.query.formats.parsed import MAX_NAME_CHARS
 from replicad.query.values import number_of
-from replicad.text.periods import period_start_ms
+from replicad.text.periods import Periods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.pages import PAGE_BYTES, Page, set_record
-from replicad.wire.sums import EXACT, can_sum, sum_text
+from replicad.wire.sums import EXACT, MAX_DIGITS, can_sum, sum_text
 from replicad.wire.timeline import FirstKeys
 
 ENOUGH_BYTES = 128 << 10  # send a response at this size, because the memory quota does not cover partial ones
-#: The threshold for stream-limited pages. They end in mid-read, so a lower one would waste most of each read.
-LIMITED_PAGE_BYTES = 1 << 20
+#: The threshold for stream-limited responses and for counts that the index adds record by record. They end in mid-read
+#: or in mid-split, so a lower one would waste most of each read or repeat most rows in each response.
+LARGE_PAGE_BYTES = 1 << 20
 MAX_TALLY_BYTES = 3 << 19  # two merged tallies of this size still fit in a response
 ROW_BYTES = 32  # the encoded size of a count or field row, excluding its strings
 SUM_BYTES = 112  # enough for the longest sum
@@ -69,7 +71,7 @@ class PageFiller(Collector):
     """
 
     def __init__(self, page: Page, *, limit: int, first_offset: int, is_limited: bool = False) -> None:
-        self._enough_bytes = LIMITED_PAGE_BYTES if is_limited else ENOUGH_BYTES
+        self._enough_bytes = LARGE_PAGE_BYTES if is_limited else ENOUGH_BYTES
         self._page = page
         self._limit = limit
         self._first_offset = first_offset
@@ -107,7 +109,7 @@ class Grouping:
     """The fields and time interval by which a count is grouped. Raises BadRequest."""
 
     by: tuple[str, ...] = ()
-    every_ms: int = 0  # 0 disables grouping by time
+    periods: Periods | None = None  # None disables grouping by time
     time_field: str = TIME
     distinct: str = ""  # the field whose values each row lists
     sum: str = ""  # alternatively, the field whose values it adds up
@@ -143,11 +145,7 @@ class Grouping:
     @property
     def fields(self) -> tuple[str, ...]:
         """All fields that determine a record's row."""
-        return (*self.value_fields, self.time_field) if self.every_ms else self.value_fields
-
-    def bucket_of(self, time_ms: int) -> int:
-        """Return the start of the bucket that contains this time."""
-        return period_start_ms(time_ms, every_ms=self.every_ms)
+        return (*self.value_fields, self.time_field) if self.periods else self.value_fields
 
 
 class TooManyRows(Exception):
@@ -174,7 +172,7 @@ class Aggregate(Collector):
 class TimelineKeys(Aggregate):
     """Finds the first matches in event time order."""
 
-    grouping = Grouping(every_ms=1, time_field=EVENT_TIME)
+    grouping = Grouping(periods=Periods(1), time_field=EVENT_TIME)
 
     def __init__(self, keys: FirstKeys) -> None:
         self.keys = keys.copy()
@@ -202,36 +200,49 @@ def _exclusion(event: Event) -> str:
     return f"exclude the record with NOT @id:{in_quotes(record.id)} or NOT @author:{in_quotes(record.author)}"
 
 
-class _Sum(NamedTuple):
-    total: Decimal = Decimal(0)
-    not_numbers: int = 0
-
-    def plus(self, other: _Sum) -> _Sum:
-        return _Sum(EXACT.add(self.total, other.total), self.not_numbers + other.not_numbers)
+_Number = int | Decimal  # whole numbers are ints, which are much faster to add and to pickle
 
 
-def _sum_of(value: str, times: int = 1) -> _Sum:
+def _summand(value: str) -> _Number | None:
+    """Return the number in a field value, or None if sums must omit the value."""
+    if len(value) <= MAX_DIGITS and value.isascii() and value.isdigit():
+        return int(value)
     number = number_of(value)
-    return _Sum(EXACT.multiply(number, times)) if number is not None and can_sum(number) else _Sum(not_numbers=times)
+    return number if number is not None and can_sum(number) else None
+
+
+def _plus(left: _Number, right: _Number) -> _Number:
+    return left + right if type(left) is int and type(right) is int else EXACT.add(left, right)
+
+
+def _sum_of(values: Sequence[str]) -> tuple[_Number, int]:
+    """Return the sum of the values that are numbers, and how many are not."""
+    if len(values) == 1:
+        number = _summand(values[0])
+        return (0, 1) if number is None else (number, 0)
+    numbers = [number for number in map(_summand, values) if number is not None]
+    return reduce(_plus, numbers, 0), len(values) - len(numbers)
 
 
 class Tally(Aggregate):
     """Counts records. A record counts once for each combination of its values."""
 
-    def __init__(self, grouping: Grouping) -> None:
+    def __init__(self, grouping: Grouping, *, is_limited: bool = False) -> None:
         self.grouping = grouping
         self.total = 0
         self.size_bytes = 0
+        self._enough_bytes = LARGE_PAGE_BYTES if is_limited else ENOUGH_BYTES
+        self._max_bytes = MAX_TALLY_BYTES + self._enough_bytes - ENOUGH_BYTES  # the last record always has equal room
         self._counts: dict[_RowKey, int] = {}
         self._distinct: set[tuple[_RowKey, str]] = set()
-        self._sums: dict[_RowKey, _Sum] = {}
+        self._sums: dict[_RowKey, tuple[_Number, int]] = {}  # see _sum_of
 
     def add(self, event: Event) -> bool:
         """Count a match. Raises BadRequest if this record alone produces too many rows."""
         if self.has_enough:
             return False
         grouping = self.grouping
-        bucket_ms = grouping.bucket_of(event.time_ms(grouping.time_field)) if grouping.every_ms else 0
+        bucket_ms = grouping.periods.start_at(event.time_ms(grouping.time_field)) if grouping.periods else 0
         self.total += 1
         try:
             for values in event.combinations(grouping.by):
@@ -254,6 +265,19 @@ class Tally(Aggregate):
             ) from None
         return True
 
+    def add_record(self, bucket_ms: int, columns: Sequence[Sequence[str | None]], measured: Sequence[str]) -> None:
+        """Count a record from its values in each ``by`` field and in the measured field. Raises TooManyRows."""
+        self.total += 1
+        for values in product(*columns):
+            key = (bucket_ms, values)
+            self._increment(key, 1)
+            if self.grouping.distinct:
+                for value in measured:
+                    self._add_distinct(key, value)
+            elif measured:
+                self._add_sum(key, *_sum_of(measured))
+            self._check_size()
+
     def add_row(self, bucket_ms: int, values: tuple[str | None, ...], count: int) -> None:
         """Add to the count of one row, but not to the total. Raises TooManyRows."""
         self._increment((bucket_ms, values), count)
@@ -262,7 +286,8 @@ class Tally(Aggregate):
     def add_measured(self, bucket_ms: int, values: tuple[str | None, ...], value: str, count: int) -> None:
         """Note that ``count`` of a row's records have this value in the measured field. Raises TooManyRows."""
         if self.grouping.sum:
-            self._add_sum((bucket_ms, values), _sum_of(value, count))
+            number, not_numbers = _sum_of([value])
+            self._add_sum((bucket_ms, values), EXACT.multiply(number, count), not_numbers * count)
         else:
             self._add_distinct((bucket_ms, values), value)
         self._check_size()
@@ -271,22 +296,25 @@ class Tally(Aggregate):
         grouping = self.grouping
         counted = set(event.combinations(grouping.by))
         for groups, measured in event.measurements(grouping.measured, by=grouping.by):
-            total = reduce(_Sum.plus, map(_sum_of, measured), _Sum()) if grouping.sum else None
+            total = _sum_of(measured) if grouping.sum else None
             distinct = set(measured) if grouping.distinct else ()
             for values in groups:
                 if values not in counted:  # an array element that lacks the fields
                     counted.add(values)
                     self.add_row(bucket_ms, values, 1)
                 if total is not None and measured:
-                    self._add_sum((bucket_ms, values), total)
+                    self._add_sum((bucket_ms, values), *total)
                 for value in distinct:
                     self._add_distinct((bucket_ms, values), value)
                 self._check_size()
 
-    def _add_sum(self, key: _RowKey, addend: _Sum) -> None:
-        if key not in self._sums:
+    def _add_sum(self, key: _RowKey, number: _Number, not_numbers: int) -> None:
+        if known := self._sums.get(key):
+            total, omitted = known
+            self._sums[key] = (_plus(total, number), omitted + not_numbers)
+        else:
+            self._sums[key] = (number, not_numbers)
             self.size_bytes += SUM_BYTES
-        self._sums[key] = addend.plus(self._sums.get(key, _Sum()))
 
     def _add_distinct(self, key: _RowKey, value: str) -> None:
         if (key, value) not in self._distinct:
@@ -294,7 +322,7 @@ class Tally(Aggregate):
             self.size_bytes += ROW_BYTES + len(value.encode())
 
     def _check_size(self) -> None:
-        if self.size_bytes > MAX_TALLY_BYTES:
+        if self.size_bytes > self._max_bytes:
             raise TooManyRows
 
     def copy(self) -> Self:
@@ -312,7 +340,7 @@ class Tally(Aggregate):
         for key, value in other._distinct:
             self._add_distinct(key, value)
         for key, addend in other._sums.items():
-            self._add_sum(key, addend)
+            self._add_sum(key, *addend)
 
     def with_values(self, suffix: tuple[str, ...]) -> Tally:
         """Return a copy in which each row's values end with ``suffix``. Raises TooManyRows."""
@@ -323,7 +351,7 @@ class Tally(Aggregate):
         for (bucket_ms, values), value in self._distinct:
             other._add_distinct((bucket_ms, values + suffix), value)
         for (bucket_ms, values), addend in self._sums.items():
-            other._add_sum((bucket_ms, values + suffix), addend)
+            other._add_sum((bucket_ms, values + suffix), *addend)
         other._check_size()
         return other
 
@@ -338,11 +366,11 @@ class Tally(Aggregate):
         """Return whether merging the other tally would fill the response."""
         merged = self.copy()
         merged.merge(other)
-        return merged.size_bytes >= ENOUGH_BYTES
+        return merged.has_enough
 
     @property
     def has_enough(self) -> bool:
-        return self.size_bytes >= ENOUGH_BYTES
+        return self.size_bytes >= self._enough_bytes
 
     def sort(self) -> None:
         """Put the rows in a fixed order, which does not reveal how the index has grouped the records."""
@@ -350,6 +378,8 @@ class Tally(Aggregate):
 
     def write(self, response: pb.CountResponse) -> None:
         response.total = self.total
+        if periods := self.grouping.periods:
+            response.calendar = bool(periods.every_months or periods.timezone)
         distinct = defaultdict[_RowKey, list[str]](list)
         for key, text in self._distinct:
             distinct[key].append(text)
@@ -366,8 +396,8 @@ class Tally(Aggregate):
             if self.grouping.distinct:
                 row.distinct_values.extend(sorted(distinct[key]))
             elif self.grouping.sum:
-                total, row.not_numbers = self._sums.get(key, _Sum())
-                row.sum = sum_text(total)
+                total, row.not_numbers = self._sums.get(key, (0, 0))
+                row.sum = str(total) if type(total) is int else sum_text(Decimal(total))
 
 
 class AuthorTally(Tally):

@@ -6,7 +6,8 @@ can run the next step, and a failed step can be repeated.
 
 A count reads only the candidates that the index cannot decide. Because the request may end at any of them, they are
 evaluated first, and the sure matches are counted afterward, up to the offset that was reached. If those do not fit in
-the response, the search rolls back and tries a smaller range. A timeline collects its keys in the same way.
+the response, the search rolls back and tries a smaller range. A join adds them one by one instead, so it can usually
+end the request without rolling back. A timeline collects its keys in the same way.
 
 Each request performs a bounded amount of work and reports where to continue. However, work depends on the sizes of all
 records, as do the boundaries of reads, blocks and splits. A stream-limited search must not reveal any of these, so it
@@ -27,7 +28,15 @@ from typing import Generic, NamedTuple, Self, TypeVar, cast
 from replicad.log.block import BLOCK_RECORDS, EncodedBlock
 from replicad.log.limits import MAX_INT64
 from replicad.query.conditions import EVERYTHING
-from replicad.services.search.engine.collectors import Aggregate, AuthorTally, Collector, Tally, TimelineKeys
+from replicad.services.search.engine.collectors import (
+    Aggregate,
+    AuthorTally,
+    Collector,
+    Tally,
+    TimelineKeys,
+    TooManyRows,
+)
+from replicad.services.search.engine.join import Join
 from replicad.services.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
 from replicad.services.search.engine.matching import Matcher
 from replicad.services.search.engine.planner import IndexQuery
@@ -216,15 +225,37 @@ class SearchState(Generic[CollectorT]):
                 self.collector.keys.extend(lookup.event_keys(offsets, self.collector.keys))
                 self._uncounted = None
                 return
-            sure = lookup.count(offsets)
+            # A join could not attribute its cost to authors.
+            sure = lookup.count(offsets, may_join=not isinstance(self.collector, AuthorTally))
         tally = cast(Tally, self.collector)
+        if isinstance(sure, Join):
+            self._add_joined(sure, offsets, has_evaluated=tally.total > cast(Tally, uncounted.aggregate).total)
         # A stream-limited search has to find the exact record that fills its response.
-        if sure is None or (self.query.streams.is_limited and tally.is_filled_by(sure)):
-            self.roll_back()
-            self._count_offsets = len(offsets) // SHRINK_FACTOR if len(offsets) > self._limits.lookup_records else 0
+        elif sure is None or (self.query.streams.is_limited and tally.is_filled_by(sure)):
+            self._retry_count(offsets, max_offsets=len(offsets) // SHRINK_FACTOR)
         else:
             tally.merge(sure)
             self._uncounted = None
+
+    def _add_joined(self, join: Join, offsets: range, *, has_evaluated: bool) -> None:
+        """Count the sure matches. ``has_evaluated`` says whether other matches at these offsets are counted already."""
+        try:
+            filled_at = join.add_to(cast(Tally, self.collector), offsets)
+        except TooManyRows:
+            self._retry_count(offsets, max_offsets=len(offsets) // SHRINK_FACTOR)
+            return
+        if filled_at is not None:
+            if has_evaluated:  # some of them may come after that record, so the request cannot end there
+                self._retry_count(offsets, max_offsets=filled_at - offsets.start)
+                return
+            self._move_to(filled_at + 1)
+            self._is_full = True
+        self._uncounted = None
+
+    def _retry_count(self, offsets: range, *, max_offsets: int) -> None:
+        """Roll back, and count fewer offsets at a time. Read the records instead if the range is already small."""
+        self.roll_back()
+        self._count_offsets = max_offsets if len(offsets) > self._limits.lookup_records else 0
 
     def roll_back(self) -> None:
         """Abandon an unfinished count in the index, and return to where it began."""

@@ -7,7 +7,7 @@ import time
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import cast
 
@@ -27,6 +27,7 @@ from replicad.services.search.engine.bounds import (
     union,
 )
 from replicad.services.search.engine.collectors import Grouping, Tally, TimelineKeys, TooManyRows
+from replicad.services.search.engine.join import MIN_GROUPING_S, RECORD_S, Join
 from replicad.services.search.engine.planner import IndexQuery, Planner
 from replicad.services.search.engine.terms import SplitTerms, value_of
 from replicad.services.search.index.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
@@ -35,11 +36,11 @@ from replicad.text.periods import Periods
 from replicad.wire.timeline import EventKey, FirstKeys
 
 MAX_OPEN_SPLITS = 128  # each costs a thread, and six memory mappings per segment
-#: Grouping by several dimensions takes a query per value. It is abandoned once reading the matches would have been
-#: faster, at RECORD_S each, but always gets between MIN_GROUPING_S and MAX_GROUPING_S of CPU time.
-RECORD_S = 50e-6
-MIN_GROUPING_S = 0.05
+#: Grouping by several dimensions takes a query per group. That is abandoned if a join, at JOIN_RECORD_S per match,
+#: would be faster, but always gets between MIN_GROUPING_S and MAX_GROUPING_S of CPU time.
+JOIN_RECORD_S = 5e-6
 MAX_GROUPING_S = 1.0
+SAMPLE_S = 0.01  # the time after which the cost of the remaining groups is extrapolated
 SHRINK_FACTOR = 8  # a count with too many rows is retried on a range this much smaller
 
 _searchers = OrderedDict[str, Searcher]()  # by path, least recently used first
@@ -122,6 +123,7 @@ class Lookup:
         self._with_value = {field: self._terms.marked(Kind.HAS_VALUE, field) for field in self._grouping.value_fields}
         self._opaque = self._terms.marked(Kind.OPAQUE) if query.grouping == TimelineKeys.grouping else NONE
         self._bounds = Planner(query, split, self._terms).plan()
+        self._join: Join | None = None  # kept for the following pages
         self.count_offsets = 0 if self._bounds.sure is NONE else len(split.offsets)
 
     def candidates(
@@ -179,25 +181,37 @@ class Lookup:
     def _during(self, event_times: range) -> Query:
         return in_range(TIME_COLUMNS[EVENT_TIME], event_times, present=self._split.event_times)
 
-    def count(self, offsets: range) -> Tally | None:
-        """Count the sure matches, or return None if they form too many groups."""
-        tally = Tally(self._grouping)
+    def count(self, offsets: range, *, may_join: bool) -> Tally | Join | None:
+        """Count the sure matches, or else return their values. Return None if neither is possible in this range."""
+        if may_join and self._join and self._join.covers(offsets):
+            return self._join
         query = self._within(self._bounds.sure, offsets)
-        tally.total = self._total(query)
-        deadline = time.thread_time() + min(MIN_GROUPING_S + RECORD_S * tally.total, MAX_GROUPING_S)
+        total = self._total(query)
+        may_join = may_join and len(self._grouping.fields) > 1
         try:
-            for bucket_ms, values, count in self._rows(query, tally.total, self._grouping.by, deadline):
-                tally.add_row(bucket_ms, values, count)
-            if self._grouping.measured:
-                for bucket_ms, values, count in self._rows(query, tally.total, self._grouping.value_fields, deadline):
-                    if values[-1] is not None:
-                        tally.add_measured(bucket_ms, values[:-1], values[-1], count)
+            if not may_join:
+                return self._grouped(query, total, record_s=RECORD_S)
+            with suppress(TooExpensive, TooManyRows):
+                return self._grouped(query, total, record_s=JOIN_RECORD_S)
+            self._join = Join(self._terms, self._grouping, query, offsets, total=total)
+            return self._join
         except TooManyRows:
             self.count_offsets = len(offsets) // SHRINK_FACTOR
-            return None
         except TooExpensive:
             self.count_offsets = 0
-            return None
+        return None
+
+    def _grouped(self, query: Query, total: int, *, record_s: float) -> Tally:
+        """Count the ``total`` matches of a query. Raises TooManyRows, or TooExpensive beyond ``record_s`` per match."""
+        tally = Tally(self._grouping)
+        tally.total = total
+        deadline = time.thread_time() + min(MIN_GROUPING_S + record_s * total, MAX_GROUPING_S)
+        for bucket_ms, values, count in self._rows(query, total, self._grouping.by, deadline):
+            tally.add_row(bucket_ms, values, count)
+        if self._grouping.measured:
+            for bucket_ms, values, count in self._rows(query, total, self._grouping.value_fields, deadline):
+                if values[-1] is not None:
+                    tally.add_measured(bucket_ms, values[:-1], values[-1], count)
         return tally
 
     def _within(self, query: Query, offsets: range) -> Query:
@@ -214,11 +228,12 @@ class Lookup:
         """Group the ``total`` records that match the query by these fields, and then by time."""
         if not total:
             return
+        periods = self._grouping.periods
         if not fields:
-            yield from self._histogram(query) if self._grouping.every_ms else [(0, (), total)]
+            yield from self._histogram(query, periods) if periods else [(0, (), total)]
             return
         field, *inner_fields = fields
-        is_nested = bool(inner_fields or self._grouping.every_ms)
+        is_nested = bool(inner_fields or periods)
         counts = Counter[str | None]()
         terms = defaultdict[str, list[str]](list)  # a value has a separate term in each stream
         for term, count in self._terms.values(key_of(Kind.VALUE, field), query):
@@ -229,26 +244,32 @@ class Lookup:
         if count := self._total(without_value):
             counts[None] = count
 
-        for group, group_total in counts.items():
+        started = time.thread_time()
+        for index, (group, group_total) in enumerate(counts.items()):
             if not is_nested:
                 yield 0, (group,), group_total
                 continue
-            if time.thread_time() > deadline:
+            elapsed_s = time.thread_time() - started
+            expected_s = elapsed_s * len(counts) / index if index and elapsed_s > SAMPLE_S else elapsed_s
+            if started + expected_s > deadline:
                 raise TooExpensive
             members = without_value if group is None else intersection(query, any_term(VALUES, terms[group]))
             for bucket_ms, inner_values, count in self._rows(members, group_total, inner_fields, deadline):
                 yield bucket_ms, (group, *inner_values), count
 
-    def _histogram(self, query: Query) -> list[_Row]:
+    def _histogram(self, query: Query, periods: Periods) -> list[_Row]:
         end_step()
-        grouping = self._grouping
-        histogram = {
-            "field": TIME_COLUMNS[grouping.time_field],
-            "interval": Periods(grouping.every_ms).bucket_ms,
-            "min_doc_count": 1,
-        }
+        width_ms = periods.bucket_ms
+        histogram = {"field": TIME_COLUMNS[self._grouping.time_field], "interval": width_ms, "min_doc_count": 1}
         try:
             buckets = self._searcher.aggregate(query, {"times": {"histogram": histogram}})["times"]["buckets"]
         except ValueError as exc:  # tantivy limits the number of buckets
             raise TooManyRows from exc
-        return [(grouping.bucket_of(int(bucket["key"])), (), bucket["doc_count"]) for bucket in buckets]
+        rows: list[_Row] = []
+        for bucket in buckets:
+            first_ms = int(bucket["key"])
+            start_ms = periods.start_at(first_ms)
+            if periods.timezone and start_ms != periods.start_at(first_ms + width_ms - 1):
+                raise TooExpensive  # an unusual UTC offset puts midnight inside the bucket
+            rows.append((start_ms, (), bucket["doc_count"]))
+        return rows

@@ -104,7 +104,7 @@ class SearchResponder:
             )
 
         if isinstance(response, pb.CountResponse):
-            tally = Tally(parsed.grouping)
+            tally = Tally(parsed.grouping, is_limited=parsed.streams.is_limited)
             if request.skip_costly:
                 tally = AuthorTally(parsed.grouping, may_defer=not request.only_author)
             tally, left = await collect(tally)

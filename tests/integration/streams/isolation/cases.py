@@ -108,6 +108,7 @@ def _order_and_measure_requests(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         lists.append(pb.ListRequest(**common, event_order=pb.EventOrder(), limit=9, newest_first=True))
         counts.append(pb.CountRequest(**common, by=["@author"], distinct="verb"))
         counts.append(pb.CountRequest(**common, by=["verb"], skip_costly=pb.SkipCostly(authors=["nobody"])))
+        counts.append(pb.CountRequest(**common, by=["verb"], every_months=1, timezone="Asia/Shanghai"))
         counts += [pb.CountRequest(**common, by=["verb"], sum=field) for field in ("code", "salary")]
     return {rpcs.LIST: lists, rpcs.COUNT: counts}
 

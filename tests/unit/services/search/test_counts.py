@@ -19,6 +19,7 @@ from replicad.services.retention.expiry import base_for
 from replicad.services.search.engine.execution import SearchLimits
 from replicad.services.search.index.splits import IndexLimits
 from replicad.services.search.queries import recent_fields
+from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
@@ -54,7 +55,7 @@ def log(tmp_path: Path) -> Iterator[SearchedLog]:
 def explanations(
     log: SearchedLog, match: Filter, *, by: tuple[str, ...] = (), every_ms: int = 0
 ) -> list[pb.Explanation]:
-    request = ReadRequest(0, "committed", 0, 0, match, by=by, every_ms=every_ms)
+    request = ReadRequest(0, "committed", 0, 0, match, by=by, periods=periods_of(every_ms))
     return [response.explanation for response in log.responses(pb.CountResponse, request)]
 
 
