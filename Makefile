@@ -67,11 +67,11 @@ $(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive]"
 	@touch $@
 
-# The controller's environment. `replicad-cli erase` and `verify` need the server extra.
+# The controller's environment. `replicad-cli import` needs the gateway extra, which includes what `erase` and `verify` need.
 $(ANSIBLE_READY): requirements/ansible.txt requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@echo "installing Ansible and replicad-cli takes about a minute"
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(ANSIBLE_VENV) --requirement requirements/ansible.txt \
-	    --constraint requirements/dev.txt --editable ".[server]"
+	    --constraint requirements/dev.txt --editable ".[gateway]"
 	@# ansible-core 2.19 imports DSA for its SSH agent, so every command would start with a deprecation warning.
 	@echo 'import warnings; warnings.filterwarnings("ignore", "DSA is deprecated", module="ansible")' \
 	    >"$$(echo $(ANSIBLE_VENV)/lib/python3*/site-packages)/ignore-dsa-warning.pth"

@@ -48,6 +48,7 @@ class Listed(NamedTuple):
 SECTIONS: dict[str, dict[str, Listed]] = {
     "Messages": {
         "post": Listed("post", "Post a message, or one message per line of standard input."),
+        "import": Listed("importing", "Import log files and directories through a gateway."),
         "list": Listed("listing", "Print records from the log."),
         "tail": Listed("tail", "Print records from the log and wait for new ones."),
         "count": Listed("count", "Count records, optionally grouped by field value or time."),
@@ -115,6 +116,7 @@ Environment:
   AUTH_TOKEN                access token (not available as an option, because
                             `ps` would expose it to all users)
   REPLICAD_STREAM           default --stream for posts and reads
+  REPLICAD_HTTP             URL of the gateway, for `import`
   REPLICAD_CA               CA bundle for verifying nodes; enables TLS
   REPLICAD_CERTIFICATE      client certificate, for a node's mutual_address
   REPLICAD_KEY              private key for the client certificate

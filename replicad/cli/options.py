@@ -6,10 +6,12 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import SplitResult, urlsplit
 
 import click
 
@@ -287,6 +289,15 @@ def timestamp(text: str) -> datetime:
         raise click.BadParameter(f"{text!r} is not a valid time; {exc}") from exc
 
 
+def gateway_url(text: str) -> SplitResult:
+    """Parse the base URL of a gateway."""
+    with suppress(ValueError):
+        url = urlsplit(text)
+        if url.scheme in ("http", "https") and url.hostname and url.port != 0 and "@" not in url.netloc:
+            return url
+    raise click.BadParameter("specify a URL without credentials, such as https://log.example.org:8443")
+
+
 def write_concern(text: str) -> str:
     """Validate only the syntax of a write concern. The master later checks that there are enough nodes to meet it."""
     if not re.fullmatch("majority|all|0*[1-9][0-9]{0,3}", text):
@@ -372,6 +383,26 @@ def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tupl
         return Streams.of(patterns).patterns
     except ValueError as exc:
         raise click.BadParameter(str(exc)) from exc
+
+
+def line_default_options(function: _Function) -> _Function:
+    """Add --timezone, --year and --program; see :class:`replicad.client.lines.defaults.LineDefaults`."""
+    options = (
+        click.option(
+            "--timezone",
+            metavar="ZONE",
+            help="Time zone of timestamps that have none, such as America/New_York or -05:00.  [default: UTC]",
+        ),
+        click.option(
+            "--year",
+            metavar="YEAR",
+            help="Year of the first timestamp, if timestamps have none.  [default: the latest possible year]",
+        ),
+        click.option("--program", metavar="NAME", help="Program that wrote lines without a syslog tag, such as sshd."),
+    )
+    for option in reversed(options):
+        function = option(function)
+    return function
 
 
 def key_file_option(help_text: str) -> Callable[[_Function], _Function]:

@@ -31,6 +31,7 @@ from replicad.cli.options import (
     epilog,
     header_option,
     key_file_option,
+    line_default_options,
     offset,
     size,
     stream_option,
@@ -136,17 +137,7 @@ Examples:
     "because they contain timestamps. Each ID is a hash of its line, so it can be used to test guesses about the "
     "content.",
 )
-@click.option(
-    "--timezone",
-    metavar="ZONE",
-    help="Time zone of timestamps that have none, such as America/New_York or -05:00.  [default: UTC]",
-)
-@click.option(
-    "--year",
-    metavar="YEAR",
-    help="Year of the first timestamp, if timestamps have none.  [default: the latest possible year]",
-)
-@click.option("--program", metavar="NAME", help="Program that wrote lines without a syslog tag, such as sshd.")
+@line_default_options
 @click.argument("text", required=False)
 @common_options
 @click.pass_obj
@@ -203,6 +194,11 @@ def command(
         return
     if unique or line_max is not None:
         raise click.UsageError(f"{'--unique' if unique else '--line-max'} requires --lines")
+    if text not in (None, "-") and os.path.isfile(text or ""):  # noqa: PTH113 - Path.is_file() rejects long texts
+        Output(session).note(
+            "posting the argument itself, not the file of that name; to post the file's lines, use `replicad-cli"
+            " import`, or for a single message, `post - <FILE`"
+        )
     if message_id is None:
         message_id = PROCESS_IDS.one()  # generated here so that error messages can include it
     if message_id:  # a stream prefix would hide an empty ID, which the client must reject

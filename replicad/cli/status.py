@@ -6,10 +6,9 @@ import os
 import shutil
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import SplitResult
 
 import click
 
@@ -33,7 +32,7 @@ from replicad.admin.status import (
 from replicad.admin.status.gateways import gateway_warning
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
 from replicad.cli.errors import Failure
-from replicad.cli.options import Session, common_options, epilog, timeout_option
+from replicad.cli.options import Session, common_options, epilog, gateway_url, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.tables import columns_text
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
@@ -45,14 +44,6 @@ from replicad.text.units import period_text
 MIB = 1 << 20
 UNINDEXED_RECORDS = 200_000  # twice the normal indexing backlog under steady load
 SHORT_ROOT = 12  # hex digits; enough to tell roots apart
-
-
-def _gateway_url(text: str) -> SplitResult:
-    with suppress(ValueError):
-        url = urlsplit(text)
-        if url.scheme in ("http", "https") and url.hostname and url.port != 0 and "@" not in url.netloc:
-            return url
-    raise click.BadParameter("specify a URL without credentials, such as https://log.example.org:8443")
 
 
 @click.command(
@@ -100,7 +91,7 @@ Examples:
 @click.option(
     "--gateway",
     "gateways",
-    type=_gateway_url,
+    type=gateway_url,
     multiple=True,
     metavar="URL",
     help="Also check this gateway's readiness and certificate expiry. Can be repeated.",

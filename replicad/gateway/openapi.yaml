@@ -675,12 +675,14 @@ paths:
   /v1/principal:
     get:
       operationId: principal
-      summary: Get the caller's name
+      summary: Get the caller's name and roles
       description: Available to every client role.
       responses:
         "200":
           description: The principal that the token belongs to.
-          content: {application/json: {schema: {type: object, required: [name], properties: {name: {type: string}}}}}
+          content:
+            application/json:
+              schema: {type: object, required: [name, roles], properties: {name: {type: string}, roles: {type: array, items: {type: string}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /metrics:

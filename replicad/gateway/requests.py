@@ -21,10 +21,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 from urllib.parse import unquote, urlencode
 
 from aiohttp import web
+from multidict import MultiMapping
 
 from replicad.client.cursor import Range
 from replicad.client.ids import PROCESS_IDS
@@ -74,6 +75,13 @@ _SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]{1,4096}")
 _FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "clock", "include_system", "extract")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
+
+
+class HasQuery(Protocol):
+    """A request, or the options of ``replicad-cli import``, which parses files as the gateway will."""
+
+    @property
+    def query(self) -> MultiMapping[str]: ...
 
 
 class _Selectors(NamedTuple):
@@ -140,7 +148,7 @@ def is_webhook(request: web.BaseRequest) -> bool:
     return any(name != "stream" for name in request.query)
 
 
-def stream_to_post(request: web.BaseRequest) -> str:
+def stream_to_post(request: HasQuery) -> str:
     """Return the ``stream`` parameter of a post or ingest request, or "" if it is absent."""
     streams = request.query.getall("stream", None)
     if not streams:
@@ -245,7 +253,7 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
     return short_text(without_tokens(text.encode(errors="replace")).decode())
 
 
-def batch_parser(request: web.BaseRequest) -> Parser:
+def batch_parser(request: HasQuery) -> Parser:
     """Return the parser for a batch request or file upload."""
     selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
     options = selectors.options
@@ -296,7 +304,7 @@ def _with_unwrapping(parse: Parser, options: Mapping[str, str]) -> Parser:
     return partial(parse_unwrapped, parse=parse, pointer=_pointer("unwrap", options["unwrap"]))
 
 
-def line_defaults(request: web.BaseRequest) -> LineDefaults:
+def line_defaults(request: HasQuery) -> LineDefaults:
     """Parse the time zone, year and program of an ingest request. The caller must check for repeated parameters."""
     options = {name: request.query[name] for name in DEFAULT_OPTIONS if name in request.query}
     if timezone := _timezone(options):
@@ -312,7 +320,7 @@ def _timezone(options: Mapping[str, str]) -> str | None:
     return options["timezone"].replace(" ", "+") if "timezone" in options else None
 
 
-def batch_routing(request: web.BaseRequest) -> Routing:
+def batch_routing(request: HasQuery) -> Routing:
     """Parse the stream routing parameters of a batch request or file upload."""
     query = request.query
     if "stream_from" not in query and "stream_prefix" not in query:
@@ -331,7 +339,7 @@ def batch_routing(request: web.BaseRequest) -> Routing:
     return Routing(default=prefix + UNASSIGNED, prefix=prefix)
 
 
-def _selectors(request: web.BaseRequest, *known: str, ignore_unknown: bool = False) -> _Selectors:
+def _selectors(request: HasQuery, *known: str, ignore_unknown: bool = False) -> _Selectors:
     """Parse a webhook or batch query string, accepting id, header, stream and the ``known`` parameters."""
     ids = request.query.getall("id", [])
     options, texts = _options(
@@ -727,7 +735,7 @@ def _options_and_filter(
     return options, match
 
 
-def _query_without(request: web.BaseRequest, *repeatable: str) -> list[tuple[str, str]]:
+def _query_without(request: HasQuery, *repeatable: str) -> list[tuple[str, str]]:
     """Return the query parameters, excluding those named in ``repeatable``.
 
     The caller must parse the excluded parameters itself, because :func:`_options` allows only ``header`` to repeat. It

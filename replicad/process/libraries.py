@@ -21,7 +21,7 @@ EXTRAS = {
         "tantivy",
         "zstandard",
     ),
-    "gateway": ("aiohttp",),
+    "gateway": ("aiohttp", "multidict"),
     "archive": ("pyarrow", "boto3"),
 }
 #: The oldest tested version in each grpcio series that a node accepts. pyproject.toml gives the reason.

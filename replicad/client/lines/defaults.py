@@ -20,7 +20,7 @@ _YEARLESS = re.compile(
     rf'(?:\{{.{{0,4096}}?": ?"|\xef\xbb\xbf)?(?:<\d{{1,3}}>|\[)?(?:\w{{3}} )?({MONTH})  ?\d\d? \d\d:'.encode(),
     re.DOTALL,
 )
-_HALF_YEAR_MONTHS = 6
+HALF_YEAR_MONTHS = 6
 
 
 class LineDefaults:
@@ -47,7 +47,7 @@ class LineDefaults:
             if not _PROGRAM.fullmatch(program):
                 raise ValueError(f"program {program[:32]!r} is invalid; use a name without a PID, such as sshd")
             self.headers[PROGRAM_HEADER] = program
-        self._month = 0  # of the previous timestamp, from 1
+        self.month = 0  # of the previous timestamp without a year, from 1; tracked only if a year is stated
         self._month_before_new_year = 0
         self.years_passed = 0
 
@@ -61,13 +61,13 @@ class LineDefaults:
         """Return the difference between this line's year and the first line's."""
         if match := _YEARLESS.match(line):
             month = MONTHS.index(match[1].decode()) + 1
-            if (self._month, month) == (1, 12):  # lines can be slightly out of order around midnight
+            if (self.month, month) == (1, 12):  # lines can be slightly out of order around midnight
                 return max(0, self.years_passed - 1)
-            if self._month == 1 and month == self._month_before_new_year:
+            if self.month == 1 and month == self._month_before_new_year:
                 self.years_passed -= 1  # it was not New Year, but a host that booted with an unset clock
                 self._month_before_new_year = 0
-            elif self._month - month > _HALF_YEAR_MONTHS:
-                self._month_before_new_year = self._month
+            elif self.month - month > HALF_YEAR_MONTHS:
+                self._month_before_new_year = self.month
                 self.years_passed += 1
-            self._month = month
+            self.month = month
         return self.years_passed

@@ -5,10 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
-import os
-import shutil
 import signal
-import subprocess
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
 from functools import partial
@@ -28,7 +25,6 @@ from replicad.gateway.sources.entry import Entry, Flaw, SenderIdentity, id_of
 from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
-from tests.packaging.user import readme_block
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, Gateway, HttpClient, add_token, running_gateway, set_streams
@@ -312,28 +308,6 @@ async def test_interrupted_import_of_large_file_is_deduplicated(stage: Stage, ht
     assert 0 < stored < 200
     assert (await http.call("POST", url, token=token, data=file)).json == {"records": 200, "duplicates": stored}
     assert [record.payload for record in stage.records("import")] == [event] * 200
-
-
-@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
-async def test_the_recipe_imports_each_entry_of_each_file_once(stage: Stage, gateway: Gateway, tmp_path: Path) -> None:
-    recipe = readme_block("import_files()", page="docs/use/sources.md")
-    env = os.environ | {"AUTH_TOKEN": await stage.token("recipe"), "REPLICAD_HTTP": gateway.url, "no_proxy": "*"}
-    run_recipe = partial(subprocess.run, ["sh", "-ec", recipe], cwd=tmp_path, env=env, capture_output=True, text=True)
-    plain = tmp_path / "old-logs" / "a [1] & b+ü.log"
-    plain.parent.mkdir()
-    plain.write_text('{"user": "mira", "login": "failed"}\n')
-    assert run_recipe().returncode == 0
-
-    plain.with_name("current").symlink_to(plain)
-    assert run_recipe().returncode == 0
-    assert [record.headers for record in stage.records("recipe")] == [{"user": "mira"}] * 3 + [
-        {"event": "DeleteBucket"}
-    ]
-
-    plain.write_bytes(b"PK\x03\x04")
-    refused = run_recipe()
-    assert refused.returncode != 0
-    assert "unpack the file" in refused.stdout
 
 
 async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: HttpClient) -> None:

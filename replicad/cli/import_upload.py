@@ -1,0 +1,165 @@
+"""Upload files to a gateway for ``replicad-cli import``. Only gateways have the key from which IDs are derived."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import ssl
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
+from http import HTTPStatus
+from itertools import count
+from random import Random
+from typing import Any
+from urllib.parse import SplitResult
+
+import aiohttp
+from multidict import MultiMapping
+
+from replicad.cli.errors import Failure
+from replicad.cli.import_files import BadFile, LogFile, OnBytes
+from replicad.config.role import Role
+from replicad.errors import ExitCode
+from replicad.net.backoff import backoff_s
+
+CHECK_S = 30.0
+MAX_RESPONSE_BYTES = 64 << 10
+
+#: Statuses with which the gateway rejects a particular file. It reports problems of its own with other ones.
+_BAD_FILE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.UNSUPPORTED_MEDIA_TYPE)
+
+
+class UploadFailed(Exception):
+    """A request failed. ``status`` is the HTTP status if the gateway itself responded, or else 0."""
+
+    def __init__(self, reason: str, status: int = 0) -> None:
+        super().__init__(reason)
+        self.status = status
+
+
+class Uploader:
+    """Posts files to one gateway. Its certificate may come from ``ca`` or from one of the system's CAs.
+
+    Raises Failure if ``ca`` cannot be loaded.
+    """
+
+    def __init__(self, url: SplitResult, *, token: str, ca: str | None, timeout_s: float) -> None:
+        self._url = url.geturl().rstrip("/")
+        self._timeout_s = timeout_s
+        self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/octet-stream"}
+        self._tls = ssl.create_default_context()
+        try:
+            if ca:
+                self._tls.load_verify_locations(ca)
+        except OSError as exc:
+            raise Failure(f"cannot load the CA bundle {ca}: {exc.strerror}", exit_code=ExitCode.CONFIG) from exc
+
+    async def check(self, options: MultiMapping[str]) -> None:
+        """Post an empty batch without retrying, because the gateway reports mistakes in the setup as temporary errors.
+
+        Raises Failure.
+        """
+        timeout_s = min(CHECK_S, self._timeout_s)
+        try:
+            principal = await self._request("GET", "/v1/principal", timeout_s=timeout_s)
+            if "roles" in principal and Role.WRITER not in principal["roles"]:  # a 0.7 gateway omits them
+                raise UploadFailed("the token does not have the writer role", HTTPStatus.FORBIDDEN)
+            await self._request("POST", "/v1/batch", options, timeout_s=timeout_s)
+        except UploadFailed as exc:
+            if exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+                raise Failure(str(exc), exit_code=ExitCode.DENIED, remedy="set AUTH_TOKEN to a writer's token") from exc
+            exit_code = ExitCode.USAGE if exc.status in _BAD_FILE else ExitCode.TRY_AGAIN
+            remedy = "" if exc.status else "check --gateway or REPLICAD_HTTP, and --ca or REPLICAD_CA"
+            raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
+
+    async def upload(
+        self, file: LogFile, options: MultiMapping[str], *, on_bytes: OnBytes, on_retry: Callable[[str], None]
+    ) -> tuple[int, int]:
+        """Import a checked file, and return its number of records and how many of those were in the log already.
+
+        Raises:
+            BadFile: The file cannot be read or was rejected.
+            UploadFailed: Attempts have been failing for longer than the timeout.
+        """
+        query = file.parameters(options).query
+        post = partial(self._request, "POST", "/v1/batch", query, timeout_s=self._timeout_s)
+        give_up_at = None
+        attempts = count()
+        while True:
+            try:
+                response = await post(parts=file.parts(on_bytes))
+                records = response.get("records")
+                if not isinstance(records, int) or records < file.entries:
+                    raise BadFile(f"the gateway confirmed {records} of {file.entries} entries; did the file change?")
+                return records, response.get("duplicates", 0)
+            except UploadFailed as exc:
+                if exc.status in _BAD_FILE:
+                    raise BadFile(str(exc)) from exc
+                give_up_at = give_up_at or time.monotonic() + self._timeout_s
+                if time.monotonic() >= give_up_at:
+                    raise
+                on_retry(str(exc))
+                await asyncio.sleep(backoff_s(next(attempts), low_s=0.5, high_s=10, rng=Random()))  # noqa: S311
+
+    async def _request(
+        self,
+        method: str,
+        path: str,
+        query: MultiMapping[str] | None = None,
+        *,
+        timeout_s: float,
+        parts: Iterator[bytes] | None = None,
+    ) -> dict[str, Any]:
+        """Return a successful response. The timeout restarts with each part. Raises UploadFailed or BadFile."""
+        read_errors: list[BadFile] = []  # aiohttp would report them as network errors
+
+        async def body(stall: asyncio.Timeout) -> AsyncIterator[bytes]:
+            try:
+                for part in parts or ():
+                    yield part
+                    stall.reschedule(asyncio.get_running_loop().time() + timeout_s)
+            except BadFile as exc:
+                read_errors.append(exc)
+                raise
+
+        try:
+            async with (
+                asyncio.timeout(timeout_s) as stall,
+                aiohttp.ClientSession(headers=self._headers, timeout=aiohttp.ClientTimeout()) as http,
+                http.request(
+                    method,
+                    self._url + path,
+                    params=query,
+                    data=None if parts is None else body(stall),
+                    ssl=self._tls,
+                    allow_redirects=False,
+                ) as response,
+            ):
+                content = await _content_of(response)
+        except (aiohttp.ClientError, OSError) as exc:
+            if read_errors:
+                raise read_errors[0] from None
+            raise UploadFailed(str(exc) or f"no response for {timeout_s:g} s") from exc
+        return _document_of(response.status, content)
+
+
+async def _content_of(response: aiohttp.ClientResponse) -> bytes:
+    content = b""
+    while part := await response.content.read(MAX_RESPONSE_BYTES - len(content)):
+        content += part
+    return content
+
+
+def _document_of(status: int, content: bytes) -> dict[str, Any]:
+    """Return the JSON object in a successful response. Raises UploadFailed."""
+    try:
+        document = json.loads(content)
+    except (ValueError, RecursionError):
+        document = None
+    if isinstance(document, dict):
+        if status == HTTPStatus.OK:
+            return document
+        if "detail" in document and "name" in document:
+            raise UploadFailed(str(document["detail"]), status)
+    raise UploadFailed(f"HTTP status {status} from a server that is not a replicad gateway, such as a proxy")
