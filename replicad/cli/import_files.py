@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from io import BufferedIOBase
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -30,7 +31,10 @@ ROTATION_S = 32 * DAY_S  # a log that has not changed for longer than a monthly 
 COPY_S = 60  # files that were all modified within this time are a copy rather than successive rotations
 
 #: The gateway does not decompress these formats, so they are uploaded uncompressed.
-_OPENERS = {re.compile(rb"BZh[1-9]"): bz2.open, re.compile(rb"\xfd7zXZ\0"): lzma.open}
+_OPENERS: dict[re.Pattern[bytes], Callable[[BinaryIO], BufferedIOBase]] = {
+    re.compile(rb"BZh[1-9]"): bz2.BZ2File,
+    re.compile(rb"\xfd7zXZ\0"): lzma.LZMAFile,
+}
 #: The suffixes that logrotate adds, as in auth.log.2.gz and secure-20270103.
 _ROTATED = re.compile(r"(?:\.[0-9]{1,3}|[-.][0-9]{4}-?[0-9]{2}-?[0-9-]{2,})?(?:\.(?:gz|zst|xz|bz2))?$")
 
@@ -120,7 +124,7 @@ def _parts_of(file: BinaryIO, size_bytes: int) -> Iterator[bytes]:
     file.seek(0)
     for magic, opener in _OPENERS.items():
         if magic.match(head):
-            with opener(file, "rb") as content:
+            with opener(file) as content:
                 yield from iter(lambda: content.read(PART_BYTES), b"")
             return
     while left_bytes := size_bytes - file.tell():

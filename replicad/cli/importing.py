@@ -67,7 +67,7 @@ Examples:
   replicad-cli import --each /Records --id /eventID cloudtrail""",
     ),
 )
-@click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True, readable=False, path_type=Path))
+@click.argument("paths", nargs=-1, required=True, type=click.Path(readable=False, path_type=Path))
 @click.option("--dry-run", is_flag=True, help="Post nothing, and show each file's first entries with their fields.")
 @stream_option
 @line_default_options
@@ -179,6 +179,8 @@ class _Import:
 
     def checked_files(self, paths: Sequence[Path]) -> list[LogFile]:
         """Return the files that can be imported, and report the others. Raises click.UsageError."""
+        if missing := [path for path in paths if not os.path.lexists(path)]:
+            raise click.UsageError(f"cannot access {_some_names(missing)}; check the path and its permissions")
         files = find_files(paths, self._skip)
         if not files and not self.skipped:
             raise click.UsageError("the directory contains no files")

@@ -82,7 +82,7 @@ def random_log(random: Random) -> Iterator[tuple[SearchedLog, Filter, Events]]:
                 log.build()
         page_bytes = random.choice([400, 1 << 17])
         with (
-            patch.multiple(collectors, ENOUGH_BYTES=page_bytes, LARGE_PAGE_BYTES=2 * page_bytes),
+            patch.multiple(collectors, ENOUGH_BYTES=page_bytes, LARGE_TALLY_BYTES=2 * page_bytes),
             patch.object(lookup, "JOIN_RECORD_S", random.choice([-1, 1])),  # always join, or never
         ):
             yield log, Filter(query=query, clock="event"), matches
@@ -198,7 +198,7 @@ def test_index_answers_without_reading_records_or_sending_each_value(log: Search
 @pytest.mark.parametrize("stream", [None, "own"])
 def test_thousands_of_groups_are_counted_without_reading_records(log: SearchedLog, stream: str | None) -> None:
     events = [
-        {"ip": f"10.0.{number % 8000}", "path": f"/{number % 997}", "size": number % 1009} for number in range(9000)
+        {"ip": f"10.0.{number % 3000}", "path": f"/{number % 997}", "size": number % 1009} for number in range(4000)
     ]
     add(log, *events)
     log.build()

@@ -19,6 +19,7 @@ from replicad.admin import bundle
 from replicad.cli import lines, options
 from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.reading import read_lines
+from replicad.client.read.counting import parse_every
 from replicad.config import model, values
 from replicad.config.diff import plan
 from replicad.config.file import load_config
@@ -382,12 +383,19 @@ def _key_files() -> Iterable[bytes]:
     yield private.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
 
 
+def every(data: bytes) -> None:
+    periods = parse_every(data.decode(errors="surrogateescape"))
+    start_ms = periods.start_at(1 << 41)
+    assert periods.start_at(start_ms) == start_ms <= 1 << 41
+
+
 def period(data: bytes) -> None:
     seconds = parse_period(data.decode(errors="surrogateescape"))
     assert seconds < 1 or parse_period(period_text(seconds)) <= seconds
 
 
 TARGETS = (
+    Target("text.every", every, (BadRequest,), ("client.read.counting.parse_every",), lambda: [b"3mo", b"2w", b"1y"]),
     Target("text.period", period, (ValueError,), ("text.units.parse_period",), lambda: [b"7y", b"1.5h", b"400d"]),
     Target(
         "text.config_file",

@@ -10,7 +10,7 @@ import shutil
 import struct
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -59,9 +59,15 @@ def lines(day: str, count: int = 2) -> bytes:
 
 
 def test_rotated_logs_are_imported_once_oldest_first(stage: Stage, tmp_path: Path) -> None:
-    compressions = {"5.bz2": bz2.compress, "4.xz": lzma.compress, "3.zst": zstandard.compress, "2.gz": gzip.compress}
+    compressions: list[Callable[[bytes], bytes]] = [
+        bz2.compress,
+        lzma.compress,
+        zstandard.compress,
+        gzip.compress,
+        bytes,
+    ]
     expected = b""
-    for day, (suffix, compress) in enumerate([*compressions.items(), ("1", bytes)], start=10):
+    for day, suffix, compress in zip(range(10, 15), ("5.bz2", "4.xz", "3.zst", "2.gz", "1"), compressions, strict=True):
         path = tmp_path / f"auth.log.{suffix}"
         path.write_bytes(compress(lines(f"Mar {day}")))
         os.utime(path, (day * 86_400,) * 2)
@@ -80,8 +86,8 @@ def test_rotated_logs_are_imported_once_oldest_first(stage: Stage, tmp_path: Pat
     assert stage.cli.succeeds(*arguments).out.endswith("imported 6 files: 10 new records\n")
     assert [file["duplicates"] for file in stage.cli.objects(*arguments)] == [2, 2, 2, 2, 2, 0]
     assert stage.payloads("rotated") == expected.splitlines()
-    day = ("--since", "2025-03-10", "--until", "2025-03-11", "--timezone", "+09:00", "--clock", "event")
-    [counts] = stage.cli.objects("count", "--stream", "rotated", "--every", "1mo", "--level", "linearizable", *day)
+    period = ("--since", "2025-03-10", "--until", "2025-03-11", "--timezone", "+09:00", "--clock", "event")
+    [counts] = stage.cli.objects("count", "--stream", "rotated", "--every", "1mo", "--level", "linearizable", *period)
     assert counts["rows"] == [{"time": "2025-03-01T00:00:00.000+09:00", "values": [], "count": 2}]
 
 

@@ -70,7 +70,7 @@ def test_every_command_has_examples_and_the_common_options(name: str, capsys: py
     more_formats = {"list": "|csv|evidence", "tail": "|csv", "count": "|csv", "fields": "|csv"}
     assert f"--output [text|json{more_formats.get(name, '')}]" in text
     offline = name.split(maxsplit=1)[0] in OFFLINE and name != "quarantine resubmit"
-    assert ("--address HOST:PORT" in text) is not offline
+    assert ("--address HOST:PORT" in text) is not (offline or name == "import")  # which uses a gateway
 
 
 @pytest.mark.parametrize("name", sorted(set(ALL) - set(LEAVES)))

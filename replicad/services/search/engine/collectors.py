@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import reduce
-from itertools import product
 from typing import Self
 
 from google.protobuf.message import Message
@@ -40,10 +39,12 @@ from replicad.wire.sums import EXACT, MAX_DIGITS, can_sum, sum_text
 from replicad.wire.timeline import FirstKeys
 
 ENOUGH_BYTES = 128 << 10  # send a response at this size, because the memory quota does not cover partial ones
-#: The threshold for stream-limited responses and for counts that the index adds record by record. They end in mid-read
-#: or in mid-split, so a lower one would waste most of each read or repeat most rows in each response.
-LARGE_PAGE_BYTES = 1 << 20
+#: The threshold for stream-limited pages. They end in mid-read, so a lower one would waste most of each read.
+LIMITED_PAGE_BYTES = 1 << 20
 MAX_TALLY_BYTES = 3 << 19  # two merged tallies of this size still fit in a response
+#: The threshold for counts that end in mid-split: stream-limited ones and joins. A lower one would repeat most rows in
+#: each response. Sizes are estimated for the worst case, so such a response is typically a few hundred kilobytes.
+LARGE_TALLY_BYTES = 2 << 20
 ROW_BYTES = 32  # the encoded size of a count or field row, excluding its strings
 SUM_BYTES = 112  # enough for the longest sum
 MAX_BY = 2
@@ -71,7 +72,7 @@ class PageFiller(Collector):
     """
 
     def __init__(self, page: Page, *, limit: int, first_offset: int, is_limited: bool = False) -> None:
-        self._enough_bytes = LARGE_PAGE_BYTES if is_limited else ENOUGH_BYTES
+        self._enough_bytes = LIMITED_PAGE_BYTES if is_limited else ENOUGH_BYTES
         self._page = page
         self._limit = limit
         self._first_offset = first_offset
@@ -152,10 +153,10 @@ class TooManyRows(Exception):
     """A tally has outgrown the response size limit and is incomplete."""
 
 
-_RowKey = tuple[int, tuple[str | None, ...]]  # the time bucket and one value per field (None if absent)
+RowKey = tuple[int, tuple[str | None, ...]]  # the time bucket and one value per field (None if absent)
 
 
-def _row_bytes(key: _RowKey) -> int:
+def _row_bytes(key: RowKey) -> int:
     _, values = key
     return ROW_BYTES + len("".join(filter(None, values)).encode())
 
@@ -221,7 +222,7 @@ def _sum_of(values: Sequence[str]) -> tuple[_Number, int]:
         number = _summand(values[0])
         return (0, 1) if number is None else (number, 0)
     numbers = [number for number in map(_summand, values) if number is not None]
-    return reduce(_plus, numbers, 0), len(values) - len(numbers)
+    return reduce(_plus, numbers) if numbers else 0, len(values) - len(numbers)
 
 
 class Tally(Aggregate):
@@ -231,11 +232,10 @@ class Tally(Aggregate):
         self.grouping = grouping
         self.total = 0
         self.size_bytes = 0
-        self._enough_bytes = LARGE_PAGE_BYTES if is_limited else ENOUGH_BYTES
-        self._max_bytes = MAX_TALLY_BYTES + self._enough_bytes - ENOUGH_BYTES  # the last record always has equal room
-        self._counts: dict[_RowKey, int] = {}
-        self._distinct: set[tuple[_RowKey, str]] = set()
-        self._sums: dict[_RowKey, tuple[_Number, int]] = {}  # see _sum_of
+        self._enough_bytes = LARGE_TALLY_BYTES if is_limited else ENOUGH_BYTES
+        self._counts: dict[RowKey, int] = {}
+        self._distinct: dict[RowKey, set[str]] = {}
+        self._sums: dict[RowKey, tuple[_Number, int]] = {}  # see _sum_of
 
     def add(self, event: Event) -> bool:
         """Count a match. Raises BadRequest if this record alone produces too many rows."""
@@ -265,18 +265,22 @@ class Tally(Aggregate):
             ) from None
         return True
 
-    def add_record(self, bucket_ms: int, columns: Sequence[Sequence[str | None]], measured: Sequence[str]) -> None:
-        """Count a record from its values in each ``by`` field and in the measured field. Raises TooManyRows."""
+    def add_record(self, keys: Iterable[RowKey], measured: Sequence[str]) -> bool:
+        """Count a record in these rows, given its values in the measured field. Raises TooManyRows.
+
+        Returns:
+            Whether the tally has reached LARGE_TALLY_BYTES.
+        """
         self.total += 1
-        for values in product(*columns):
-            key = (bucket_ms, values)
+        for key in keys:
             self._increment(key, 1)
             if self.grouping.distinct:
-                for value in measured:
-                    self._add_distinct(key, value)
+                self._add_distinct(key, measured)
             elif measured:
                 self._add_sum(key, *_sum_of(measured))
-            self._check_size()
+            if self.size_bytes >= LARGE_TALLY_BYTES:
+                self._check_size(enough_bytes=LARGE_TALLY_BYTES)
+        return self.size_bytes >= LARGE_TALLY_BYTES
 
     def add_row(self, bucket_ms: int, values: tuple[str | None, ...], count: int) -> None:
         """Add to the count of one row, but not to the total. Raises TooManyRows."""
@@ -289,7 +293,7 @@ class Tally(Aggregate):
             number, not_numbers = _sum_of([value])
             self._add_sum((bucket_ms, values), EXACT.multiply(number, count), not_numbers * count)
         else:
-            self._add_distinct((bucket_ms, values), value)
+            self._add_distinct((bucket_ms, values), [value])
         self._check_size()
 
     def _measure(self, event: Event, bucket_ms: int) -> None:
@@ -304,11 +308,11 @@ class Tally(Aggregate):
                     self.add_row(bucket_ms, values, 1)
                 if total is not None and measured:
                     self._add_sum((bucket_ms, values), *total)
-                for value in distinct:
-                    self._add_distinct((bucket_ms, values), value)
+                if distinct:
+                    self._add_distinct((bucket_ms, values), distinct)
                 self._check_size()
 
-    def _add_sum(self, key: _RowKey, number: _Number, not_numbers: int) -> None:
+    def _add_sum(self, key: RowKey, number: _Number, not_numbers: int) -> None:
         if known := self._sums.get(key):
             total, omitted = known
             self._sums[key] = (_plus(total, number), omitted + not_numbers)
@@ -316,19 +320,22 @@ class Tally(Aggregate):
             self._sums[key] = (number, not_numbers)
             self.size_bytes += SUM_BYTES
 
-    def _add_distinct(self, key: _RowKey, value: str) -> None:
-        if (key, value) not in self._distinct:
-            self._distinct.add((key, value))
-            self.size_bytes += ROW_BYTES + len(value.encode())
+    def _add_distinct(self, key: RowKey, values: Iterable[str]) -> None:
+        known = self._distinct.setdefault(key, set())
+        for value in values:
+            if value not in known:
+                known.add(value)
+                self.size_bytes += ROW_BYTES + len(value.encode())
 
-    def _check_size(self) -> None:
-        if self.size_bytes > self._max_bytes:
+    def _check_size(self, *, enough_bytes: int = 0) -> None:
+        """The record that fills a tally has the same room, whatever the threshold."""
+        if self.size_bytes - (enough_bytes or self._enough_bytes) > MAX_TALLY_BYTES - ENOUGH_BYTES:
             raise TooManyRows
 
     def copy(self) -> Self:
         other = copy(self)
         other._counts = dict(self._counts)
-        other._distinct = set(self._distinct)
+        other._distinct = {key: set(values) for key, values in self._distinct.items()}
         other._sums = dict(self._sums)
         return other
 
@@ -337,8 +344,8 @@ class Tally(Aggregate):
         self.total += other.total
         for key, count in other._counts.items():
             self._increment(key, count)
-        for key, value in other._distinct:
-            self._add_distinct(key, value)
+        for key, values in other._distinct.items():
+            self._add_distinct(key, values)
         for key, addend in other._sums.items():
             self._add_sum(key, *addend)
 
@@ -348,14 +355,14 @@ class Tally(Aggregate):
         other.total = self.total
         for (bucket_ms, values), count in self._counts.items():
             other._increment((bucket_ms, values + suffix), count)
-        for (bucket_ms, values), value in self._distinct:
-            other._add_distinct((bucket_ms, values + suffix), value)
+        for (bucket_ms, values), distinct in self._distinct.items():
+            other._add_distinct((bucket_ms, values + suffix), distinct)
         for (bucket_ms, values), addend in self._sums.items():
             other._add_sum((bucket_ms, values + suffix), *addend)
         other._check_size()
         return other
 
-    def _increment(self, key: _RowKey, count: int) -> None:
+    def _increment(self, key: RowKey, count: int) -> None:
         if key in self._counts:
             self._counts[key] += count
             return
@@ -380,9 +387,6 @@ class Tally(Aggregate):
         response.total = self.total
         if periods := self.grouping.periods:
             response.calendar = bool(periods.every_months or periods.timezone)
-        distinct = defaultdict[_RowKey, list[str]](list)
-        for key, text in self._distinct:
-            distinct[key].append(text)
         for key, count in self._counts.items():
             bucket_ms, values = key
             author = None
@@ -394,7 +398,7 @@ class Tally(Aggregate):
                 time_ms=bucket_ms, value=value, second_value=second_value, count=count, author=author
             )
             if self.grouping.distinct:
-                row.distinct_values.extend(sorted(distinct[key]))
+                row.distinct_values.extend(sorted(self._distinct.get(key, ())))
             elif self.grouping.sum:
                 total, row.not_numbers = self._sums.get(key, (0, 0))
                 row.sum = str(total) if type(total) is int else sum_text(Decimal(total))

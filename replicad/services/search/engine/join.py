@@ -9,18 +9,18 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Sequence
+from functools import lru_cache
+from itertools import product
 from math import prod
-from typing import cast
+from typing import Any, cast
 
 from tantivy import Query
 
 from replicad.query.scanning import end_step
-from replicad.services.search.engine import collectors
-from replicad.services.search.engine.bounds import TooExpensive, any_term
-from replicad.services.search.engine.collectors import Grouping, Tally, TooManyRows
+from replicad.services.search.engine.bounds import TooExpensive
+from replicad.services.search.engine.collectors import Grouping, RowKey, Tally, TooManyRows
 from replicad.services.search.engine.terms import SplitTerms, value_of
-from replicad.services.search.index.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
+from replicad.services.search.index.documents import OFFSET, SCHEMA, TIME_COLUMNS, VALUES, Kind, key_of
 
 # Approximate CPU times. The index may take MIN_GROUPING_S, plus the time that reading the matches would take.
 MIN_GROUPING_S = 0.05
@@ -30,7 +30,14 @@ POSTING_S = 0.5e-6  # reading one of its entries
 ROW_S = 2e-6  # adding one combination of values to a tally
 MAX_JOIN_S = 2.0  # other searches wait in the meantime, so a costlier join is divided
 
+_CACHED_GROUPS = 1 << 15
 _NO_VALUE = (None,)
+
+
+def _row_keys(group: tuple[Any, ...]) -> list[RowKey]:
+    """Return the rows of a record, given its time bucket followed by its values in each ``by`` field."""
+    bucket_ms, *columns = group
+    return [(bucket_ms, values) for values in product(*columns)]
 
 
 class Join:
@@ -48,13 +55,14 @@ class Join:
         self._cost_s = 0.0
         self._limit_s = MIN_GROUPING_S + RECORD_S * total
         sizes = {field: self._posting_sizes(terms, field, query) for field in grouping.value_fields}
-        self._offsets, self._buckets_ms = self._matches(query, grouping, total)
+        self._offsets, buckets_ms = self._matches(query, grouping, total)
         columns = {field: self._column(posting_sizes) for field, posting_sizes in sizes.items()}
-        self._by = [[values or _NO_VALUE for values in columns[field]] for field in grouping.by]
         self._measured = columns[grouping.measured] if grouping.measured else [()] * total
+        by = [[values or _NO_VALUE for values in columns[field]] for field in grouping.by]
         # A record with many values in each of several fields has far more combinations than postings.
-        lengths = [map(len, column) for column in [*self._by, self._measured]]
-        self._spend(ROW_S * sum(prod(by) * (measured or 1) for *by, measured in zip(*lengths, strict=True)))
+        lengths = [map(len, column) for column in by] + [(len(values) or 1 for values in self._measured)]
+        self._spend(ROW_S * sum(map(prod, zip(*lengths, strict=True))))
+        self._groups = list(zip(buckets_ms, *by, strict=True))
 
     def covers(self, offsets: range) -> bool:
         return self._range.start <= offsets.start and offsets.stop <= self._range.stop
@@ -68,12 +76,10 @@ class Join:
         Raises:
             TooManyRows: A record has too many values.
         """
-        part = slice(bisect_left(self._offsets, offsets.start), bisect_left(self._offsets, offsets.stop))
-        columns = [self._offsets, self._buckets_ms, self._measured, *self._by]
-        for offset, bucket_ms, measured, *by in zip(*(column[part] for column in columns), strict=True):
-            tally.add_record(bucket_ms, by, measured)
-            if tally.size_bytes >= collectors.LARGE_PAGE_BYTES:
-                return cast(int, offset)
+        row_keys = lru_cache(_CACHED_GROUPS)(_row_keys)
+        for index in range(bisect_left(self._offsets, offsets.start), bisect_left(self._offsets, offsets.stop)):
+            if tally.add_record(row_keys(self._groups[index]), self._measured[index]):
+                return self._offsets[index]
         return None
 
     def _spend(self, cost_s: float) -> None:
@@ -103,13 +109,17 @@ class Join:
         times_ms = self._searcher.fast_field_values(TIME_COLUMNS[grouping.time_field], [address for _, address in hits])
         return offsets, list(map(grouping.periods.start_at, cast(list[int], times_ms)))
 
-    def _column(self, posting_sizes: dict[str, int]) -> list[Sequence[str]]:
+    def _column(self, posting_sizes: dict[str, int]) -> list[tuple[str, ...]]:
         """Return each match's values. Applying the query to every posting list would be slower than reading it all."""
-        values = defaultdict[int, list[str]](list)
+        values: dict[int, tuple[str, ...]] = {}
+        further_values = defaultdict[int, list[str]](list)  # rare, so that most records can share a tuple
         for term, size in posting_sizes.items():
-            value = value_of(term)
-            hits = self._searcher.search(any_term(VALUES, [term]), size, count=False, order_by_field=OFFSET).hits
-            for offset, _ in hits:
-                values[offset].append(value)
+            single = (value_of(term),)
+            query = Query.term_query(SCHEMA, VALUES, term, "basic")
+            for offset, _ in self._searcher.search(query, size, count=False, order_by_field=OFFSET).hits:
+                if values.setdefault(offset, single) is not single:
+                    further_values[offset] += single
             end_step()
+        for offset, further in further_values.items():
+            values[offset] += tuple(further)
         return [values.get(offset, ()) for offset in self._offsets]

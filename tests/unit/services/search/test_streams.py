@@ -21,7 +21,7 @@ from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
 from replicad.security.roles import ANONYMOUS
 from replicad.services.search.engine import bounds as queries
-from replicad.services.search.engine import execution, lookup, planner
+from replicad.services.search.engine import collectors, execution, lookup, planner
 from replicad.services.search.engine.execution import SearchLimits
 from replicad.services.search.engine.planner import MAX_ISOLATED_WORDS
 from replicad.services.search.engine.prefilter import BlockBytes
@@ -267,7 +267,7 @@ def test_abandoned_grouping_is_not_repeated_and_does_not_shorten_pages(log: Sear
     add(log, [("billing", {"a": f"{number:01000}", "b": number}) for number in range(300)])
     by_both = replace(request(stream="billing"), by=("a", "b"))
     clock = Mock(monotonic=Mock(return_value=0), thread_time=Mock(return_value=0))
-    with patch.object(execution, "time", clock):
+    with patch.object(execution, "time", clock), patch.object(collectors, "LARGE_TALLY_BYTES", 128 << 10):
         expected = log.pages(pb.CountResponse, replace(by_both, scan=True), None)
         with patch.object(lookup.Lookup, "_rows", side_effect=slow_failure) as grouping:
             assert log.pages(pb.CountResponse, by_both, None) == expected
