@@ -219,7 +219,8 @@ class AsyncClient:
         message ID. To retry later, post the message with the same ID and stream.
 
         Args:
-            payload: Bytes, a string (stored as UTF-8) or a dict (stored as JSON with sorted keys).
+            payload: Bytes, a string (stored as UTF-8) or a dict (stored as JSON with sorted keys). In a dict, a
+                ``Decimal``, a ``UUID`` and a timezone-aware ``datetime`` become strings, the last in UTC.
             id: A unique ID of 1 to 128 printable ASCII characters. Default: a new UUIDv7.
             stream: The stream to post to, or False for none. The ID is prefixed with ``STREAM:`` unless it already has
                 that prefix. Default: the client's stream.

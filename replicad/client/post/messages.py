@@ -6,7 +6,6 @@ its error takes its place in the sequence of frames.
 
 from __future__ import annotations
 
-import json
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from operator import add
 from typing import NamedTuple, cast
 
 from replicad.client.ids import UuidV7Source
+from replicad.client.payloads import json_bytes
 from replicad.client.types import NewMessage, Payload
 from replicad.errors import BadRequest
 from replicad.log.record import are_valid_ids, encode_each_once, encode_headers, header_key_fault, id_fault
@@ -22,9 +22,6 @@ from replicad.log.record import are_valid_ids, encode_each_once, encode_headers,
 FRAME_BYTES = 960 << 10  # payloads plus headers; a node's flow control admits one frame of up to 1 MiB per round trip
 FRAME_MESSAGES = 4096  # the server spends about 1 us per message, during which other clients wait
 FIRST_READ = 64  # number of messages to read before their typical size is known
-
-# Sort keys so that equal dicts produce identical payloads; otherwise a retried post could conflict.
-_to_json = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
 BulkMessage = Payload | NewMessage
 
@@ -51,12 +48,7 @@ def payload_bytes(payload: object) -> bytes:
         except UnicodeEncodeError as exc:
             raise BadRequest(f"payload can't be encoded as UTF-8: {exc}") from exc
     if isinstance(payload, Mapping):
-        try:
-            return _to_json(dict(payload)).encode()
-        except (TypeError, ValueError, RecursionError) as exc:
-            raise BadRequest(
-                f"payload can't be encoded as JSON: {exc}; convert the value to a JSON-serializable type, such as str"
-            ) from exc
+        return json_bytes(payload, argument="payload")
     if isinstance(payload, BadRequest):  # from _frozen()
         raise payload
     raise BadRequest(f"payload must be bytes, str or dict, not {type(payload).__name__}")
