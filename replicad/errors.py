@@ -299,6 +299,10 @@ class SpoolError(StorageError):
 # --- requests -------------------------------------------------------------------------------------------------------
 
 
+class PayloadErased(ValueError):
+    """:meth:`Record.json` was called on an erased record."""
+
+
 class ErrorVariant(StrEnum):
     """Identifies a special case of a ServiceError class that calls for a different remedy."""
 

@@ -14,7 +14,7 @@ from itertools import groupby, repeat
 from types import MappingProxyType
 from typing import Any, NamedTuple, cast
 
-from replicad.errors import ErrorVariant, Unavailable
+from replicad.errors import ErrorVariant, PayloadErased, Unavailable
 from replicad.log.block import Block, EncodedBlock, join_blocks
 from replicad.log.body import decode_records
 from replicad.log.parsing import malformed, parse_peer
@@ -88,8 +88,14 @@ class Record(NamedTuple):
         """Return the payload, parsed as JSON.
 
         Raises:
+            PayloadErased: The record has been erased. This is a ValueError.
             ValueError: The payload is not JSON, or is still encrypted.
         """
+        if self.erased:
+            raise PayloadErased(
+                f"the payload of the record at offset {self.offset} has been erased; check record.erased first, or "
+                'exclude such records with query="@erased:false"'
+            )
         if self.encrypted and not self.decrypted:
             raise ValueError(
                 f"the record at offset {self.offset} is encrypted; configure the client with the matching encryption "

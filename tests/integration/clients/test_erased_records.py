@@ -20,6 +20,7 @@ from replicad.client import (
     Encryption,
     Erased,
     NewMessage,
+    PayloadErased,
     Posted,
     Record,
     verify_evidence,
@@ -122,6 +123,12 @@ async def test_post_with_a_chosen_id_fails(site: Site, cli: CommandLine) -> None
     assert cli.fails(16, "post", "corrected", "--id=first:1")["name"] == "ERASED"
     async with site.gateway.client() as http:
         assert (await http.post(b"corrected", {"Idempotency-Key": "first:1"})).verdict == "409 ERASED no"
+
+
+def test_reading_an_erased_payload_says_so(site: Site) -> None:
+    with pytest.raises(PayloadErased):
+        site.client.get("first:1").json()
+    assert [record.id for record in site.client.list(stream="first", query="@erased:false")] == ["first:2"]
 
 
 async def test_writers_cannot_set_the_erased_header(site: Site) -> None:
