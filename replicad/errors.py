@@ -414,7 +414,11 @@ class NotFound(ServiceError):
 
 
 class IdConflict(ServiceError):
-    """A different message with the same ID is already in the log, at ``offset``."""
+    """A different message with the same ID is already in the log, at ``offset``.
+
+    A retry causes this if it rebuilds the message, for example with the current time. A new ID would then record the
+    event twice, so compare the stored record first, and use a new ID only for a different event.
+    """
 
     code = 409
     name = "ID_CONFLICT"

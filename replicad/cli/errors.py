@@ -255,7 +255,7 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
             if error.offset is None
             else f"; run `replicad-cli list --from {error.offset} --limit 1` to see the existing message"
         )
-        failure.remedy = f"use another --id, or omit --id{how_to_see}"
+        failure.remedy = f"use another --id only if this is a different event{how_to_see}"
     elif isinstance(error, TooLarge):
         failure.remedy = f"split the message, or {RAISE_LIMIT}"
     return failure

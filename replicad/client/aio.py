@@ -236,7 +236,8 @@ class AsyncClient:
         Raises:
             WriteConcernTimeout: The message is in the log, but on too few nodes.
             OutcomeUnknown: No response arrived in time. The message may be in the log.
-            IdConflict: The log contains a different message with this ID.
+            IdConflict: The log contains a different message with this ID. It may be an earlier attempt with another
+                timestamp, so use a new ID only for a different event.
             Erased: The record with this ID has been erased.
             SizeMismatch: The log size differs from ``expected_size``.
             TooLarge: The payload exceeds the cluster's ``limits.payload``.

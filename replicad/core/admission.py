@@ -49,11 +49,12 @@ EXPIRED_MESSAGES = 2048
 
 _NO_MESSAGES = Messages([], [], [], 0)
 _OUTCOME_UNKNOWN = "a message with this ID is being written; retry the post or look up its outcome"
-_CONFLICT = "ID {id!r} is already used at offset {offset} with a different payload or headers; use a new ID"
+_CONFLICT_ADVICE = "check whether that record is an earlier attempt, and use a new ID only for a different event"
+_CONFLICT = "ID {id!r} is already used at offset {offset} with a different payload or headers; " + _CONFLICT_ADVICE
 _OTHER_HEADERS = "ID {id!r} is already used at offset {offset} with the same payload but different headers"
 _NOT_COMPARED = (
     "ID {id!r} is already used at offset {offset}; "
-    "the content was not compared because of too many recent conflicts; use a new ID"
+    "the content was not compared because of too many recent conflicts; " + _CONFLICT_ADVICE
 )
 
 
