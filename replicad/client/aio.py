@@ -486,6 +486,9 @@ class AsyncClient:
 
                 * ``query``: For example, ``verb:(delete OR patch) NOT user.name:system:*`` (docs/use/search.md). Pass
                   untrusted values through the other filters, which treat every character literally.
+                * ``where``: Matches records in which every field in this dict has exactly this value, as with
+                  ``field:="value"``. Values are compared as :meth:`post` would store them, so ``7`` matches ``"7"``
+                  but not ``7.0``. None, lists and built-in fields are rejected.
                 * ``stream``: A name, ``NAME.*`` for all streams under a name, or a list of these. A single name is also
                   prefixed to ``id``. False reads everything the token can access. Default: the client's stream, if any.
                 * ``id``: Matches the record with this ID. If there is none, matches log shipper events that are stored

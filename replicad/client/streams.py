@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 from replicad.client.retry import copy_error
@@ -43,9 +44,14 @@ def filter_of(filters: Filters, *, default_stream: str, include_system: bool = F
         arguments["stream"] = default_stream or None
     elif stream is False:
         arguments["stream"] = None
+    where = arguments.pop("where", None)
     match = Filter.of(**arguments)
     check_texts(match.texts)
-    return match
+    if where is None:
+        return match
+    from replicad.client.where import narrowed_query  # noqa: PLC0415 - would slow down startup
+
+    return replace(match, query=narrowed_query(match.query, where))
 
 
 @contextmanager

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from datetime import datetime
+from decimal import Decimal
 from typing import Any, Literal, NamedTuple, TypedDict
+from uuid import UUID
 
 from replicad.core.health import Problem
 from replicad.errors import ServiceError
@@ -23,6 +25,7 @@ StreamChoice = str | Literal[False] | None  # a stream name, False for no stream
 class FilterOptions(TypedDict, total=False):
     """All read filters except the query; see :meth:`AsyncClient.list`."""
 
+    where: Mapping[str, str | int | float | datetime | Decimal | UUID] | None
     stream: Sequence[str] | StreamChoice
     id: str | None
     author: str | None

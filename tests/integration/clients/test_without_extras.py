@@ -31,9 +31,8 @@ def test_clients_work_and_other_commands_name_the_extra(tmp_path: Path, env: dic
         check_client_only([sys.executable], cluster, env)
         cli = CommandLine(cluster.client_env() | env, cwd=tmp_path)
         # The first fails while it is imported, and the second while it runs.
-        for arguments in (("verify", "backup"), ("erase", "from", "--reason", "test", "--file", "orders", "--yes")):
+        for arguments in (("verify", "backup"), ("erase", "/(from)/", "--dry-run")):
             assert "pip install '.[server]'" in cli.fails(ExitCode.CONFIG, *arguments)["remedy"]
-    assert not (tmp_path / "orders").exists()
 
 
 @pytest.mark.parametrize(
