@@ -31,6 +31,7 @@ from replicad.client.types import (
     Problem,
     Receipt,
     Status,
+    TimelinePage,
 )
 from replicad.errors import (
     Applied,
@@ -115,6 +116,7 @@ __all__ = [
     "Status",
     "StorageFull",
     "Subscription",
+    "TimelinePage",
     "TooLarge",
     "Unauthorized",
     "Unavailable",

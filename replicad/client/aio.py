@@ -40,7 +40,7 @@ from replicad.client.post.messages import (
 from replicad.client.post.poster import Poster, PostTiming
 from replicad.client.read import counting
 from replicad.client.read.counting import Counts, RecentFields
-from replicad.client.read.reading import OnDeleted, OnExplained, list_or_tail, record_at, record_with_id
+from replicad.client.read.reading import OnDeleted, OnExplained, event_page, list_or_tail, record_at, record_with_id
 from replicad.client.retry import Route
 from replicad.client.settings import (
     checked_address,
@@ -70,6 +70,7 @@ from replicad.client.types import (
     RecordBatches,
     Status,
     StreamChoice,
+    TimelinePage,
 )
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
@@ -604,6 +605,59 @@ class AsyncClient:
             self._nodes, read_range, last=last, on_progress=progress, on_deleted=dropped, on_explained=explained
         )
         return self._decrypt(batches)
+
+    async def page(
+        self,
+        cursor: str | None = None,
+        *,
+        limit: int = 100,
+        newest_first: bool = False,
+        level: str = "committed",
+        min_offset: int | None = None,
+        explained: OnExplained | None = None,
+        **filters: Unpack[Filters],
+    ) -> TimelinePage:
+        """Return one page of records in event time order. Requires the ``reader`` role.
+
+        A cursor marks only a position in that order, so it is safe to accept from users, and new records do not shift
+        later pages. Pass the same filters and direction for every page.
+
+        Args:
+            cursor: The previous page's ``next_cursor``. Default: the first page.
+            limit: The maximum number of records to return.
+            newest_first: Start with the latest event.
+            level: "committed" or "linearizable"; see :meth:`list`.
+            min_offset: Wait until the node has the record at this offset.
+            explained: See :meth:`list`.
+            **filters: See :meth:`list`.
+
+        Raises:
+            BadRequest: The cursor is invalid.
+            ReplicadError: See :meth:`list` for other errors.
+
+        Example:
+            >>> for day in ("2025-03-14", "2025-03-12"):
+            ...     posted = await client.post({"time": day, "ship": "Ada"})
+            >>> first = await client.page(where={"ship": "Ada"}, limit=1, min_offset=posted.offset)
+            >>> second = await client.page(first.next_cursor, where={"ship": "Ada"}, limit=1)
+            >>> first.records[0].event_time().day, second.records[0].event_time().day, second.next_cursor
+            (12, 14, None)
+        """
+        if not checked_number("limit", limit):
+            raise BadRequest("limit must be at least 1")
+        read_range = self._list_range(
+            None,
+            filters,
+            last=None,
+            limit=limit,
+            level=level,
+            min_offset=min_offset,
+            before_offset=None,
+            newest_first=newest_first,
+            order="event",
+            scan=False,
+        )
+        return await event_page(self._nodes, read_range, cursor, on_explained=explained, decrypt=self._decrypt)
 
     def _list_range(
         self,

@@ -232,6 +232,7 @@ class Client:
     get = _blocking(AsyncClient.get)
     list = _each_record(AsyncClient.list, AsyncClient.list_batches)
     list_batches = _each_item(AsyncClient.list_batches)
+    page = _blocking(AsyncClient.page)
     tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)
     tail_batches = _each_item(AsyncClient.tail_batches)  # calls ``waits`` in the client's thread
     count = _blocking(AsyncClient.count)

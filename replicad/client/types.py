@@ -98,6 +98,18 @@ class Outcome(NamedTuple):
     nodes: int
 
 
+class TimelinePage(NamedTuple):
+    """A result of :meth:`AsyncClient.page`.
+
+    Attributes:
+        records: The records, in event time order.
+        next_cursor: The ``cursor`` for the next page, or None if this is the last. It needs no escaping in a URL.
+    """
+
+    records: list[Record]
+    next_cursor: str | None
+
+
 class Receipt(NamedTuple):
     """Proof that a record is in the log.
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import struct
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import groupby, repeat
 from types import MappingProxyType
@@ -105,6 +106,24 @@ class Record(NamedTuple):
             return json.loads(self.payload)
         except (ValueError, RecursionError) as exc:
             raise ValueError(f"the record at offset {self.offset} is not JSON: {exc}") from exc
+
+    def event_time(self, time_fields: Sequence[str] = ()) -> datetime:
+        """Return when the event occurred, in UTC, or when the record arrived if it contains no timestamp.
+
+        Nodes apply the same rules (docs/reference/search.md), except that they cannot read encrypted payloads.
+
+        Args:
+            time_fields: The nodes' ``search.event_time`` setting, if any. :class:`Explanation` reports it.
+
+        Example:
+            >>> posted = await client.post({"time": "2025-03-14T10:30:00+01:00"})
+            >>> print((await client.get(posted.id)).event_time())
+            2025-03-14 09:30:00+00:00
+        """
+        from replicad.query import event, times  # noqa: PLC0415 - the parsers import this module, and load slowly
+
+        time_ms = event.Event(self, event.time_fields_with(time_fields)).time_ms(event.EVENT_TIME)
+        return times.EPOCH + timedelta(milliseconds=time_ms)
 
     @property
     def stream(self) -> str:

@@ -17,7 +17,9 @@ from replicad.logging import AuditHandler
 
 assert not importlib.util.find_spec("tantivy")
 with Client() as client:
-    client.post("from=library")
+    posted = client.post("from=library", headers={"by": "library"})
+    [record] = client.page(where={"by": "library"}, query="from", min_offset=posted.offset).records
+    assert record.event_time()
     if not (pid := os.fork()):
         client.post("from=child")
         client.close()

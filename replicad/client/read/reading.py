@@ -22,6 +22,7 @@ continues from that log size with a second cursor.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
@@ -44,9 +45,9 @@ from replicad.client.hints import (
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.read.cursors import BulkRead, Search, SearchBackwards
 from replicad.client.read.timeline import Timeline
-from replicad.client.types import OnProgress, Record, RecordBatches
+from replicad.client.types import OnProgress, Record, RecordBatches, TimelinePage
 from replicad.config.role import Role
-from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired, ServiceError
+from replicad.errors import BadRequest, ErrorVariant, Forbidden, NotFound, OffsetExpired, ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.v1 import log_pb2 as public
@@ -54,9 +55,12 @@ from replicad.wire import rpcs
 from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.hints import Hint
 from replicad.wire.public import record_of
+from replicad.wire.timeline import EventKey
 
 PROBE_EVERY_S = 10.0  # how often a tail checks whether it has skipped records that its query cannot inspect
 REMIND_EVERY_S = 600.0  # the probe interval after such records have been reported
+
+_PAGE_CURSOR = re.compile("(?P<time_ms>[0-9a-f]{1,15})-(?P<offset>[0-9a-f]{1,15})")  # both fit in an int64
 
 #: Called before the first records of a search, and again whenever hints are added to its explanation.
 OnExplained = Callable[[Explanation], None]
@@ -104,6 +108,35 @@ async def list_or_tail(
             may_bulk_read = False
         else:
             return
+
+
+async def event_page(
+    nodes: Nodes,
+    read_range: Range,
+    cursor: str | None,
+    *,
+    on_explained: OnExplained | None,
+    decrypt: Callable[[RecordBatches], RecordBatches],
+) -> TimelinePage:
+    """Return the records that follow the cursor in event time order. Raises ServiceError, PeerError.
+
+    The gateway's cursors also pin the time range. Here, a forged one could then override the application's ``since``.
+    """
+    timeline = Timeline(read_range, after=None if cursor is None else _key_in(cursor))
+    batches = decrypt(run_cursor(nodes, timeline, on_deleted=lambda _: None, on_explained=on_explained))
+    async with aclosing(batches):
+        records = [record async for batch in batches for record in batch]
+    if timeline.last_key is None or timeline.is_exhausted:
+        return TimelinePage(records, next_cursor=None)
+    time_ms, offset = timeline.last_key
+    return TimelinePage(records, next_cursor=f"{time_ms:x}-{offset:x}")
+
+
+def _key_in(cursor: str) -> EventKey:
+    match = _PAGE_CURSOR.fullmatch(cursor) if isinstance(cursor, str) else None
+    if match is None:
+        raise BadRequest("the cursor is invalid; pass a page's next_cursor unchanged, or None for the first page")
+    return int(match["time_ms"], 16), int(match["offset"], 16)
 
 
 class _BulkReadRejected(Exception):

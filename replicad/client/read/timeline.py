@@ -34,6 +34,7 @@ class Timeline(Search):
             raise BadRequest("event order does not support the local level, because uncommitted records can change")
         super().__init__(read_range)
         self.last_key = after
+        self._after = after
         self._unfetched: list[EventKey] = []  # in order
         self._is_last_pass = False
         self._group_records = PAGE_RECORDS
@@ -68,7 +69,7 @@ class Timeline(Search):
     def try_skip_deleted(self, error: OffsetExpired) -> bool:
         """Start over from the new start offset, unless that would leave gaps in what has been returned."""
         begin = error.offset or 0
-        if self.last_key is not None or not self.range.from_begin or begin <= self.range.from_offset:
+        if self.last_key != self._after or not self.range.from_begin or begin <= self.range.from_offset:
             return False
         self.range = replace(self.range, from_offset=begin)
         self.skipped = error

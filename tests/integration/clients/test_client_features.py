@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -249,3 +250,37 @@ async def test_a_count_is_exact_although_its_node_is_killed(cluster: DevCluster,
     assert parts_done
     cluster.start("node-2", timeout_s=PATIENCE_S)
     assert [(*row.values, row.count) for row in counts.rows] == [(ticket, 2) for ticket in tickets]
+
+
+async def test_where_matches_exactly_in_every_read(client: AsyncClient) -> None:
+    actors = ["anna", "anna.berg", "Anna", "", "*", "a\0b", "10.0.0.0/8", "x" * 3000, "x" * 3001, True, Decimal("9.90")]
+    await client.add_consumer("where", "end", owner=(await client.principal()).name)
+    await client.post({"target": "anna", "user": {"actor": "anna"}}, stream="where")
+    offsets = [(await client.post({"actor": actor}, stream="where")).offset for actor in actors]
+    for actor, offset in zip(actors, offsets, strict=True):
+        assert [record.offset for record in await listed(client, where={"actor": actor})] == [offset]
+
+    filters: dict[str, Any] = {"where": {"actor": "Anna"}, "query": "nobody OR *"}
+    assert (await client.count(**filters)).total == 1
+    assert [(field.name, field.example) for field in (await client.fields(**filters)).fields] == [("actor", "Anna")]
+    assert len([line async for line in client.evidence(**filters)]) == 3  # with the header and the closing line
+    async with aclosing(client.tail(**filters)) as tail:
+        assert (await anext(tail)).offset == offsets[2]
+    async with client.consume("where", follow=False, **filters) as subscription:
+        assert [record.offset async for records in subscription for record in records] == [offsets[2]]
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+async def test_pages_follow_event_time_while_records_arrive(client: AsyncClient, newest_first: bool) -> None:
+    stream = f"pages.{newest_first:d}"
+    times = [datetime(2025, 3, day, tzinfo=UTC) for day in (3, 1, 2, 2, 2, 4)]
+    keys = [(time, (await client.post({"time": time}, stream=stream)).offset) for time in times]
+    passed = datetime(2026 if newest_first else 2024, 1, 1, tzinfo=UTC)
+    pages = []
+    cursor = None
+    for _ in range(3):
+        page = await client.page(cursor, stream=stream, limit=2, newest_first=newest_first, level="linearizable")
+        pages += [(record.event_time(), record.offset) for record in page.records]
+        cursor = page.next_cursor
+        await client.post({"time": passed}, stream=stream)
+    assert (pages, cursor) == (sorted(keys, reverse=newest_first), None)

@@ -195,6 +195,13 @@ def test_export_reports_deleted_records(story: Story, newest_first: bool) -> Non
     assert evidence_hints(story.client.evidence(story.begin, text="7", newest_first=newest_first), story.policy) == []
 
 
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_later_pages_skip_deleted_records(story: Story, newest_first: bool) -> None:
+    first = story.client.page(limit=2, newest_first=newest_first)
+    second = story.client.page(first.next_cursor, limit=2, newest_first=newest_first)
+    assert first.records + second.records == list(story.client.list(order="event", limit=4, newest_first=newest_first))
+
+
 def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -> None:
     client, cli = story.client, story.cli
     assert [(each.name, each.position) for each in client.list_consumers()] == [("idle", story.idle_at), ("slow", 0)]

@@ -104,6 +104,25 @@ def test_limited_token_reads_in_every_way_without_a_rejection(
         assert len(refusals) == 1
 
 
+def test_where_and_cursors_stay_within_the_streams(cluster: DevCluster, admin: Client, stream: str) -> None:
+    hostile = ["anna", "*", '" OR @stream:"hr', '") OR (@stream:hr OR a:"', "\\"]
+    own = {}
+    for actor in hostile:
+        admin.post({"actor": actor}, stream="hr")
+        own[actor] = admin.post({"actor": actor}, stream=stream).offset
+    with client_of(cluster, ANNA) as limited, client_of(cluster, TOKEN, stream=stream) as scoped:
+        for client in (limited, scoped):
+            for actor, offset in own.items():
+                filters: dict[str, Any] = {"where": {"actor": actor}, "query": "actor:nobody OR *"}
+                assert [record.offset for record in client.list(**filters)] == [offset]
+                assert client.count(**filters).total == 1
+                for cursor, newest_first in (("0-0", False), (f"{'f' * 15}-{'f' * 15}", True)):
+                    page = client.page(cursor, newest_first=newest_first, **filters)
+                    assert [record.offset for record in page.records] == [offset]
+            with pytest.raises(BadRequest):
+                client.count(where={"@stream": "hr"})
+
+
 def test_the_tag_of_an_encrypted_message_covers_its_stream(
     cluster: DevCluster, stream: str, refusals: list[str]
 ) -> None:
