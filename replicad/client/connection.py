@@ -14,6 +14,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import cache
 from typing import Protocol, Self, TypeVar, cast
 from weakref import WeakSet
 
@@ -121,6 +122,7 @@ class Connection:
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
+        _keep_old_poller_running()
         tls = self._tls
         dial = Dial(
             self.address,
@@ -221,6 +223,18 @@ class Connection:
             call.cancel()
         if self._channel is not None:
             await self._channel.close()
+
+
+@cache
+def _keep_old_poller_running() -> None:
+    """Keep the poller thread of an older gRPC running until the process exits. Call this in an event loop.
+
+    When the last channel is freed, gRPC blocks the loop until that thread has stopped. After hundreds of canceled
+    calls, this deadlocks in 1.71 to 1.76.
+    """
+    release = tuple(int(part) for part in grpc.__version__.split(".")[:2])
+    if release < (1, 78):
+        grpc.aio.init_grpc_aio()  # increments a reference count
 
 
 async def _await_response(call: Awaitable[T], address: str) -> T:
