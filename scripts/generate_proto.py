@@ -1,12 +1,13 @@
 """Generate the *_pb2.py and .pyi from proto/, or check that the committed files are up to date.
 
-protoc comes from the pinned grpcio-tools. Generated code does not run on an older protobuf, so a new protoc may require
-a higher minimum in pyproject.toml (docs/understand/adr/0003).
+Generated code does not run on a protobuf older than its protoc, so protoc is as old as the minimum in pyproject.toml
+(docs/understand/adr/0003). Its package conflicts with the node's protobuf, so this script installs it under build/.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import sys
 import tempfile
@@ -14,13 +15,25 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "proto"
+GRPCIO_TOOLS = "1.71.2"  # contains protoc 29.0
+NEWEST_PYTHON = (3, 13)  # for which that release has wheels
+
+
+def install_protoc() -> Path:
+    """Install grpcio-tools if necessary, and return its directory. Raises CalledProcessError if pip fails."""
+    directory = ROOT / "build" / f"protoc-{GRPCIO_TOOLS}-{sys.implementation.cache_tag}"
+    if not (directory / "grpc_tools").exists():
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]
+        subprocess.run([*pip, "--no-deps", f"--target={directory}", f"grpcio-tools=={GRPCIO_TOOLS}"], check=True)
+    return directory
 
 
 def generate(out: Path) -> None:
     """Write the generated modules under ``out``. Raises CalledProcessError if protoc fails."""
     protos = sorted(str(path) for path in PROTO.rglob("*.proto"))
     protoc = [sys.executable, "-m", "grpc_tools.protoc"]
-    subprocess.run([*protoc, f"-I{PROTO}", f"--python_out={out}", f"--pyi_out={out}", *protos], check=True)
+    options = [f"-I{PROTO}", f"--python_out={out}", f"--pyi_out={out}"]
+    subprocess.run([*protoc, *options, *protos], env={**os.environ, "PYTHONPATH": str(install_protoc())}, check=True)
 
 
 def generated(top: Path) -> dict[str, str]:
@@ -56,12 +69,16 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> int:
     options = parse_options()
+    if sys.version_info[:2] > NEWEST_PYTHON:
+        remedy = "run `make PYTHON=python3.13 VENV=.venv-3.13 proto`"
+        print(f"skipped, because protoc has no wheel for this Python; {remedy}", file=sys.stderr)
+        return 0 if options.check else 1
     committed = generated(ROOT)
     with tempfile.TemporaryDirectory() as directory:
         try:
             generate(Path(directory))
         except subprocess.CalledProcessError as error:
-            return error.returncode  # protoc has printed the error
+            return error.returncode  # pip or protoc has printed the error
         fresh = generated(Path(directory))
     stale = differences(committed, fresh)
     if not options.check:

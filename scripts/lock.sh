@@ -36,7 +36,7 @@ lock dev "All packages to develop, test and run replicad." --group dev --require
 lock docs "Tools that build the documentation, and what replicad imports." --group docs \
     --requirement "$work/runtime.txt" --constraint requirements/dev.txt
 # Python 3.15 needs a different grpcio version from the one locked above; see pyproject.toml.
-sed -i -E "s/^(grpcio|grpcio-tools)==.*/&; python_version < '3.15'\n\1==1.86.1; python_version >= '3.15'/" requirements/{dev,docs}.txt
+sed -i -E "s/^(grpcio)==.*/&; python_version < '3.15'\n\1==1.86.1; python_version >= '3.15'/" requirements/{dev,docs}.txt
 sed -i "s/^backports.zstd==.*/&; python_version < '3.14'/" requirements/{dev,docs}.txt
 lock ansible "Ansible and its test tools." --group ansible --constraint requirements/dev.txt # installed with replicad
 lock release "Tools that build a release." --group release
