@@ -1,12 +1,9 @@
-import datetime
-
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -81,7 +78,7 @@ class PostResponse(_message.Message):
     offset: int
     duplicate: bool
     nodes: int
-    def __init__(self, offset: _Optional[int] = ..., duplicate: _Optional[bool] = ..., nodes: _Optional[int] = ...) -> None: ...
+    def __init__(self, offset: _Optional[int] = ..., duplicate: bool = ..., nodes: _Optional[int] = ...) -> None: ...
 
 class PostStreamRequest(_message.Message):
     __slots__ = ("sequence", "messages", "write_concern", "timeout_ms")
@@ -164,7 +161,7 @@ class Record(_message.Message):
     committed: bool
     epoch: int
     extracted: _containers.ScalarMap[str, str]
-    def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: _Optional[bool] = ..., epoch: _Optional[int] = ..., extracted: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: bool = ..., epoch: _Optional[int] = ..., extracted: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Filter(_message.Message):
     __slots__ = ("id", "author", "headers", "since", "until", "include_system", "text", "query", "clock", "streams", "extract", "checks_query_version")
@@ -199,7 +196,7 @@ class Filter(_message.Message):
     streams: _containers.RepeatedScalarFieldContainer[str]
     extract: str
     checks_query_version: bool
-    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: _Optional[bool] = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: bool = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: bool = ...) -> None: ...
 
 class Explanation(_message.Message):
     __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "streams", "hints", "query_version", "has_erasures")
@@ -231,7 +228,7 @@ class Explanation(_message.Message):
     hints: _containers.RepeatedCompositeFieldContainer[Hint]
     query_version: int
     has_erasures: bool
-    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: _Optional[bool] = ...) -> None: ...
+    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: bool = ..., has_words: bool = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: bool = ..., has_exact_values: bool = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: bool = ...) -> None: ...
 
 class Hint(_message.Message):
     __slots__ = ("code", "text", "values")
@@ -260,7 +257,7 @@ class UnknownField(_message.Message):
     similar: _containers.RepeatedScalarFieldContainer[str]
     searched_records: int
     is_object: bool
-    def __init__(self, name: _Optional[str] = ..., similar: _Optional[_Iterable[str]] = ..., searched_records: _Optional[int] = ..., is_object: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., similar: _Optional[_Iterable[str]] = ..., searched_records: _Optional[int] = ..., is_object: bool = ...) -> None: ...
 
 class ListRequest(_message.Message):
     __slots__ = ("from_offset", "limit", "level", "filter", "min_offset", "before_offset", "newest_first", "scan", "event_order", "offsets")
@@ -284,7 +281,7 @@ class ListRequest(_message.Message):
     scan: bool
     event_order: EventOrder
     offsets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: _Optional[bool] = ..., scan: _Optional[bool] = ..., event_order: _Optional[_Union[EventOrder, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: bool = ..., scan: bool = ..., event_order: _Optional[_Union[EventOrder, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class EventOrder(_message.Message):
     __slots__ = ("after", "before")
@@ -324,7 +321,7 @@ class ListResponse(_message.Message):
     key_times_ms: _containers.RepeatedScalarFieldContainer[int]
     key_offsets: _containers.RepeatedScalarFieldContainer[int]
     retention: str
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ..., retention: _Optional[str] = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ..., retention: _Optional[str] = ...) -> None: ...
 
 class CountRequest(_message.Message):
     __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum", "skip_costly")
@@ -350,7 +347,7 @@ class CountRequest(_message.Message):
     distinct: str
     sum: str
     skip_costly: SkipCostly
-    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: _Optional[bool] = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ...) -> None: ...
+    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: bool = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ...) -> None: ...
 
 class SkipCostly(_message.Message):
     __slots__ = ("authors", "only_author")
@@ -391,7 +388,7 @@ class CountResponse(_message.Message):
     author_cpu_seconds: _containers.ScalarMap[str, float]
     skipped_authors: _containers.RepeatedScalarFieldContainer[str]
     skip_costly: bool
-    def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., author_cpu_seconds: _Optional[_Mapping[str, float]] = ..., skipped_authors: _Optional[_Iterable[str]] = ..., skip_costly: _Optional[bool] = ...) -> None: ...
+    def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., author_cpu_seconds: _Optional[_Mapping[str, float]] = ..., skipped_authors: _Optional[_Iterable[str]] = ..., skip_costly: bool = ...) -> None: ...
 
 class CountRow(_message.Message):
     __slots__ = ("time_ms", "value", "second_value", "count", "distinct_values", "sum", "not_numbers", "author")
@@ -447,7 +444,7 @@ class FieldsResponse(_message.Message):
     size: int
     begin: int
     explanation: Explanation
-    def __init__(self, fields: _Optional[_Iterable[_Union[Field, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: _Optional[bool] = ..., stale: _Optional[bool] = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
+    def __init__(self, fields: _Optional[_Iterable[_Union[Field, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
 
 class Field(_message.Message):
     __slots__ = ("name", "count", "example")
@@ -481,7 +478,7 @@ class TailResponse(_message.Message):
     stale: bool
     begin: int
     explanation: Explanation
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., stale: _Optional[bool] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., stale: bool = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ...) -> None: ...
 
 class OutcomeRequest(_message.Message):
     __slots__ = ("id",)
@@ -501,7 +498,7 @@ class OutcomeResponse(_message.Message):
     committed: bool
     epoch: int
     nodes: int
-    def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., committed: _Optional[bool] = ..., epoch: _Optional[int] = ..., nodes: _Optional[int] = ...) -> None: ...
+    def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., committed: bool = ..., epoch: _Optional[int] = ..., nodes: _Optional[int] = ...) -> None: ...
 
 class ReceiptRequest(_message.Message):
     __slots__ = ("id", "offset", "cosigners", "timeout_ms", "bare", "all_voters")
@@ -517,7 +514,7 @@ class ReceiptRequest(_message.Message):
     timeout_ms: int
     bare: bool
     all_voters: bool
-    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: _Optional[bool] = ..., all_voters: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: bool = ..., all_voters: bool = ...) -> None: ...
 
 class ReceiptResponse(_message.Message):
     __slots__ = ("receipt", "record")
@@ -537,7 +534,7 @@ class CheckpointRequest(_message.Message):
     cosigners: int
     timeout_ms: int
     all_voters: bool
-    def __init__(self, old_size: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., all_voters: _Optional[bool] = ...) -> None: ...
+    def __init__(self, old_size: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., all_voters: bool = ...) -> None: ...
 
 class CheckpointResponse(_message.Message):
     __slots__ = ("checkpoint", "consistency_proof")
@@ -601,7 +598,7 @@ class Consumer(_message.Message):
     expired: int
     limited: bool
     erasures_finished: int
-    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: _Optional[bool] = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ..., limited: _Optional[bool] = ..., erasures_finished: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: bool = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ..., limited: bool = ..., erasures_finished: _Optional[int] = ...) -> None: ...
 
 class Place(_message.Message):
     __slots__ = ("start", "end", "offset", "time")
@@ -613,7 +610,7 @@ class Place(_message.Message):
     end: bool
     offset: int
     time: _timestamp_pb2.Timestamp
-    def __init__(self, start: _Optional[bool] = ..., end: _Optional[bool] = ..., offset: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, start: bool = ..., end: bool = ..., offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListConsumersRequest(_message.Message):
     __slots__ = ("name",)
@@ -641,7 +638,7 @@ class AddConsumerRequest(_message.Message):
     owner: str
     warn_after_ms: int
     plain: bool
-    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ...) -> None: ...
 
 class AddConsumerResponse(_message.Message):
     __slots__ = ("consumer",)
@@ -663,7 +660,7 @@ class ResetConsumerRequest(_message.Message):
     warn_after_ms: int
     plain: bool
     give_up_below: int
-    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: _Optional[bool] = ..., give_up_below: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ..., give_up_below: _Optional[int] = ...) -> None: ...
 
 class ResetConsumerResponse(_message.Message):
     __slots__ = ("consumer",)
@@ -769,7 +766,7 @@ class Node(_message.Message):
     address: str
     role: Role
     voter: bool
-    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., voter: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., voter: bool = ...) -> None: ...
 
 class ErrorDetail(_message.Message):
     __slots__ = ("code", "name", "applied", "message", "offset", "master_address", "retry_after_ms", "nodes", "master", "variant")

@@ -10,7 +10,7 @@ class PromoteRequest(_message.Message):
     ACCEPT_DATA_LOSS_FIELD_NUMBER: _ClassVar[int]
     timeout_ms: int
     accept_data_loss: bool
-    def __init__(self, timeout_ms: _Optional[int] = ..., accept_data_loss: _Optional[bool] = ...) -> None: ...
+    def __init__(self, timeout_ms: _Optional[int] = ..., accept_data_loss: bool = ...) -> None: ...
 
 class PromoteResponse(_message.Message):
     __slots__ = ("node", "epoch", "size")

@@ -2,8 +2,7 @@ from replicad.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -101,7 +100,7 @@ class PostRun(_message.Message):
     count: int
     first_offset: int
     duplicate: bool
-    def __init__(self, first_index: _Optional[int] = ..., count: _Optional[int] = ..., first_offset: _Optional[int] = ..., duplicate: _Optional[bool] = ...) -> None: ...
+    def __init__(self, first_index: _Optional[int] = ..., count: _Optional[int] = ..., first_offset: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
 class PostMessageError(_message.Message):
     __slots__ = ("index", "error")
@@ -127,7 +126,7 @@ class ListRequest(_message.Message):
     since_ms: int
     until_ms: int
     blocks: bool
-    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[str] = ..., min_offset: _Optional[int] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., blocks: _Optional[bool] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[str] = ..., min_offset: _Optional[int] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., blocks: bool = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ("from_offset", "level", "blocks")
@@ -137,7 +136,7 @@ class TailRequest(_message.Message):
     from_offset: int
     level: str
     blocks: bool
-    def __init__(self, from_offset: _Optional[int] = ..., level: _Optional[str] = ..., blocks: _Optional[bool] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., level: _Optional[str] = ..., blocks: bool = ...) -> None: ...
 
 class ListResponse(_message.Message):
     __slots__ = ("commit_size", "records", "stale", "blocks")
@@ -149,7 +148,7 @@ class ListResponse(_message.Message):
     records: _containers.RepeatedScalarFieldContainer[bytes]
     stale: bool
     blocks: _containers.RepeatedCompositeFieldContainer[Block]
-    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., stale: _Optional[bool] = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., stale: bool = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
 
 class Block(_message.Message):
     __slots__ = ("first_offset", "count", "content", "salts")
@@ -173,7 +172,7 @@ class StoredRequest(_message.Message):
     with_edge: bool
     as_blocks: bool
     times: Span
-    def __init__(self, from_offset: _Optional[int] = ..., with_edge: _Optional[bool] = ..., as_blocks: _Optional[bool] = ..., times: _Optional[_Union[Span, _Mapping]] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., with_edge: bool = ..., as_blocks: bool = ..., times: _Optional[_Union[Span, _Mapping]] = ...) -> None: ...
 
 class StoredResponse(_message.Message):
     __slots__ = ("batches", "edge", "blocks", "during")
@@ -199,7 +198,7 @@ class StatusRequest(_message.Message):
     __slots__ = ("knows_erasure",)
     KNOWS_ERASURE_FIELD_NUMBER: _ClassVar[int]
     knows_erasure: bool
-    def __init__(self, knows_erasure: _Optional[bool] = ...) -> None: ...
+    def __init__(self, knows_erasure: bool = ...) -> None: ...
 
 class StatusResponse(_message.Message):
     __slots__ = ("cluster", "node", "version", "role", "state", "epoch", "size", "commit_size", "root", "master", "master_address", "uptime_ms", "rss_bytes", "nodes", "commit_quorum", "detail", "key_id", "certificate_expires_ms", "scrubbed_ms", "quarantined", "failover", "spare", "changes", "heard_ms", "log_id", "time_ms", "refusal", "obstacle", "successor", "problems", "origin", "indexed", "consumers", "begin", "keep_ms", "wait_for", "expired_size", "overdue", "retention_waits", "public_keys", "wait_for_unset", "id_key_fingerprint", "erasures", "erasures_digest", "erasures_finished", "progress", "id_filter_capacity", "erasure_keys", "timestamp_ms", "timestamp_authority", "timestamp_error", "disk_free_bytes", "disk_size_bytes", "erasure_free_bytes")
@@ -311,7 +310,7 @@ class StatusResponse(_message.Message):
     disk_free_bytes: int
     disk_size_bytes: int
     erasure_free_bytes: int
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: _Optional[bool] = ..., id_key_fingerprint: _Optional[str] = ..., erasures: _Optional[int] = ..., erasures_digest: _Optional[str] = ..., erasures_finished: _Optional[int] = ..., progress: _Optional[_Iterable[_Union[_log_pb2.Progress, _Mapping]]] = ..., id_filter_capacity: _Optional[int] = ..., erasure_keys: _Optional[_Iterable[str]] = ..., timestamp_ms: _Optional[int] = ..., timestamp_authority: _Optional[str] = ..., timestamp_error: _Optional[str] = ..., disk_free_bytes: _Optional[int] = ..., disk_size_bytes: _Optional[int] = ..., erasure_free_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: bool = ..., id_key_fingerprint: _Optional[str] = ..., erasures: _Optional[int] = ..., erasures_digest: _Optional[str] = ..., erasures_finished: _Optional[int] = ..., progress: _Optional[_Iterable[_Union[_log_pb2.Progress, _Mapping]]] = ..., id_filter_capacity: _Optional[int] = ..., erasure_keys: _Optional[_Iterable[str]] = ..., timestamp_ms: _Optional[int] = ..., timestamp_authority: _Optional[str] = ..., timestamp_error: _Optional[str] = ..., disk_free_bytes: _Optional[int] = ..., disk_size_bytes: _Optional[int] = ..., erasure_free_bytes: _Optional[int] = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ("reason", "text", "remedy", "values")
@@ -362,7 +361,7 @@ class NodeStatus(_message.Message):
     link_down: bool
     ready: bool
     calls: bool
-    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[str] = ..., health: _Optional[str] = ..., size: _Optional[int] = ..., lag: _Optional[int] = ..., detail: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[NodeKey, _Mapping]]] = ..., no_vote: _Optional[bool] = ..., priority: _Optional[int] = ..., partial: _Optional[bool] = ..., link_down: _Optional[bool] = ..., ready: _Optional[bool] = ..., calls: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[str] = ..., health: _Optional[str] = ..., size: _Optional[int] = ..., lag: _Optional[int] = ..., detail: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[NodeKey, _Mapping]]] = ..., no_vote: bool = ..., priority: _Optional[int] = ..., partial: bool = ..., link_down: bool = ..., ready: bool = ..., calls: bool = ...) -> None: ...
 
 class NodeKey(_message.Message):
     __slots__ = ("key_id", "until")

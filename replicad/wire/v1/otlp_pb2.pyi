@@ -1,8 +1,7 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -72,7 +71,7 @@ class OtlpValue(_message.Message):
     array_value: OtlpArray
     kvlist_value: OtlpMap
     bytes_value: bytes
-    def __init__(self, string_value: _Optional[bytes] = ..., bool_value: _Optional[bool] = ..., int_value: _Optional[int] = ..., double_value: _Optional[float] = ..., array_value: _Optional[_Union[OtlpArray, _Mapping]] = ..., kvlist_value: _Optional[_Union[OtlpMap, _Mapping]] = ..., bytes_value: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, string_value: _Optional[bytes] = ..., bool_value: bool = ..., int_value: _Optional[int] = ..., double_value: _Optional[float] = ..., array_value: _Optional[_Union[OtlpArray, _Mapping]] = ..., kvlist_value: _Optional[_Union[OtlpMap, _Mapping]] = ..., bytes_value: _Optional[bytes] = ...) -> None: ...
 
 class OtlpArray(_message.Message):
     __slots__ = ("values",)

@@ -2,8 +2,7 @@ from replicad.wire.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -31,7 +30,7 @@ class CheckpointRequest(_message.Message):
     ALL_VOTERS_FIELD_NUMBER: _ClassVar[int]
     old_size: int
     all_voters: bool
-    def __init__(self, old_size: _Optional[int] = ..., all_voters: _Optional[bool] = ...) -> None: ...
+    def __init__(self, old_size: _Optional[int] = ..., all_voters: bool = ...) -> None: ...
 
 class CheckpointResponse(_message.Message):
     __slots__ = ("checkpoint", "consistency_proof")
@@ -181,7 +180,7 @@ class Promise(_message.Message):
     partial: bool
     format: int
     begin: int
-    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: _Optional[bool] = ..., format: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: bool = ..., format: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ("reason", "text", "promised_epoch", "promised_to")
@@ -243,7 +242,7 @@ class PreVoteReply(_message.Message):
     uptime_ms: int
     asked_ms: int
     begin: int
-    def __init__(self, node: _Optional[str] = ..., promised_epoch: _Optional[int] = ..., promised_to: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., leads: _Optional[bool] = ..., granted: _Optional[bool] = ..., partial: _Optional[bool] = ..., priority: _Optional[int] = ..., gave_up: _Optional[bool] = ..., log_id: _Optional[int] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., promised_epoch: _Optional[int] = ..., promised_to: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., leads: bool = ..., granted: bool = ..., partial: bool = ..., priority: _Optional[int] = ..., gave_up: bool = ..., log_id: _Optional[int] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
 
 class Ping(_message.Message):
     __slots__ = ("number", "is_answer", "disk", "links_down", "digests", "time_ms", "asked_ms", "padding", "size", "expired", "client_ports_closed", "log_id", "stamp", "receiver", "receiver_stamp")
@@ -277,7 +276,7 @@ class Ping(_message.Message):
     stamp: int
     receiver: str
     receiver_stamp: int
-    def __init__(self, number: _Optional[int] = ..., is_answer: _Optional[bool] = ..., disk: _Optional[str] = ..., links_down: _Optional[_Iterable[str]] = ..., digests: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., padding: _Optional[bytes] = ..., size: _Optional[int] = ..., expired: _Optional[bool] = ..., client_ports_closed: _Optional[_Iterable[str]] = ..., log_id: _Optional[int] = ..., stamp: _Optional[int] = ..., receiver: _Optional[str] = ..., receiver_stamp: _Optional[int] = ...) -> None: ...
+    def __init__(self, number: _Optional[int] = ..., is_answer: bool = ..., disk: _Optional[str] = ..., links_down: _Optional[_Iterable[str]] = ..., digests: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., padding: _Optional[bytes] = ..., size: _Optional[int] = ..., expired: bool = ..., client_ports_closed: _Optional[_Iterable[str]] = ..., log_id: _Optional[int] = ..., stamp: _Optional[int] = ..., receiver: _Optional[str] = ..., receiver_stamp: _Optional[int] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
     __slots__ = ("epoch",)
@@ -347,7 +346,7 @@ class Heartbeat(_message.Message):
     whole: bool
     cannot_commit: bool
     out_of_sync: bool
-    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: _Optional[bool] = ..., cannot_commit: _Optional[bool] = ..., out_of_sync: _Optional[bool] = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ..., cannot_commit: bool = ..., out_of_sync: bool = ...) -> None: ...
 
 class Ack(_message.Message):
     __slots__ = ("size", "probe", "partial", "unfit")
@@ -359,7 +358,7 @@ class Ack(_message.Message):
     probe: int
     partial: bool
     unfit: bool
-    def __init__(self, size: _Optional[int] = ..., probe: _Optional[int] = ..., partial: _Optional[bool] = ..., unfit: _Optional[bool] = ...) -> None: ...
+    def __init__(self, size: _Optional[int] = ..., probe: _Optional[int] = ..., partial: bool = ..., unfit: bool = ...) -> None: ...
 
 class Fetch(_message.Message):
     __slots__ = ("from_offset", "max_bytes")
