@@ -32,6 +32,8 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make --keep-going check
+      - run: scripts/test_oldest.sh
+        if: matrix.python == '3.11'
 
   integration:
     name: make test-cluster

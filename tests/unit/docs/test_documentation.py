@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 import pytest
 from packaging.requirements import Requirement
+from packaging.version import Version
 
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import cli
@@ -155,9 +156,17 @@ def test_every_requirement_is_pinned(file: str) -> None:
         assert all(map(item.specifier.contains, versions)), item
 
 
-def test_minimum_protobuf_matches_the_generated_code() -> None:
+def test_minimum_protobuf_runs_the_generated_code() -> None:
     (version,) = re.findall(r"Protobuf Python Version: (.+)", (ROOT / "replicad/v1/log_pb2.py").read_text())
-    assert f'"protobuf>={version}"' in (ROOT / "pyproject.toml").read_text()
+    minimums = re.findall(r'"protobuf>=(.+?)"', (ROOT / "pyproject.toml").read_text())
+    assert Version(version) <= min(map(Version, minimums))
+
+
+@pytest.mark.parametrize(("package", "version"), [("protobuf", "5.29.5"), ("click", "8.1.7")])
+def test_client_installs_next_to_older_libraries(package: str, version: str) -> None:
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    [requirement] = [item for item in map(Requirement, dependencies) if item.name == package]
+    assert version in requirement.specifier
 
 
 def _name(requirement: str) -> str:
