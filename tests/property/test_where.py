@@ -10,7 +10,9 @@ from hypothesis import strategies as st
 from replicad.client.post.messages import payload_bytes
 from replicad.client.streams import filter_of
 from replicad.errors import BadRequest
+from replicad.log.record import RESERVED_HEADER_PREFIX
 from replicad.query.conditions import Condition, HasValue, all_of
+from replicad.query.event import is_builtin_field
 from replicad.query.filters import NOT_SYSTEM, condition_of
 from replicad.query.values import Equals
 from tests.property.test_canonical_queries import PARTS
@@ -18,9 +20,9 @@ from tests.support.queries import event_with
 
 FRAGMENTS = [*PARTS, " OR ", " AND ", "NOT ", ") OR (", '" OR "', "a:/", "/ ", "Anna", "anna", "message", "10.1.2.3"]
 texts = st.lists(st.sampled_from(FRAGMENTS), max_size=5).map("".join) | st.text(max_size=5)
-names = texts.filter(bool)
+names = texts.filter(lambda name: name and not is_builtin_field(name) and not name.startswith(RESERVED_HEADER_PREFIX))
 scalars = st.one_of(st.booleans(), st.integers(), st.floats(allow_nan=False, allow_infinity=False), st.uuids())
-many_examples = settings(max_examples=10 * settings().max_examples)  # each takes under a millisecond
+many_examples = settings(max_examples=10 * settings().max_examples)  # each takes only milliseconds
 
 
 def compiled(**filters: object) -> Condition:
