@@ -31,6 +31,7 @@ from replicad.client.types import (
     Problem,
     Receipt,
     Status,
+    TimelinePage,
 )
 from replicad.errors import (
     Applied,
@@ -46,6 +47,7 @@ from replicad.errors import (
     OffsetExpired,
     OutcomeUnknown,
     OutdatedPolicyError,
+    PayloadErased,
     PeerError,
     RateLimited,
     ReplicadError,
@@ -97,6 +99,7 @@ __all__ = [
     "Outcome",
     "OutcomeUnknown",
     "OutdatedPolicyError",
+    "PayloadErased",
     "PeerError",
     "PostResult",
     "Posted",
@@ -113,6 +116,7 @@ __all__ = [
     "Status",
     "StorageFull",
     "Subscription",
+    "TimelinePage",
     "TooLarge",
     "Unauthorized",
     "Unavailable",
