@@ -7,6 +7,8 @@ const IDLE_TIMEOUT_MS = 15_000; // for event streams; the gateway sends a keep-a
 const PARALLEL_COUNTS = 2;
 const WRONG_CLOCK_MS = 5000; // tolerance for the Date header's one-second resolution and network latency
 const TOKEN_KEY = `replicad token ${location.pathname}`;
+const RECENT_KEY = `replicad searches ${location.pathname}`;
+const MAX_RECENT = 10;
 const USER_HEADER = "Replicad-User"; // set by a single sign-on proxy (docs/operate/single-sign-on.md)
 const SEARCH_KEY = "replicadSearch"; // saved by that proxy's sign-in page
 // Quotes inside JSON strings are escaped, so this matches only real member names.
@@ -58,6 +60,20 @@ export function takeSavedSearch() {
   stored((storage) => storage.removeItem(SEARCH_KEY));
   return fragment;
 }
+
+/** Return this user's recent queries, newest first. Behind a proxy, the user can change without a sign-out. */
+export function recentQueries() {
+  const recent = stored((storage) => JSON.parse(storage.getItem(RECENT_KEY)));
+  return recent?.user === proxyUser ? recent.queries : [];
+}
+
+export function rememberQuery(query) {
+  if (!token && !proxyUser) return; // the response arrived after a sign-out
+  const queries = [...new Set([query, ...recentQueries()])].slice(0, MAX_RECENT);
+  stored((storage) => storage.setItem(RECENT_KEY, JSON.stringify({ user: proxyUser, queries })));
+}
+
+export const forgetQueries = () => stored((storage) => storage.removeItem(RECENT_KEY));
 
 /** Return the user that a single sign-on proxy has signed in, or null. Such a proxy supplies the token itself. */
 export async function detectProxyUser() {

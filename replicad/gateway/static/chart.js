@@ -5,19 +5,17 @@
 
 import { currentState, searchFor } from "./state.js";
 import { $, countText, element, numberText, setText } from "./text.js";
-import { DAY_MS, MINUTE_MS, aheadMs, isoText, timeText, wallText } from "./times.js";
+import { ticksIn } from "./ticks.js";
+import { DAY_MS, MINUTE_MS, isoText, timeText } from "./times.js";
 import { shortLine } from "./widgets.js";
 
 const BAR_PX = 7; // minimum bar width
 const MIN_BARS = 24;
 const MAX_BARS = 200;
-const TICK_PX = 100; // minimum label spacing
-const DAY_TICK_PX = 80; // minimum spacing for date-only labels
 const END_MS = Date.UTC(10_000); // the gateway's upper time limit, which a forged timestamp can come close to
 // As in gateway/buckets.py, each width is a multiple of the previous one, and widths beyond a day double.
 const WIDTHS_MS = [1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400].map((s) => 1000 * s);
 const UNITS = [["day", DAY_MS], ["hour", 60 * MINUTE_MS], ["minute", MINUTE_MS], ["second", 1000]];
-const DAY_FORMAT = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric", timeZone: "UTC" });
 
 const plot = $("bars");
 let bars = []; // { startMs, sinceMs, untilMs, count }; the time range may clip the first and last bar
@@ -131,31 +129,12 @@ function barElement(count, most) {
 function ticks(zone) {
   const { startMs } = bars[0];
   const spanMs = bars.length * everyMs;
-  const widthPx = Math.max(plot.clientWidth, TICK_PX);
-  let stepMs = everyMs;
-  while ((widthPx * stepMs) / spanMs < (stepMs < DAY_MS ? TICK_PX : DAY_TICK_PX)) stepMs = widerThan(stepMs);
-  const labels = [];
-  const firstWallMs = Math.ceil((startMs + aheadMs(startMs, zone)) / stepMs) * stepMs;
-  // Steps of up to an hour stay evenly spaced across DST changes. Longer steps must stay aligned to midnight.
-  const aheadAt = (wallMs) => aheadMs(stepMs > 60 * MINUTE_MS ? wallMs - aheadMs(wallMs, zone) : startMs, zone);
-  for (let wallMs = firstWallMs; wallMs <= firstWallMs + spanMs; wallMs += stepMs) {
-    const ms = wallMs - aheadAt(wallMs);
-    const part = (ms - startMs) / spanMs;
-    if (part < 0 || (1 - part) * widthPx < TICK_PX / 2) continue;
-    const label = element("span", "", tickText(ms, stepMs, zone, { withDay: !labels.length }));
+  const widthPx = Math.max(plot.clientWidth, 1);
+  return ticksIn({ startMs, spanMs, widthPx, leastStepMs: everyMs, zone }).map(({ part, text }) => {
+    const label = element("span", "", text);
     label.style.setProperty("--part", part);
-    labels.push(label);
-  }
-  return labels;
-}
-
-function tickText(ms, stepMs, zone, { withDay }) {
-  const [date, time] = wallText(ms, zone).split(" ");
-  if (stepMs > 16 * DAY_MS) return date;
-  const day = DAY_FORMAT.format(ms + aheadMs(ms, zone));
-  if (time === "00:00:00.000") return day;
-  const shortTime = time.slice(0, stepMs < MINUTE_MS ? "00:00:00".length : "00:00".length);
-  return withDay ? `${day} ${shortTime}` : shortTime;
+    return label;
+  });
 }
 
 function barAt({ clientX }) {

@@ -1,7 +1,8 @@
-// Autocomplete for field names and values, following https://www.w3.org/WAI/ARIA/apg/patterns/combobox/.
+// Autocomplete for queries, fields and values, following https://www.w3.org/WAI/ARIA/apg/patterns/combobox/.
 //
 // Suggestions come from earlier responses. Typing never sends a request, because the nodes may audit every read.
 
+import { recentQueries } from "./api.js";
 import { REGEX_TERM, quotedName, quotedValue, unquoted } from "./query.js";
 import { $, element } from "./text.js";
 import { shortLine } from "./widgets.js";
@@ -20,14 +21,15 @@ const LINE_BREAK = /[\r\n]/; // <input> strips line breaks
 
 const box = $("query");
 const valuesByField = new Map();
-let offers = []; // { label, hint, text, start, end }; `text` replaces the query from `start` to `end`
+let offers = []; // { label, hint, text, start, end, isWhole }; `text` replaces the query from `start` to `end`
 let chosen = -1;
 
 for (const name of BUILTIN_FIELDS) rememberField(name, []);
 for (const name of FLAGS) rememberField(name, ["true", "false"]);
 box.addEventListener("input", () => show(offersAtCursor()));
 box.addEventListener("keydown", onKey);
-for (const name of ["blur", "click"]) box.addEventListener(name, () => show([]));
+box.addEventListener("blur", () => show([]));
+box.addEventListener("click", () => show(box.value ? [] : recentOffers()));
 addEventListener("hashchange", () => show([]));
 $("offers").addEventListener("mousedown", (event) => event.preventDefault()); // keep focus in the query box
 
@@ -60,6 +62,8 @@ function onKey(event) {
 
 /** Return suggestions for the term ending at the cursor. Between terms, suggest only on explicit request. */
 function offersAtCursor({ isExplicit = false } = {}) {
+  const recent = box.value ? [] : recentOffers();
+  if (recent.length) return recent;
   const end = box.selectionStart;
   const term = [...box.value.matchAll(TERM)].find((match) => match.index <= end && end <= endOf(match));
   if (term ? endOf(term) !== end : !isExplicit) return [];
@@ -78,6 +82,11 @@ function offersAtCursor({ isExplicit = false } = {}) {
   return bestOf([...(valuesByField.get(name) ?? [])], unquoted(parts.value)).map((value) => {
     return { label: value, hint: "", text: `${operator}${quotedValue(value)} `, start: end - parts.value.length, end };
   });
+}
+
+function recentOffers() {
+  const queries = recentQueries().filter((query) => !LINE_BREAK.test(query));
+  return queries.map((query) => ({ label: query, hint: "recent", text: query, start: 0, end: 0, isWhole: true }));
 }
 
 function endOf(match) {
@@ -116,7 +125,8 @@ function choose(index) {
   else box.setAttribute("aria-activedescendant", `offer-${index}`);
 }
 
-function accept({ text, start, end }) {
+function accept({ text, start, end, isWhole }) {
   box.setRangeText(text, start, end, "end");
-  show(offersAtCursor());
+  if (isWhole) $("query-form").requestSubmit();
+  else show(offersAtCursor());
 }

@@ -1,6 +1,7 @@
 // The search toolbar: query box, time and stream menus, and live toggle.
 
 import { currentState, goTo, searchFor } from "./state.js";
+import { offerStreams } from "./streams.js";
 import { $, oneLine, setText } from "./text.js";
 import { ageMs, isoText, parseTime, timeText, zoneName } from "./times.js";
 import { button } from "./widgets.js";
@@ -24,8 +25,9 @@ for (const [since, label] of PRESETS) $("presets").append(button("", () => submi
 setText($("zone").options[1], `Local: ${zoneName("local")}`);
 onSubmit($("query-form"), () => submit({}));
 onSubmit($("range-form"), submitRange);
-onSubmit($("streams-form"), () => submit({ stream: $("stream").value.trim(), system: $("system").checked }));
-$("clock").addEventListener("change", () => goTo({ q: typedQuery(), clock: $("clock").value }));
+onSubmit($("streams-form"), () => submitStreams($("stream").value.trim()));
+offerStreams(submitStreams);
+$("clock").addEventListener("change", () => goTo({ q: typedQuery(), clock: $("clock").value, order: "" }));
 $("zone").addEventListener("change", () => goTo({ zone: $("zone").value }));
 $("live").addEventListener("click", () => submit({ live: !currentState().live, since: "", until: "" }));
 for (const name of ["pointerdown", "focusin"]) document.addEventListener(name, ({ target }) => closeMenus(target));
@@ -70,6 +72,10 @@ function onSubmit(form, act) {
 function submit(changes) {
   closeMenus();
   searchFor({ q: typedQuery(), ...changes });
+}
+
+function submitStreams(stream) {
+  submit({ stream, system: $("system").checked });
 }
 
 function typedQuery() {

@@ -1,6 +1,6 @@
 // Sign-in, sign-out and status polling. For an overview of the web UI, start with state.js and records.js.
 
-import { detectProxyUser, get, hasToken, setToken, takeSavedSearch } from "./api.js";
+import { detectProxyUser, forgetQueries, get, hasToken, setToken, takeSavedSearch } from "./api.js";
 import { beginOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
 import { forgetLog } from "./record.js";
@@ -37,7 +37,11 @@ $("sign-in").addEventListener("submit", (event) => {
   setToken(token);
   watch();
 });
-$("sign-out").addEventListener("click", () => (proxyUser ? location.replace("oauth2/sign_out") : signOut("")));
+$("sign-out").addEventListener("click", () => {
+  forgetQueries();
+  if (proxyUser) location.replace("oauth2/sign_out");
+  else signOut("");
+});
 // Browsers throttle or suspend timers in hidden tabs.
 document.addEventListener("visibilitychange", () => {
   if (isSignedIn && Date.now() - respondedMs > STALE_MS) showWaiting();
@@ -139,6 +143,7 @@ function showBoard() {
 
 function promptForToken(refusal) {
   setToken(null);
+  forgetQueries();
   $("sign-in").hidden = false;
   setText($("refusal"), refusal);
   setText($("submit"), "Sign in");

@@ -2,6 +2,7 @@
 //
 // Counting starts once the first page has pinned the log size, and never delays the rows.
 
+import { rememberQuery } from "./api.js";
 import { entryOf } from "./cells.js";
 import { offerDownloads } from "./downloads.js";
 import { showFailure, showScope, showCanonicalQuery } from "./explanation.js";
@@ -110,7 +111,10 @@ class Search {
     addRecords(page.records);
     if (isFirst) {
       showScope(question.streams);
-      if (this.#state.q) showCanonicalQuery(query);
+      if (this.#state.q) {
+        showCanonicalQuery(query);
+        rememberQuery(this.#state.q);
+      }
       countMatches(question);
       setFieldsQuestion(question);
       offerDownloads(question);

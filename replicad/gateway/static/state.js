@@ -22,7 +22,7 @@ export function currentState() {
     since: text("since"), // an age or a timestamp, in UTC by default
     until: text("until"),
     clock: valid("clock", /^(?:arrival|event)$/),
-    order: valid("order", /^event$/), // see orderOf()
+    order: valid("order", /^arrival$/), // see orderOf()
     oldest: text("oldest") === "true",
     zone: valid("zone", /^local$/),
     column: list("column").slice(0, MAX_COLUMNS), // chosen automatically if empty
@@ -40,10 +40,10 @@ export function currentState() {
   };
 }
 
-/** Return the order of the rows. Only search results can be sorted, and only by a time that the table shows. */
+/** Return the order of the rows. Search results are sorted by the clock that is shown, or else by arrival. */
 export function orderOf({ order, oldest, clock, live, around }) {
   const isSortable = !live && !around;
-  const byEvent = isSortable && order === "event" && clock === "event";
+  const byEvent = isSortable && order !== "arrival" && clock === "event";
   return { isSortable, byEvent, oldestFirst: isSortable && oldest };
 }
 

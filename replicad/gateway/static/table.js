@@ -111,7 +111,8 @@ function sortingCell(className, title, { byEvent }) {
   const order = orderOf(currentState());
   if (!order.isSortable) return element("th", className, title);
   const oldest = order.byEvent === byEvent && !order.oldestFirst;
-  const control = button("sort", () => goTo({ order: byEvent ? "event" : "", oldest }), title);
+  const overridesClock = !byEvent && currentState().clock === "event";
+  const control = button("sort", () => goTo({ order: overridesClock ? "arrival" : "", oldest }), title);
   control.title = `Sort by ${byEvent ? "event" : "arrival"} time, ${oldest ? "oldest" : "newest"} first`;
   return element("th", className, control);
 }

@@ -97,7 +97,7 @@ def test_break_in_is_found_and_verified(page: Browser, sample: list[int]) -> Non
     assert state_of(page)["clock"] == ["event"]  # by arrival time, all events would fall into a few bars
     assert titles(page) == ["user", "action", "outcome", "target", "ip", "Summary"]
     bottom = "document.querySelector(arguments[0]).getBoundingClientRect().bottom"
-    assert page.value(bottom, "#rows tr:nth-child(20)") <= page.value(bottom, "#scroller") <= 768
+    assert page.value(bottom, "#rows tr:nth-child(18)") <= page.value(bottom, "#scroller") <= 768
 
     activate(page, "Values of outcome")
     activate(page, "Include outcome: failure")
@@ -131,7 +131,7 @@ def test_the_rarest_values_are_one_click_away(page: Browser, site: Site) -> None
 def test_headers_sort_the_rows_and_the_csv(page: Browser, site: Site, tmp_path: Path) -> None:
     query = post_marked(site, [{"time": f"2023-05-0{day}T10:00:00Z", "n": day} for day in (2, 3, 1)])
     change_requests(page, "url.replace(/limit=[0-9]+/, 'limit=2').replace('format=csv', 'format=csv&limit=2')")
-    visit(page, q=query, clock="event", column="n", oldest="true")
+    visit(page, q=query, clock="event", order="arrival", column="n", oldest="true")
     page.wait_for("#rows-state", "earliest arrival first")
     assert column(page, "n") == ["2", "3", "1"]
     activate(page, "Happened (UTC), unsorted")
@@ -140,6 +140,70 @@ def test_headers_sort_the_rows_and_the_csv(page: Browser, site: Site, tmp_path: 
     activate(page, "Happened (UTC)")
     page.wait_for("#rows-state", "earliest event first")
     assert column(page, "n") == [line[-1] for line in downloaded_csv(page, tmp_path)[1:]] == ["1", "2", "3"]
+
+
+def test_rows_are_sorted_by_the_clock_that_is_shown(page: Browser, site: Site) -> None:
+    visit(page, q=post_marked(site, [{"time": f"2023-05-0{day}", "n": day} for day in (2, 3, 1)]), column="n")
+    page.wait_for("#rows-state", "latest event first")  # imported events select the event clock
+    assert column(page, "n") == ["3", "2", "1"]
+    activate(page, "Record")
+    page.wait_for("#rows-state", "latest arrival first")
+    assert column(page, "n") == ["1", "3", "2"]
+
+
+def test_streams_menu_lists_the_streams(page: Browser, site: Site) -> None:
+    stream = post_marked(site, ["line"] * 7).removeprefix("@stream:")
+    visit(page, q="line")
+    page.find("#streams-menu summary").click()
+    activate(page, f"{stream} 7")
+    page.wait_for("#scope", stream)
+    page.find("#streams-menu summary").click()
+    page.wait_for("#stream-list", "All streams")
+    activate(page, "All streams", "#stream-list")
+    assert "stream" not in state_of(page)
+
+
+def test_recent_searches_are_offered_until_sign_out(page: Browser, site: Site) -> None:
+    def offers() -> list[str]:
+        visit(page)
+        page.wait_for("#total", " match")
+        page.find("#query").click()
+        return page.texts("#offers .offer")
+
+    queries = [post_marked(site, ["line"] * count) for count in (1, 2)]
+    for count, query in enumerate(queries, start=1):
+        visit(page, q=query)
+        wait_for_total(page, count)
+    visit(page, q="(invalid")
+    page.wait_for("#fault-text")
+    page.driver.refresh()
+    page.wait_for("#board")
+    assert offers()[:2] == queries[::-1]
+    page.press(Keys.ARROW_DOWN, Keys.ARROW_DOWN, Keys.ENTER)
+    wait_for_total(page, 1)
+
+    page.find("#sign-out").click()
+    page.wait_for("#sign-in")
+    assert page.value("sessionStorage.length") == 0
+    sign_in(page, site.proxy.url)
+    page.wait_for("#board")
+    assert offers() == []
+
+
+@pytest.mark.parametrize(
+    ("since", "until", "ticks"),
+    [
+        ("2023-05-01T10:00", "2023-05-01T11:00", ["May 1 10:00", "10:15", "10:30", "10:45"]),
+        ("2023-05-01", "2023-05-08", ["May 1", "May 2", "May 3", "May 4"]),
+        ("2023-04-05", "2023-06-10", ["Apr 10", "Apr 17", "Apr 24", "May 1"]),  # Mondays
+        ("2022-10-20", "2023-08-01", ["Nov 2022", "Dec", "2023", "Feb"]),
+        ("2014-06-01", "2024-01-01", ["2015", "2016", "2017", "2018"]),
+    ],
+)
+def test_chart_ticks_follow_the_calendar(page: Browser, site: Site, since: str, until: str, ticks: list[str]) -> None:
+    visit(page, q=post_marked(site, [{"time": "2023-05-01T10:30:00Z"}]), clock="event", since=since, until=until)
+    page.wait_for("#ticks span")
+    assert page.texts("#ticks span")[:4] == ticks
 
 
 def test_values_are_measured_and_split_the_chart(page: Browser, site: Site) -> None:
@@ -203,7 +267,7 @@ def test_white_space_and_invisible_characters_tell_values_apart(page: Browser, s
 
 def test_a_forged_time_is_not_taken_for_sorted_and_can_be_found(page: Browser, site: Site) -> None:
     query = post_marked(site, [{"time": "9999-12-31T23:59:59Z"}, {"time": "2023-05-01T10:00:00Z"}])
-    visit(page, q=query, clock="event")
+    visit(page, q=query, clock="event", order="arrival")
     wait_for_total(page, 2)
     assert page.texts("th.clock") == ["Happened (UTC), unsorted"]
     page.wait_for("#chart-note", "1 second per bar")

@@ -192,6 +192,8 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
         wait_for_total(page, 2)
 
         page.find("#streams-menu summary").click()
+        page.wait_for("#stream-list bdi")
+        assert sorted(page.texts("#stream-list bdi")) == ["billing", "tenant.acme"]
         page.find("#stream").send_keys("tenant.acme", Keys.ENTER)
         page.wait_for("#rows-state", "Found 1 record")
         page.wait_for("#scope", "stream tenant.acme are")

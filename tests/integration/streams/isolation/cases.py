@@ -177,6 +177,7 @@ def _search_cases(stage: Stage) -> dict[str, HttpCase]:
     lists = [f"{start}&format=csv", f"{start}&format=csv&fields=verb,salary,@stream", f"{start}&with_fields=true"]
     counts = [f"{start}&buckets=12&clock=event&since=2020-01-01&until=2021-01-01", f"{start}&by=verb&top=2"]
     counts.append(f"{start}&by=verb&rarest=2")
+    counts.append(f"{start}&q=@stream:*&by=@stream&top=100")  # the web UI's list of streams
     counts.append(f"{start}&by=verb&format=prometheus&skip_costly=true")
     counts += [f"{start}&by=@author&distinct=verb", f"{start}&by=verb&sum=salary"]
     lists += [f"{start}&order=event&limit=3", f"{start}&order=event&newest_first=true&format=csv&q=verb:*"]
