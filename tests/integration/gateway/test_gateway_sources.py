@@ -6,9 +6,12 @@ import asyncio
 import gzip
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
+import time
+from base64 import b64encode
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
 from functools import partial
@@ -128,6 +131,34 @@ async def test_recorded_requests_are_stored_once_for_each_sender(
     assert found['gateway_records_total{result="duplicate",source="kubernetes"}'] == 3
     assert found['gateway_entries_without_id_total{source="otlp"}'] == 9
     assert found['gateway_last_entry_timestamp_seconds{principal="other"}'] > 0
+
+
+async def test_fluent_bit_recipe_stores_lines_once_although_offsets_repeat(stage: Stage, http: HttpClient) -> None:
+    """The requests imitate Fluent Bit's `http` output, with the URI in the guide."""
+    [uri] = re.findall(r"^ +uri +(/v1/batch\S+)$", readme_block("json_lines", page="docs/use/sources.md"), re.MULTILINE)
+    credentials = b64encode(f"fluent-bit:{await stage.token('fluent-bit')}".encode()).decode()
+    headers = {"Authorization": f"Basic {credentials}", "Content-Type": "application/x-ndjson"}
+
+    async def send(lines: list[str], *, host: str = "web-1", file: str = "auth.log", further: str = "") -> int:
+        body = ""
+        offset = 0
+        for line in lines:
+            record = {"date": time.time(), "offset": offset, "log": line, "host": host, "file": file}
+            body += json.dumps(record, separators=(",", ":")) + "\n"
+            offset += len(line) + 1
+        async with http.session.post(URL(uri + further), data=body.encode(), headers=headers) as response:
+            result = await response.json()
+        assert (response.status, result.get("unrecognized")) == (200, None), result
+        return int(result["records"] - result["duplicates"])
+
+    monday, tuesday = ([f"2025-03-{day}T09:30:00Z sshd[7]: hi"] * 2 + ["x" * 40_000 + day] for day in ("10", "11"))
+    assert await send(monday) == 3
+    assert await send(monday) == 0  # read again, at another time
+    assert await send(tuesday) == 3  # after a rotation
+    assert await send(monday, host="web-2") == 3
+    assert await send(monday, file="other.log") == 3
+    assert [record.text for record in stage.records("fluent-bit")] == monday + tuesday + monday + monday
+    assert [await send(["no timestamp"], further="&id=/date") for _ in range(2)] == [1, 1]
 
 
 async def test_changed_settings_stop_an_import_but_not_a_shipper(stage: Stage, http: HttpClient) -> None:
