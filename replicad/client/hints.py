@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from replicad.errors import ErrorVariant, OffsetExpired, ServiceError, Unavailable
+from replicad.errors import BadRequest, ErrorVariant, OffsetExpired, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.v1 import log_pb2 as pb
@@ -31,15 +31,17 @@ Probe = Callable[[Filter], Awaitable[bool | None]]
 # The queries of the probes for records that cannot be searched.
 ERASED_QUERY = "@erased:true"
 ENCRYPTED_QUERY = "@encrypted:true"
-UNSEARCHABLE_QUERY = "@encrypted:true OR @unparsed:true"
+_UNPARSED_QUERY = "@unparsed:true"
 
 #: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
 _DERIVED_FIELDS = (
     "@event_time",
     "@undated",
     "@assumed_year",
+    "@line_time",
     "@format",
     "@program",
+    "@maybe_program",
     "@arrays",
     "@encrypted",
     "@unparsed",
@@ -349,7 +351,7 @@ async def _erased_hint(match: Filter, explanation: Explanation, run_probe: Probe
 async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe: Probe) -> Hint | None:
     """Return a hint if the offset range contains, or may contain, records whose content cannot be searched."""
     if not all(field.startswith("@header.") for field in explanation.fields):
-        query = UNSEARCHABLE_QUERY
+        query = f"{ENCRYPTED_QUERY} OR {_unparsed_query(match, explanation)}"
         records = "encrypted or unparsed records, whose fields cannot be searched"
     elif explanation.has_words or match.extract:
         query = ENCRYPTED_QUERY
@@ -367,6 +369,17 @@ async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe:
         text = f"the range contains {records}; to find them, search for {query}"
         return HintCode.UNSEARCHABLE.hint(text, query=query)
     return None
+
+
+def _unparsed_query(match: Filter, explanation: Explanation) -> str:
+    """Return a query for the unparsed records that concern this search."""
+    has_maybe_program = explanation.query_version >= 3  # since release 0.8
+    if has_maybe_program and ("program:" in match.query or "event.action:" in match.query):
+        from replicad.query.programs import unparsed_query_for  # noqa: PLC0415 - would slow down startup
+
+        with suppress(BadRequest):  # a newer node may accept more syntax
+            return unparsed_query_for(match.query)
+    return _UNPARSED_QUERY
 
 
 async def _has_match(match: Filter, offsets: range, read_page: ReadPage) -> bool | None:

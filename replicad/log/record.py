@@ -56,6 +56,8 @@ def epoch_record_id(epoch: int) -> str:
 
 #: Numbers the parts of a large event that the gateway split into several records, for example "2/3".
 PART_HEADER = "part"
+#: The number of bytes that the gateway discarded from an event or its metadata.
+TRUNCATED_HEADER = "truncated"
 #: What the sender stated about a line that omits its time zone, year or program.
 TIMEZONE_HEADER = "event_timezone"
 YEAR_HEADER = "event_year"

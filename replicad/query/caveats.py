@@ -26,7 +26,7 @@ from replicad.query.conditions import (
     leaves_of,
     required_parts,
 )
-from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, is_builtin_field, shared_parents
+from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, LINE_TIME, is_builtin_field, shared_parents
 from replicad.query.formats.headers import REPEATED
 from replicad.query.formats.layers import MESSAGE_PREFIXES
 from replicad.query.formats.sshd import EVENT_COUNT
@@ -41,6 +41,10 @@ _PLACEHOLDERS = ("", "-", "?")  # these mean that there is no value
 _YEAR_HINT = HintCode.ASSUMED_YEAR.hint(
     "some timestamps have no year, so the latest possible year was assumed, and UTC unless a zone was stated; to find"
     f" them, search for {ASSUMED_YEAR}:*; senders can state both with the `year` and `timezone` options"
+)
+_SHIPPER_HINT = HintCode.SHIPPER_TIME.hint(
+    "some records are dated by their shipper, although their own timestamp differs; to find them, search for"
+    f" {LINE_TIME}:*; senders can omit HEC's `time`, or use the `unwrap` option"
 )
 _REPEATED_HINT = HintCode.REPEATED_MESSAGES.hint(
     f"some matches stand for several repeated messages but count only once; their number is in {REPEATED}"
@@ -74,6 +78,7 @@ def caveats_of(
     if uses_event_time:
         others = _parts_without(condition, partial(_is_under, EVENT_TIME))
         caveats.append(Caveat(_YEAR_HINT, all_of([has_any_value(ASSUMED_YEAR), *others])))
+        caveats.append(Caveat(_SHIPPER_HINT, all_of([has_any_value(LINE_TIME), *others])))
     names = {*by, *map(_field_of, leaves_of(condition))}
     if any(map(_is_payload_field, names)) and REPEATED not in names and measured != EVENT_COUNT:
         caveats.append(Caveat(_REPEATED_HINT, all_of([has_any_value(REPEATED), condition])))

@@ -15,9 +15,23 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import NamedTuple
 
-from replicad.log.record import PART_HEADER, PROGRAM_HEADER, TIMESTAMP_PREFIX, TIMEZONE_HEADER, YEAR_HEADER
+from replicad.log.record import (
+    PART_HEADER,
+    PROGRAM_HEADER,
+    TIMESTAMP_PREFIX,
+    TIMEZONE_HEADER,
+    TRUNCATED_HEADER,
+    YEAR_HEADER,
+)
 from replicad.query.formats.json_objects import JSON, element_fields, parse_json
-from replicad.query.formats.layers import MESSAGE_FIELDS, MESSAGE_PREFIXES, Layer, extracted_fields, parse_layers
+from replicad.query.formats.layers import (
+    MESSAGE_FIELDS,
+    MESSAGE_PREFIXES,
+    Layer,
+    extracted_fields,
+    parse_layers,
+    possible_programs,
+)
 from replicad.query.formats.parsed import (
     MAX_FIELDS,
     MAX_NAME_CHARS,
@@ -28,6 +42,7 @@ from replicad.query.formats.parsed import (
     occurrences_in,
     values_from,
 )
+from replicad.query.formats.signatures import AUTHENTICATION_PROGRAMS
 from replicad.query.text import Payload
 from replicad.query.times import RecordTime, record_time
 from replicad.text.json_text import time_text
@@ -39,8 +54,10 @@ STREAM = "@stream"  # absent if the record is not in a stream
 HEADER_PREFIX = "@header."  # selects only the header, not a payload field of the same name
 FORMAT = "@format"  # the payload's outermost format; absent if it is encrypted or erased
 PROGRAM = "@program"  # the sender of an authentication message, according to the journal or the syslog tag
+MAYBE_PROGRAM = "@maybe_program"  # the programs whose authentication messages an unparsed record may contain
 ARRAYS = "@arrays"  # the paths of JSON arrays with several objects
 ASSUMED_YEAR = "@assumed_year"  # present only if neither the event's timestamp nor a header states the year
+LINE_TIME = "@line_time"  # the event's own timestamp, present only if its shipper stated a different time
 TIME = "@time"  # arrival time
 EVENT_TIME = "@event_time"
 TIME_FIELDS = (TIME, EVENT_TIME)  # numeric, and not included in Event.fields
@@ -52,7 +69,9 @@ UNPARSED = "@unparsed"  # the payload may contain fields that cannot be searched
 UNDATED = "@undated"  # no event time was found
 FLAGS = (SYSTEM, ENCRYPTED, ERASED, UNPARSED, UNDATED)  # always present, as "true" or "false"
 
-BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, FORMAT, PROGRAM, ARRAYS, ASSUMED_YEAR, *TIME_FIELDS, *FLAGS})
+BUILTIN_FIELDS = frozenset(
+    {AUTHOR, ID, STREAM, FORMAT, PROGRAM, MAYBE_PROGRAM, ARRAYS, ASSUMED_YEAR, LINE_TIME, *TIME_FIELDS, *FLAGS}
+)
 # These two are output columns only and cannot be queried.
 OFFSET_COLUMN = "@offset"
 PAYLOAD_COLUMN = "@payload"
@@ -84,9 +103,21 @@ USUAL_TIME_FIELDS = (
     "Event.System.TimeCreated.@SystemTime",
     "Event.System.TimeCreated.#attributes.SystemTime",
     "Event.System.TimeCreated_attributes.SystemTime",
+    # Cloudflare's audit logs, its API and its other datasets
+    "When",
+    "when",
+    "EdgeStartTimestamp",
+    "Datetime",
+    "Timestamp",
+    # MongoDB's audit log and server log
+    "ts.$date",
+    "t.$date",
+    "eventTimestamp",  # Azure activity logs
+    "date_create",  # Slack
 )
 _UTC_TIME_FIELDS = ("UtcTime", "CreationTime")  # defined as UTC, although their values do not say so
 _READ_TIME_FIELDS = ("observed_time",)  # when OpenTelemetry read the line, so any time in the line is more accurate
+_JOURNAL_TIME_FIELD = "__REALTIME_TIMESTAMP"  # when the line was written, rather than when a shipper read it
 
 _FLAG_VALUES = {True: ("true",), False: ("false",)}
 
@@ -293,17 +324,24 @@ class Event:
     def _parse(self) -> Fields:
         """Extract and cache the fields and the event time."""
         record = self.record
-        layers = parse_layers(self._readable_payload(), program=record.headers.get(PROGRAM_HEADER, ""))
+        payload = self._readable_payload()
+        program = record.headers.get(PROGRAM_HEADER, "")
+        layers = parse_layers(payload, program=program)
         outermost = layers[0].parsed
         fields = _without_builtin(outermost.keys) if outermost.format == JSON else {}
+        has_nested_header = False
         for key, value in record.headers.items():
+            if value.startswith(("[", "{")):
+                has_nested_header |= _is_json_container(value)
             fields[HEADER_PREFIX + key] = (value,)
             known = fields.get(key, ())
             if value not in known and not is_builtin_field(key):
                 fields[key] = values_from([value, *occurrences_in(known)]) if known else (value,)
-        extracted, is_complete = extracted_fields(layers, taken=fields)
+        extracted, has_all_fields = extracted_fields(layers, taken=fields)
         self._extracted = _without_builtin(extracted) if extracted else extracted
         event_ms, assumed_year = self._find_time(fields, layers)
+        if event_ms is not None and (line_time := self._overridden_time(fields, layers, event_ms)):
+            fields[LINE_TIME] = (time_text(line_time.time_ms),)
         for name, value in record.extracted.items():
             self._extracted[name] = (value,)
         fields |= self._extracted
@@ -311,7 +349,12 @@ class Event:
             self._event_ms = event_ms
         if assumed_year is not None:
             fields[ASSUMED_YEAR] = (str(assumed_year),)
-        is_complete &= self._describe_layers(layers, fields)
+        is_complete = self._describe_layers(layers, fields) and not has_nested_header
+        if not has_all_fields or PART_HEADER in record.headers or TRUNCATED_HEADER in record.headers:
+            is_complete = False
+            fields[MAYBE_PROGRAM] = AUTHENTICATION_PROGRAMS
+        elif not is_complete and (programs := possible_programs(payload, layers, program=program)):
+            fields[MAYBE_PROGRAM] = programs
         fields[AUTHOR] = (record.author,)
         fields[ID] = (record.id,)
         if stream := record.stream:
@@ -319,7 +362,7 @@ class Event:
         fields[SYSTEM] = _FLAG_VALUES[record.is_system]
         fields[ENCRYPTED] = _FLAG_VALUES[record.encrypted]
         fields[ERASED] = _FLAG_VALUES[record.erased]
-        fields[UNPARSED] = _FLAG_VALUES[not is_complete or PART_HEADER in record.headers]
+        fields[UNPARSED] = _FLAG_VALUES[not is_complete]
         fields[UNDATED] = _FLAG_VALUES[event_ms is None]
         self._fields = fields
         return fields
@@ -351,6 +394,24 @@ class Event:
             return None, None
         return best.time_ms, None if YEAR_HEADER in record.headers else best.added_year
 
+    def _overridden_time(self, own_fields: Fields, layers: list[Layer], event_ms: int) -> RecordTime | None:
+        """Return a timestamp that contradicts the event time in a shipper's header or envelope."""
+        if EVENT_TIME_HEADER not in own_fields:
+            if len(layers) == 1 or layers[0].parsed.format != JSON or _JOURNAL_TIME_FIELD in own_fields:
+                return None
+            layers = layers[1:]
+        headers = self.record.headers
+        for parsed, _ in layers:
+            if parsed.timestamp:
+                time = record_time(parsed.timestamp, headers, event_ms)  # a missing year is the shipper's
+            elif parsed.keys and not parsed.follows_prose:
+                time = self._first_time(_without_builtin(parsed.keys), self._time_fields)
+            else:
+                continue
+            if time and time.contradicts(event_ms):
+                return time
+        return None
+
     def _first_time(self, fields: Fields, time_fields: Sequence[str]) -> RecordTime | None:
         """Return the first valid timestamp in ``time_fields``, considering only the first value of each field."""
         headers = self.record.headers
@@ -380,6 +441,12 @@ def shared_parents(names: Sequence[str]) -> list[str]:
 
 def _product(columns: Iterable[Iterable[str]]) -> Iterator[tuple[str | None, ...]]:
     return product(*[values or (None,) for values in columns])
+
+
+def _is_json_container(header: str) -> bool:
+    """Return whether a header is a JSON array or object, as HEC fields can be. Its elements are not fields."""
+    parsed = parse_json(b'{"":%b}' % header.encode(errors="replace"))
+    return bool(parsed and parsed.keys)
 
 
 def _without_builtin(fields: Fields) -> Fields:

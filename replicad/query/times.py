@@ -60,6 +60,9 @@ _MONTH_FIRST = re.compile(
 _POWERSHELL = re.compile(r"/Date\((\d{1,15})(?:[+-]\d{4})?\)/", re.ASCII)
 _DAY_MS = 86_400_000
 _MAX_LEAP_GAP_YEARS = 8
+_SHIPPING_DELAY_MS = 60_000  # a shipper that keeps up reads a line within this time
+_ZONE_STEP_MS = 15 * 60_000  # every UTC offset is a multiple of this
+_MAX_ZONE_MS = 14 * 3_600_000
 
 
 @dataclass(slots=True)  # not frozen, to avoid per-record overhead
@@ -74,6 +77,13 @@ class RecordTime:
         """Return whether this time should replace an outer layer's time that is not final."""
         # A missing zone explains less than a day. Text in a message must not move the event any further than that.
         return self.is_final and (outer.added_year is not None or abs(self.time_ms - outer.time_ms) < _DAY_MS)
+
+    def contradicts(self, shipper_ms: int) -> bool:
+        """Return whether this time differs from a shipper's by more than a short delay or a missing zone explains."""
+        difference_ms = abs(shipper_ms - self.time_ms)
+        if not self.is_final and difference_ms <= _MAX_ZONE_MS + _SHIPPING_DELAY_MS:
+            difference_ms = min(difference_ms % _ZONE_STEP_MS, -difference_ms % _ZONE_STEP_MS)
+        return difference_ms > _SHIPPING_DELAY_MS
 
 
 def record_time(value: str, headers: Mapping[str, str], arrival_ms: int) -> RecordTime | None:

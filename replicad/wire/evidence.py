@@ -51,6 +51,7 @@ HINT_TEXTS: dict[str, str] = {
     HintCode.MAYBE_UNSEARCHABLE: "the range was not fully checked for encrypted or unparsed records",
     HintCode.OUTSIDE_STREAMS: "the query may refer to records outside the searched streams",
     HintCode.RECORDS_DELETED: "retention has deleted older records, which might have matched",
+    HintCode.SHIPPER_TIME: "some records are dated by their shipper, although their own timestamp differs",
     HintCode.STALE: "the node was not in sync, so the newest records may be missing",
     HintCode.STREAM_LIMIT: "the exporter's token limited the search to certain streams",
     HintCode.UNDATED: "some records have no event time, so their arrival time was used",

@@ -38,6 +38,7 @@ class HintCode(StrEnum):
     OUTSIDE_STREAMS = "outside_streams"
     QUOTED_VALUE = "quoted_value"
     REPEATED_MESSAGES = "repeated_messages"
+    SHIPPER_TIME = "shipper_time"
     UNREADABLE_VALUES = "unreadable_values"
     WRONG_TYPE = "wrong_type"
 

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from replicad.client.ids import PROCESS_IDS
 from replicad.config.principals import TOKEN_PREFIX
-from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_ID_BYTES, PART_HEADER
+from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_ID_BYTES, PART_HEADER, TRUNCATED_HEADER
 from replicad.log.source_ids import HASH_CHARS, name_of
 from replicad.log.streams import id_in_stream, stream_of, without_stream
 
@@ -29,7 +29,7 @@ LAST_SUBSTITUTE = 4  # ID~2 to ID~4 are tried after a conflict
 CUT_BYTES = 1024  # how far back from the size limit to look for whitespace when splitting a payload
 
 # Headers set by the gateway, in addition to PART_HEADER.
-TRUNCATED = "truncated"  # number of bytes discarded from the event
+TRUNCATED = TRUNCATED_HEADER
 UNRECOGNIZED = "unrecognized"  # the entry's Flaw
 OWN_HEADERS = (PART_HEADER, TRUNCATED, UNRECOGNIZED)
 

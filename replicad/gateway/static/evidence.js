@@ -25,6 +25,7 @@ const HINT_TEXTS = new Map([
   ["maybe_unsearchable", "the range was not fully checked for encrypted or unparsed records"],
   ["outside_streams", "the query may refer to records outside the searched streams"],
   ["records_deleted", "retention has deleted older records, which might have matched"],
+  ["shipper_time", "some records are dated by their shipper, although their own timestamp differs"],
   ["stale", "the node was not in sync, so the newest records may be missing"],
   ["stream_limit", "the exporter's token limited the search to certain streams"],
   ["undated", "some records have no event time, so their arrival time was used"],

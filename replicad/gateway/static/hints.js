@@ -77,6 +77,8 @@ function recordsOf({ code, values }) {
       return { label: "without an event time", search: { ...matching("@undated:true"), ...anyTime } };
     case "assumed_year":
       return { label: "with an assumed year", search: { ...matching("@assumed_year:*"), ...anyTime } };
+    case "shipper_time":
+      return { label: "dated by their shipper", search: { ...matching("@line_time:*"), ...anyTime } };
     case "repeated_messages":
       return { label: "with repeats counted once", search: matching("log.syslog.repeated:*") };
     case "array_elements": {

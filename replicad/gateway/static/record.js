@@ -20,7 +20,7 @@ const FIRST_PART = 4096; // characters or bytes
 const MAX_FIELDS = 200; // per section
 const MAX_VALUES = 10; // per field
 const VALUE_CHARS = 1000;
-const EVENT_TIME_FIELDS = ["@event_time", "@undated", "@assumed_year"];
+const EVENT_TIME_FIELDS = ["@event_time", "@undated", "@assumed_year", "@line_time"];
 
 const dialog = $("record");
 let loading = new AbortController();

@@ -82,8 +82,10 @@ def parse_header(line: str) -> Parsed | None:
     # Many applications start their lines with an ISO timestamp, so that alone does not indicate syslog.
     if match and (match["priority"] or not match["iso"] or (match["host"] and (match["program"] or match["cef"]))):
         return _syslog(match)
+    # A user can choose a tag so long that rsyslog cuts the line before the tag ends.
+    may_be_cut = match is not None and len(line.encode()) in _TRUNCATED_LINE_BYTES
     if match := _TIMESTAMP.match(line):
-        return Parsed(TEXT, timestamp=match["time"], body=line[match.end() :])
+        return Parsed(TEXT, timestamp=match["time"], body=line[match.end() :], is_complete=not may_be_cut)
     return _repetition(line)  # in an envelope, which contains the other fields of the syslog header
 
 

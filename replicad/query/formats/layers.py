@@ -19,8 +19,13 @@ from replicad.query.formats.json_objects import JSON, has_other_json, parse_json
 from replicad.query.formats.logfmt import parse_logfmt
 from replicad.query.formats.pam import SU, parse_pam, parse_su
 from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES, TEXT, Fields, Parsed, Values
-from replicad.query.formats.senders import AUDIT_PROGRAMS, JOURNAL_AUDIT, Sender, program_name
-from replicad.query.formats.signatures import has_unparsed_message
+from replicad.query.formats.senders import ACCOUNT_PROGRAMS, AUDIT_PROGRAMS, JOURNAL_AUDIT, Sender, program_name
+from replicad.query.formats.signatures import (
+    AUTHENTICATION_PROGRAMS,
+    has_joined_lines,
+    has_unparsed_message,
+    programs_in,
+)
 from replicad.query.formats.sshd import SSHD, parse_sshd
 from replicad.query.formats.sudo import SUDO, parse_sudo
 from replicad.query.formats.web_errors import parse_web_error
@@ -77,8 +82,31 @@ def parse_layers(payload: bytes, *, program: str = "") -> list[Layer]:
         line = payload.decode(errors="surrogateescape")
         layers = list(islice(_layers_of(line, sender, prefix=""), MAX_LAYERS + 1))
     if len(layers) > MAX_LAYERS or has_unparsed_message(payload, {layer.parsed.format for layer in layers}):
+        if layers[-1].parsed.format == JSON:  # the object itself was read in full; see possible_programs()
+            layers.append(Layer(Parsed(TEXT)))
         layers[-1].parsed.is_complete = False
     return layers
+
+
+def possible_programs(payload: bytes, layers: list[Layer], *, program: str) -> Values:
+    """Return the programs whose authentication messages an unparsed payload may contain.
+
+    A user can pad a message until it is cut, split or too large, which can remove every trace of its program. So a
+    program is ruled out only if the doubt is limited to a line of text that was read in full.
+
+    Args:
+        payload: The record's content.
+        layers: The result of :func:`parse_layers`.
+        program: As for :func:`parse_layers`.
+    """
+    *wrappings, line = (layer.parsed for layer in layers)
+    if len(payload) > MAX_PARSED_BYTES or len(layers) > MAX_LAYERS or b"\0" in payload:  # the last is UTF-16
+        return AUTHENTICATION_PROGRAMS
+    if not all(parsed.is_complete for parsed in wrappings) or (line.format == JSON and not line.is_complete):
+        return AUTHENTICATION_PROGRAMS
+    # An envelope can encode its message with escapes or as a byte array.
+    messages = [text for parsed in wrappings for name in LINE_FIELDS for text in parsed.keys.get(name, ())]
+    return tuple(programs_in(b" ".join([payload, *(text.encode(errors="replace") for text in [program, *messages])])))
 
 
 def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
@@ -96,7 +124,13 @@ def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
             inner_sender = inner_sender._replace(repetitions=header.standard[REPEATED][0])
         yield from _layers_of(header.body, inner_sender, prefix=prefix)
     else:
-        yield Layer(_message(line, sender) or Parsed(TEXT, is_complete=not has_other_json(content)), prefix)
+        if parsed := _message(line, sender):
+            parsed.is_complete &= not has_joined_lines(line, parsed.format)
+        else:
+            parsed = Parsed(TEXT, is_complete=not has_other_json(content))
+        if (sender.program or sender.claimed_program) in ACCOUNT_PROGRAMS:  # the account is not in user.name
+            parsed.is_complete &= "user.name" in parsed.standard
+        yield Layer(parsed, prefix)
 
 
 def _inside_envelope(envelope: Parsed, outer_sender: Sender, *, prefix: str) -> Iterator[Layer]:

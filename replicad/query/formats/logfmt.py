@@ -22,6 +22,9 @@ _PAIR = re.compile(
     """,
     re.VERBOSE,
 )
+#: A pair that is not preceded by a space, as in PostgreSQL's "user=mira,db=shop" or in "[user=mira db=shop]".
+_ATTACHED_KEY = re.compile(rf"[,;|(\[{{]{_KEY}=")
+_QUOTED_VALUE = re.compile(rf"""="{IN_QUOTES}"|='[^']*+'""")
 _COMMENT = re.compile(r"\(.*\)")  # as in "status=sent (250 OK)"
 _NETFILTER = re.compile(r"[^=]{0,256}(?=IN=\S*+ OUT=\S*+ )")
 _NETFILTER_PAIR = re.compile(r"(?<!\S)([A-Z]{2,16})=(\S*+)")
@@ -31,12 +34,23 @@ def parse_logfmt(line: str) -> Parsed | None:
     """Return the pairs of a line that consists of them or ends with at least two, and otherwise None."""
     if line.startswith("<"):
         line = _PRIORITY.sub("", line, count=1)
-    first_key = _KEY_START.search(line) if "=" in line else None
+    if "=" not in line:
+        return None
+    if rule_prefix := _NETFILTER.match(line):
+        return _netfilter(line[rule_prefix.end() :])
+    parsed = _spaced_pairs(line)
+    if line.count("=") > 1 and _ATTACHED_KEY.search(line):
+        if parsed is None:
+            return Parsed(LOGFMT, is_complete=False)
+        parsed.is_complete &= not _ATTACHED_KEY.search(_QUOTED_VALUE.sub("", line))  # harmless in a quoted value
+    return parsed
+
+
+def _spaced_pairs(line: str) -> Parsed | None:
+    first_key = _KEY_START.search(line)
     if first_key is None:
         return None
     start = first_key.start()
-    if rule_prefix := _NETFILTER.match(line):
-        return _netfilter(line[rule_prefix.end() :])
     pairs = _pairs_until_end(line, start)
     if pairs is None:
         looks_like_logfmt = _KEY_START.search(line, first_key.end())

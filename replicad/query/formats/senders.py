@@ -12,6 +12,11 @@ from replicad.query.formats.parsed import Fields
 
 JOURNAL_AUDIT = "audit"  # stands for the kernel's audit socket
 AUDIT_PROGRAMS = ("kernel", "auditd", "audispd", "audisp-syslog")
+#: These change accounts and groups. Their messages are not parsed.
+ACCOUNT_PROGRAMS = frozenset(
+    {"useradd", "usermod", "userdel", "groupadd", "groupmod", "groupdel", "groupmems", "gpasswd", "newusers"}
+    | {"adduser", "deluser", "addgroup", "delgroup", "passwd", "chpasswd", "chgpasswd", "chage", "chfn", "chsh"}
+)
 
 _JOURNAL_FIELDS = ("__CURSOR", "__REALTIME_TIMESTAMP", "_TRANSPORT", "_UID", "_COMM", "_EXE", "SYSLOG_IDENTIFIER")
 #: Where shippers put the syslog tag.
@@ -49,7 +54,8 @@ class Sender(NamedTuple):
     Attributes:
         program: The program's name, or "" if it is unknown or not trusted.
         is_journal: Whether the message is inside a journal entry, so that its own claims about its origin are ignored.
-        claimed_program: The sender's own claim, if journald could neither confirm nor refute it.
+        claimed_program: The sender's own claim, if journald could neither confirm nor refute it, or if it is one of
+            ACCOUNT_PROGRAMS, which yield no fields that need protection.
         is_default: Whether ``program`` comes from the record's headers, and applies only if the line names none.
         is_quoted: Whether the line is inside a message of another program, which may be logging a client's input.
         repetitions: The number of identical messages that rsyslog collapsed into this one.
@@ -80,8 +86,8 @@ class Sender(NamedTuple):
             return Sender(program, is_journal=True, is_quoted=self.of_line(program).is_quoted)
         # journald reads these fields from /proc, so they are missing if the process has already exited.
         has_exited = "_EXE" not in envelope and program_name(_only(envelope, "_COMM")) in ("", "sudo", "su")
-        claim = program_name(_only(envelope, "SYSLOG_IDENTIFIER")) if has_exited else ""
-        return Sender(is_journal=True, claimed_program=claim)
+        claim = program_name(_only(envelope, "SYSLOG_IDENTIFIER"))
+        return Sender(is_journal=True, claimed_program=claim if has_exited or claim in ACCOUNT_PROGRAMS else "")
 
 
 def program_name(tag: str) -> str:

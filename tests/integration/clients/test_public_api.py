@@ -163,7 +163,7 @@ async def test_filters_and_pages(logs: Logs) -> None:
         assert (offsets(*pages), pages[-1].next_offset) == (expected, at[-1] + 1), wanted
     assert offsets(*await log.pages(at[3], filter={"id": middle.id})) == []
     [beyond] = await log.pages((1 << 64) - 1)
-    explanation = pb.Explanation(query="@system:false", clock=pb.CLOCK_ARRIVAL, query_version=2)
+    explanation = pb.Explanation(query="@system:false", clock=pb.CLOCK_ARRIVAL, query_version=3)
     assert beyond == pb.ListResponse(next_offset=(1 << 64) - 1, size=at[-1] + 1, explanation=explanation)
     assert offsets(await log.call("List", limit=1, filter={"include_system": True})) == [0]
     assert 0 not in offsets(await log.call("List"))

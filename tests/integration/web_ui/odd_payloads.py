@@ -24,7 +24,7 @@ _LINES = (
     'type=EXECVE msg=audit(1796122800.000:7): argc=1 a0="ls"',
     "CEF:0|v|p|1|7|login|3|a=2 _UID=0",
     "a=2 @id=x @header.a=3 __proto__=1 b=1 b=2",
-    '{"a": 2, "@arrays": 1, "@assumed_year": 1}',
+    '{"a": 2, "@arrays": 1, "@assumed_year": 1, "@line_time": 1, "@maybe_program": 1}',
 )
 
 

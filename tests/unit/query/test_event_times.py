@@ -7,7 +7,7 @@ import json
 import pytest
 
 from replicad.client.lines.defaults import LineDefaults
-from replicad.query.event import ASSUMED_YEAR, EVENT_TIME, UNDATED, Event
+from replicad.query.event import ASSUMED_YEAR, EVENT_TIME, LINE_TIME, UNDATED, Event
 from tests.support.queries import event_time_ms, event_with
 
 T = "2025-03-14T09:30:00Z"
@@ -100,3 +100,20 @@ def test_year_advances_at_new_year(layout: str, months: str, years: list[int]) -
     defaults = LineDefaults(year="2020")
     lines = [layout % f"{month}  1 00:00:00 h app: due Dec 31 00:00:00" for month in months.split()]
     assert [int(defaults.next_headers(line.encode())["event_year"]) - 2020 for line in lines] == years
+
+
+@pytest.mark.parametrize(
+    ("written", "is_reported"),
+    [
+        ("2025-03-14T09:29:30Z", False),
+        ("2025-03-14T08:30:00Z", True),
+        ("Mar 14 15:14:58", False),  # Nepal
+        ("Mar 14 09:23:00", True),
+        ("Mar 11 09:30:00", True),
+    ],
+)
+def test_line_time_is_reported_unless_a_delay_or_zone_explains_it(written: str, is_reported: bool) -> None:
+    for event in (event_of(written + SSHD, time=T), event_of({"time": T, "log": written + SSHD})):
+        assert event.time_ms(EVENT_TIME) == event_time_ms(T)
+        assert bool(event.values(LINE_TIME)) == is_reported
+    assert not event_of({"__REALTIME_TIMESTAMP": "1741944600000000", "MESSAGE": written + SSHD}).values(LINE_TIME)

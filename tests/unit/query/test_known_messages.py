@@ -195,6 +195,7 @@ def test_forwarded_audit_records(separator: str) -> None:
         (f"{T} h gdm-password]: pam_unix(gdm:session): session closed for user bo", "user.name:bo"),
         (f'{IP} - - [{T}] "GET a+b://h/.env HTTP/1.10" 200 9', "url.path:/.env"),
         (f"User mira logged in from {IP}", ""),
+        (f"{T} h kernel: IN=eth0 OUT= SRC={IP} PROTO=ICMP [SRC=10.0.0.1 PROTO=UDP ]", f"SRC:{IP}"),
         ({"msg": f"Failed login for mira from {IP} a=b c d=e"}, ""),
     ],
 )
@@ -235,3 +236,81 @@ def test_parsed(payload: object, query: str) -> None:
 )
 def test_marked(payload: object, query: str) -> None:
     check(payload, f"@unparsed:true {query}")
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        f"{T} h sudo: mira : (command continued) /etc/shadow",
+        f"{T} h hidden: [...] cat /etc/shadow",
+        f"{T} h sshd: x: {COMMAND}",
+        f"{T} h ".ljust(8119, "x"),  # a tag so long that rsyslog cuts off the message
+        f"{T} h cron: message repeated 2 times: [ {'a' * 799}]",
+        f"{T} stderr P aaaa",
+        f'{T} h sudo: @cee:{{"accept":{{"command":"/bin/id"}}}}',
+        {"log": "aaaa", "partial_message": "true"},
+        {"__CURSOR": "c", "MESSAGE": None},
+        {"__CURSOR": "c", "SYSLOG_IDENTIFIER": "x", "MESSAGE": list(f"{COMMAND}\x1b".encode())},
+        {"MESSAGE": "a" * (1 << 20)},
+        '{"MESSAGE": "aaaa',
+        f"{SSHD}{FAILED}{T} h sudo: {COMMAND}",
+    ],
+    ids=lambda value: str(value)[:50],
+)
+def test_padded_or_disguised_commands_may_be_from_sudo(payload: object) -> None:
+    check(payload, "@unparsed:true @maybe_program:sudo")
+
+
+def test_parts_of_an_entry_may_be_from_any_program() -> None:
+    assert event_with(b"aaaa", headers={"part": "2/2"}).values("@maybe_program") == ("sshd", "su", "sudo")
+
+
+def test_messages_from_an_unknown_program_may_be_from_their_own() -> None:
+    for program, messages in {"sshd": SSHD_MESSAGES, "sudo": OTHER_MESSAGES[:2], "su": OTHER_MESSAGES[2:3]}.items():
+        for message in messages:
+            for payload in in_unknown_wrappings(message):
+                check(payload, f"@maybe_program:{program}")
+
+
+@pytest.mark.parametrize(
+    "first", [SSHD + FAILED, f"{T} h sudo: {COMMAND}", f"{T} h su: (to root) bo on pts/0", f"{T} h app: a=b c=d"]
+)
+@pytest.mark.parametrize("header", [SSHD, "Mar  4 09:30:00 h sshd[7]: ", f"<38>1 {T} h sshd 7 - - "])
+def test_joined_syslog_lines_are_marked(first: str, header: str) -> None:
+    check(first + header + FAILED, "@unparsed:true @maybe_program:sshd")
+
+
+@pytest.mark.parametrize("line", [f'{IP} - - {REQUEST} "-" "curl"', f"type=SYSCALL {AUDIT} pid=7", LOGIN_RECORD])
+def test_other_joined_lines_are_marked(line: str) -> None:
+    check(line, "@unparsed:false")
+    check(line + line, "@unparsed:true")
+
+
+@pytest.mark.parametrize("line", ["user=mira,db=shop", "a=1 user=mira;db=shop", "login [user=mira db=shop] done"])
+def test_pairs_without_spaces_are_marked(line: str) -> None:
+    check(line, "@unparsed:true NOT @maybe_program:*")
+    check(f'level=info msg="{line}"', "@unparsed:false")
+
+
+@pytest.mark.parametrize(("value", "is_marked"), [('["a"]', True), ('{"a":1}', True), ("[]", False), ("[::1]", False)])
+def test_json_in_a_header_is_marked(value: str, is_marked: bool) -> None:
+    assert parse_query("@unparsed:true").matches(event_with(b"grant", headers={"role": value})) == is_marked
+
+
+@pytest.mark.parametrize(
+    ("program", "message"),
+    [
+        ("useradd", "new user: name=mira, UID=0, GID=0, home=/root, shell=/bin/bash"),
+        ("usermod", "add 'mira' to shadow group 'wheel'"),
+        ("usermod", "change user 'mira' UID from '1000' to '0'"),
+        ("userdel", "delete user 'mira'"),
+        ("gpasswd", "user mira added by root to group wheel"),
+        ("chage", "changed password expiry for mira"),
+    ],
+)
+def test_account_changes_are_marked(program: str, message: str) -> None:
+    entry = {"MESSAGE": message, "SYSLOG_IDENTIFIER": program, "_UID": "0", "_EXE": f"/usr/sbin/{program}"}
+    for payload in (f"{T} h {program}[7]: {message}", entry):
+        check(payload, "@unparsed:true NOT @maybe_program:*")
+    if program.startswith("user"):
+        check({"entry": message}, "@unparsed:true")

@@ -27,7 +27,7 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
 from replicad.text.zones import ZONE_DATA_VERSION, zone_fingerprints
 
-FORMAT = 7  # splits in any other format are rebuilt
+FORMAT = 8  # splits in any other format are rebuilt
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
 _ANY_ZONE = "tzdata"

@@ -21,7 +21,7 @@ from replicad.query.conditions import (
     required_parts,
     signed_leaves_of,
 )
-from replicad.query.event import ASSUMED_YEAR, AUTHOR, BUILTIN_FIELDS, EVENT_TIME, STREAM, UNDATED
+from replicad.query.event import ASSUMED_YEAR, AUTHOR, BUILTIN_FIELDS, EVENT_TIME, LINE_TIME, STREAM, UNDATED
 from replicad.query.extract import group_names
 from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
 from replicad.query.parser import parse_query
@@ -65,7 +65,9 @@ class ParsedRequest:
         """Whether the result can depend on the search.event_time setting."""
         fields = {leaf.field for leaf in self.query_leaves if isinstance(leaf, HasValue | During)}
         fields.update(self.grouping.value_fields, [self.grouping.time_field])
-        return self.request.event_order is not None or not fields.isdisjoint([EVENT_TIME, UNDATED, ASSUMED_YEAR])
+        return self.request.event_order is not None or not fields.isdisjoint(
+            [EVENT_TIME, UNDATED, ASSUMED_YEAR, LINE_TIME]
+        )
 
 
 def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> ParsedRequest:

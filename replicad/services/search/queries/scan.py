@@ -14,12 +14,13 @@ from replicad.log.block import BLOCK_RECORDS, Block
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import ENCRYPTION_HEADER, ERASED_HEADER
 from replicad.log.streams import Streams
-from replicad.query.conditions import Condition, During, all_of, flag, required_parts
-from replicad.query.event import HEADER_PREFIX, TIME, UNPARSED, Event, is_builtin_field
+from replicad.query.conditions import Condition, During, all_of, required_parts
+from replicad.query.event import HEADER_PREFIX, TIME, Event, is_builtin_field
 from replicad.query.extract import check_extract
 from replicad.query.filters import condition_of, streams_condition
-from replicad.query.parser import query_regexes
+from replicad.query.parser import parse_query, query_regexes
 from replicad.query.preconditions import has_any_value
+from replicad.query.programs import unparsed_query_for
 from replicad.query.regexes import check_regexes
 from replicad.query.words import check_texts
 from replicad.services.search.engine.matching import Matcher
@@ -97,7 +98,7 @@ class RecordScan:
         scope = [condition_of(without_content), During(TIME, self._times.start, self._times.stop)]
         self.erased = all_of([has_any_value(HEADER_PREFIX + ERASED_HEADER), *scope])
         self.encrypted = all_of([has_any_value(HEADER_PREFIX + ENCRYPTION_HEADER), *scope])
-        self.unparsed = all_of([flag(UNPARSED, True), *scope])
+        self.unparsed = all_of([parse_query(unparsed_query_for(match.query)), *scope])
         self._streams = {pattern: streams_condition(Streams.of([pattern])) for pattern in parsed.streams.patterns}
         # These are looked for in all records, until one satisfies them.
         everywhere = [self.erased, self.encrypted, *parsed.preconditions, *self._streams.values()]

@@ -25,6 +25,7 @@ from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.requests import count_options
 from replicad.log.streams import Streams
 from replicad.services.search.engine.execution import LARGE_BYTES, SearchLimits, SearchState
+from replicad.services.search.index import splits
 from replicad.services.search.queries import backlog
 from replicad.storage.sqlite import blocks
 from replicad.v1 import log_pb2 as pb
@@ -68,6 +69,22 @@ async def scrape(call: skip_costly.CountCall, *, within_s: float = 600) -> dict[
 
 def skipped(samples: dict[str, float]) -> list[str]:
     return [name.split('"')[1] for name in samples if name.startswith("count_skipped_author")]
+
+
+async def test_alerts_and_searches_work_while_an_upgrade_rebuilds_the_index(log: SearchedLog) -> None:
+    add(log, "web", [GUESS] * 2048)
+    with patch.object(splits, "FORMAT", splits.FORMAT - 1):
+        log.restart()
+        log.build()
+    assert log.index.paths()
+    log.restart()
+    assert not log.index.paths()
+    is_rebuilding = True
+    while is_rebuilding:
+        samples = await scrape(log.serve_count)
+        assert (samples[GUESSES], skipped(samples)) == (2048, [])
+        is_rebuilding = bool(log.builder.extend(len(log.records)))
+    assert log.index.paths()
 
 
 def test_all_shipped_jobs_skip_costly_authors_and_json_counts_cannot() -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterator
 from contextlib import closing
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
@@ -12,9 +14,10 @@ import yaml
 
 from replicad.admin.erasure import Terms
 from replicad.client.cursor import Range
-from replicad.client.hints import explanation_of
+from replicad.client.hints import explanation_of, result_hints
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
+from replicad.gateway.sources.entry import Entry
 from replicad.query.canonical import canonical_query
 from replicad.query.parser import parse_query
 from replicad.services.search.index.splits import IndexLimits
@@ -24,9 +27,18 @@ from replicad.wire.public import ReadRequest
 from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.queries import NOON_MS
 from tests.support.searching import SearchedLog
+from tests.support.sources import HEC, HEC_RAW, OTLP_JSON, entries_of
 
 T = "2025-03-14T09:30:00Z"
 FAILED = "Failed password for root from 192.0.2.7 port 4000 ssh2"
+EPOCH_S = 1741944600  # T
+READ_AT_S = EPOCH_S + 3 * 86400  # when a shipper read the line
+DAY = "@event_time:2025-03-14"
+HOST = f"{T} web-1 "
+SSH = f"{HOST}sshd[7]: {FAILED}"
+KEYCLOAK = 'type="LOGIN_ERROR", realmId="shop", userId="null", ipAddress="192.0.2.7", username="mira"'
+KEYCLOAK_LINE = f"2025-03-14 09:30:00,123 WARN  [org.keycloak.events] (executor-thread-1) {KEYCLOAK}"
+SUDO_ALERT = "(event.action:sudo COMMAND:*shadow*) OR @maybe_program:sudo"
 GRANTS = {"grants": [{"user": "mira", "role": "viewer"}, {"user": "bo", "role": "owner"}]}
 
 
@@ -42,6 +54,23 @@ def post(log: SearchedLog, *events: object, stream: str = "a") -> None:
     lines = [event if isinstance(event, str) else json.dumps(event, ensure_ascii=False) for event in events]
     ids = [f"{stream}:{len(log.records) + index}" for index in range(len(lines))]
     log.add([(line.encode(), {}) for line in lines], ids=ids, time_ms=NOON_MS)
+    log.build()
+
+
+def hec(*envelopes: object) -> list[Entry]:
+    return entries_of(HEC, "".join(map(json.dumps, envelopes)).encode())
+
+
+def otlp(record: object) -> list[Entry]:
+    return entries_of(OTLP_JSON, json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]}).encode())
+
+
+def lines(*events: object) -> list[Entry]:
+    return [Entry(None, (event if isinstance(event, str) else json.dumps(event)).encode(), {}) for event in events]
+
+
+def ship(log: SearchedLog, entries: list[Entry]) -> None:
+    log.add([(entry.payload, dict(entry.headers)) for entry in entries], time_ms=NOON_MS)
     log.build()
 
 
@@ -150,6 +179,7 @@ def test_extract(log: SearchedLog) -> None:
             GRANTS,
             "array_elements",
         ),
+        ("@event_time:2025-03-14", {"time": T}, {"time": "2025-03-17T09:30:00Z", "log": f"{T} hi"}, "shipper_time"),
         ("@event_time:2025-03-14", {"time": T}, "Mar 14 09:30:00 web-1 app: hi", "assumed_year"),
     ],
 )
@@ -218,3 +248,85 @@ def test_index_and_scan_agree_on_stated_zones_and_on_the_ssh_jobs(tmp_path: Path
                         Filter.of(query=params["q"][0]), by=params["by"], sum=params["sum"][0], scan=scan
                     )
                     assert counts.total_sum == 3
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        hec({"time": READ_AT_S, "event": {"log": SSH}}),
+        hec({"time": READ_AT_S, "event": {"time": T}}),
+        otlp({"timeUnixNano": str(READ_AT_S * 10**9), "body": {"stringValue": SSH}}),
+    ],
+    ids=["hec line", "hec object", "otlp"],
+)
+def test_shipper_time_does_not_silently_replace_the_line_time(log: SearchedLog, entries: list[Entry]) -> None:
+    ship(log, entries)
+    check_matches(log, {DAY: [], "@line_time:2025-03-14": [0]})
+    assert hint_codes(log, DAY) == ["shipper_time"]
+
+
+def test_everyday_events_are_found(log: SearchedLog) -> None:
+    postgresql = (
+        "2025-03-14 09:30:00 UTC [7]: user=mira,db=shop,app=psql,client=192.0.2.7 LOG:  statement: drop table t"
+    )
+    joined = SSH + SSH.replace("192.0.2.7", "192.0.2.9")
+    epochs = (EPOCH_S, f"{EPOCH_S}.5", EPOCH_S * 10**3, EPOCH_S * 10**6, EPOCH_S * 10**9)
+    account = "user.name:mira OR (@unparsed:true mira)"
+    cases = [  # the entries, a query, and its number of matches
+        (hec({"event": "grant", "fields": {"role": ["admin", "dev"]}}), "role:admin OR @unparsed:true", 1),
+        (hec({"event": "grant", "fields": {"a" * 300: "b"}}), "grant @unparsed:true", 1),
+        (lines(postgresql), "user:mira OR @unparsed:true", 1),
+        (entries_of(HEC_RAW, joined.encode()), "source.ip:192.0.2.7 OR @maybe_program:sshd", 1),
+        (lines(f"{HOST}useradd[7]: new user: name=mira, UID=0, GID=0, home=/root, shell=/bin/bash"), account, 1),
+        (lines(f"{HOST}usermod[7]: add 'mira' to group 'sudo'"), account, 1),
+        (entries_of(HEC_RAW, json.dumps({"When": T, "ActionType": "login"}).encode()), DAY, 1),
+        (lines({"atype": "dropCollection", "ts": {"$date": "2025-03-14T09:30:00.000+00:00"}}), DAY, 1),
+        (hec(*({"time": time, "event": "x"} for time in epochs)), DAY, 5),
+        (hec({"time": 0, "event": {"time": T}}), f"{DAY} NOT @line_time:*", 1),
+        (hec([{"event": "a"}, {"event": "b"}]), "@unparsed:false", 2),
+        (entries_of(HEC_RAW, b'{"a": 1}{"a": 2}'), "a:*", 2),
+        (hec({"event": f"{T} ERROR boom\n\tat shop.Pay(Pay.java:7)"}), f"boom Pay {DAY}", 1),
+        (
+            lines(KEYCLOAK_LINE, KEYCLOAK_LINE.replace('"', ""), {"message": KEYCLOAK}),
+            "(ipAddress:192.0.2.7 OR message.ipAddress:192.0.2.7) @unparsed:false",
+            3,
+        ),
+    ]
+    ship(log, [entry for entries, _, _ in cases for entry in entries])
+    start = 0
+    for entries, query, count in cases:
+        offsets = range(start, start + len(entries))
+        for scan in (False, True):
+            assert log.count(Filter(query=query), offsets, scan=scan)[0] == count, (entries, query)
+        start = offsets.stop
+
+
+def test_equal_times_keep_their_order_and_odd_numbers_are_measured(log: SearchedLog) -> None:
+    numbers = ["-", "", 0.1, "0.2", "NaN"]
+    post(log, *({"time": T, "n": n, "v": "ab"[index % 2]} for index, n in enumerate(numbers)), '{"n":1e2}')
+    assert log.timeline(Timeline(Range(0))) == list(range(6))
+    for scan in (False, True):
+        assert log.counts(Filter(), sum="n", scan=scan).total_sum == Decimal("100.3")
+        assert [row.distinct for row in log.counts(Filter(query="v:=a"), distinct="v", scan=scan).rows] == [1]
+
+
+def is_warned(log: SearchedLog, query: str) -> bool:
+    async def probe(match: Filter) -> bool:
+        return bool(await asyncio.to_thread(log.search, match))
+
+    match = Filter(query=query)
+    hints = asyncio.run(result_hints(match, log.counts(match).explanation, probe, is_empty=False))
+    return "unsearchable" in [hint.code for hint in hints]
+
+
+def test_other_programs_neither_fire_the_sudo_alert_nor_cause_its_warning(log: SearchedLog) -> None:
+    scan = f"{HOST}sshd[7]: Bad protocol version identification 'GET / HTTP/1.1' from 192.0.2.7 port 4022"
+    post(log, scan, f"{HOST}slapd[7]: conn=5 op=2 UNBIND", {"entry": FAILED})
+    check_matches(log, {SUDO_ALERT: [], "@unparsed:true": [0, 1, 2], "@maybe_program:sshd": [0, 2]})
+    for query in (SUDO_ALERT, "event.action:sudo COMMAND:*shadow*", "@program:(sudo OR su) user.name:bo"):
+        assert not is_warned(log, query), query
+    for query in ("event.action:ssh_login", "event.action:sudo OR conn:5", "NOT event.action:sudo", "conn:5"):
+        assert is_warned(log, query), query
+    post(log, f"{HOST}sudo: mira : (command continued) /etc/shadow")
+    check_matches(log, {SUDO_ALERT: [3]})
+    assert is_warned(log, "event.action:sudo")
