@@ -194,7 +194,7 @@ def command(
         return
     if unique or line_max is not None:
         raise click.UsageError(f"{'--unique' if unique else '--line-max'} requires --lines")
-    if text not in (None, "-") and os.path.isfile(text or ""):  # noqa: PTH113 - Path.is_file() rejects long texts
+    if text not in (None, "-") and os.path.isfile(text or ""):  # noqa: PTH113 - errors mean "not a file"
         Output(session).note(
             "posting the argument itself, not the file of that name; to post the file's lines, use `replicad-cli"
             " import`, or for a single message, `post - <FILE`"

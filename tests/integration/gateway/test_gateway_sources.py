@@ -28,6 +28,7 @@ from replicad.gateway.sources.entry import Entry, Flaw, SenderIdentity, id_of
 from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
+from tests.packaging.user import readme_block
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, Gateway, HttpClient, add_token, running_gateway, set_streams

@@ -373,7 +373,7 @@ class Tally(Aggregate):
         """Return whether merging the other tally would fill the response."""
         merged = self.copy()
         merged.merge(other)
-        return merged.has_enough
+        return merged.size_bytes >= self._enough_bytes
 
     @property
     def has_enough(self) -> bool:
