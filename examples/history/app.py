@@ -3,6 +3,7 @@
 With the environment of `replicad dev`, run `python app.py`. The Customer and Actor headers stand in for a real login.
 """
 
+import re
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -21,7 +22,8 @@ routes = web.RouteTableDef()
 def customer_stream(request: web.Request) -> str:
     """Return the signed-in customer's stream. The name is validated because a read would accept the pattern ``*``."""
     customer = request.headers.get("Customer", "")
-    if not (customer.isascii() and customer.isalnum() and "Actor" in request.headers):
+    actor = request.headers.get("Actor", "")
+    if not (re.fullmatch("[a-z0-9]{1,32}", customer) and actor and actor.isprintable()):
         raise web.HTTPUnauthorized
     return f"customer.{customer}"
 

@@ -28,7 +28,8 @@ async def test_customers_see_only_their_own_history(browser):
     await browser.post(f"/refunds/{uuid4()}/9.90")
     assert await history(browser) == (["anna refunded 9.90"], None)
     assert await history(browser, Customer="other") == ([], None)
-    assert (await browser.get("/history", headers={"Customer": "*"})).status == 401
+    for customer in ("*", "Acme"):
+        assert (await browser.get("/history", headers={"Customer": customer})).status == 401
 
 
 async def test_pages_are_in_event_order_and_keep_the_filter(browser, replicad_node):

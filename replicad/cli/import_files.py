@@ -8,10 +8,10 @@ import os
 import re
 import stat
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from io import BufferedIOBase
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -28,12 +28,12 @@ from replicad.text.units import DAY_S
 SAMPLE_ENTRIES = 3
 SAMPLE_BYTES = 64 << 10  # per entry, because a directory can have thousands of files
 ROTATION_S = 32 * DAY_S  # a log that has not changed for longer than a monthly rotation is considered finished
-COPY_S = 60  # files that were all modified within this time are a copy rather than successive rotations
 
+_Decoder = bz2.BZ2Decompressor | lzma.LZMADecompressor
 #: The gateway does not decompress these formats, so they are uploaded uncompressed.
-_OPENERS: dict[re.Pattern[bytes], Callable[[BinaryIO], BufferedIOBase]] = {
-    re.compile(rb"BZh[1-9]"): bz2.BZ2File,
-    re.compile(rb"\xfd7zXZ\0"): lzma.LZMAFile,
+_DECODERS: dict[re.Pattern[bytes], Callable[[], _Decoder]] = {
+    re.compile(rb"BZh[1-9]"): bz2.BZ2Decompressor,
+    re.compile(rb"\xfd7zXZ\0"): partial(lzma.LZMADecompressor, lzma.FORMAT_XZ),
 }
 #: The suffixes that logrotate adds, as in auth.log.2.gz and secure-20270103.
 _ROTATED = re.compile(r"(?:\.[0-9]{1,3}|[-.][0-9]{4}-?[0-9]{2}-?[0-9-]{2,})?(?:\.(?:gz|zst|xz|bz2))?$")
@@ -80,7 +80,12 @@ class LogFile:
             status = os.fstat(file.fileno())
             if not os.path.samestat(status, self.status) or status.st_size < self.status.st_size:
                 raise BadFile("it was rotated during the import; import a copy instead")
-            for part in _parts_of(file, self.status.st_size):
+            head = file.peek()
+            parts = _parts_of(file, self.status.st_size)
+            for magic, new_decoder in _DECODERS.items():
+                if magic.match(head):
+                    parts = _decoded(parts, new_decoder)
+            for part in parts:
                 yield part
                 on_bytes(file.tell())
 
@@ -100,7 +105,7 @@ class LogFile:
     def _entries(self, options: MultiMapping[str], on_bytes: OnBytes) -> Iterator[Entry]:
         parts = _decompressed(_decompressed(self.parts(on_bytes)))  # the gateway also removes two layers
         stream = Stream(is_complete=False)
-        for entry in requests.batch_parser(self.parameters(options))(stream):
+        for entry in requests.batch_parser(self.parameters(options), is_strict=True)(stream):
             if entry is not None:
                 yield entry
             elif stream.is_waiting:
@@ -113,25 +118,38 @@ def _as_bad_file() -> Iterator[None]:
         yield
     except OSError as exc:
         raise BadFile(exc.strerror or f"it is corrupt: {exc}") from exc
-    except (EOFError, lzma.LZMAError) as exc:
+    except lzma.LZMAError as exc:
         raise BadFile(f"it is corrupt: {exc}") from exc
     except (BadRequest, ValueError) as exc:
         raise BadFile(str(exc)) from exc
 
 
 def _parts_of(file: BinaryIO, size_bytes: int) -> Iterator[bytes]:
-    head = file.read(PART_BYTES)
-    file.seek(0)
-    for magic, opener in _OPENERS.items():
-        if magic.match(head):
-            with opener(file) as content:
-                yield from iter(lambda: content.read(PART_BYTES), b"")
-            return
     while left_bytes := size_bytes - file.tell():
         part = file.read(min(left_bytes, PART_BYTES))
         if not part:
             raise BadFile("it was truncated during the import; import a copy instead")
         yield part
+
+
+def _decoded(parts: Iterator[bytes], new_decoder: Callable[[], _Decoder]) -> Iterator[bytes]:
+    """Decompress consecutive bzip2 or xz streams. bz2.open() and lzma.open() silently stop at a corrupt one."""
+    decoder = None  # between streams
+    for part in parts:
+        unread = part
+        while unread or (decoder and not decoder.needs_input):
+            if decoder is None:
+                unread = unread.lstrip(b"\0")  # padding
+                if not unread:
+                    break
+                decoder = new_decoder()
+            if content := decoder.decompress(unread, PART_BYTES):
+                yield content
+            unread = decoder.unused_data
+            if decoder.eof:
+                decoder = None
+    if decoder:
+        raise BadFile("it is truncated")
 
 
 def _decompressed(parts: Iterator[bytes]) -> Iterator[bytes]:
@@ -148,8 +166,13 @@ def _decompressed(parts: Iterator[bytes]) -> Iterator[bytes]:
             yield part
 
 
-def find_files(paths: Iterable[Path], on_error: Callable[[Path, str], None]) -> list[LogFile]:
-    """Return the files at and below these paths, least recently modified first. Symbolic links are followed."""
+def find_files(paths: Sequence[Path], on_error: Callable[[Path, str], None]) -> list[LogFile]:
+    """Return the files at and below these paths, least recently modified first.
+
+    A symbolic link must stay within the paths, because whoever can write to a log directory could otherwise make root
+    import /etc/shadow into a stream that they can read.
+    """
+    roots = {Path(os.path.realpath(path)) for path in paths}
     files = []
     seen = set[Path]()
     pending = [(path, True) for path in paths]
@@ -159,8 +182,11 @@ def find_files(paths: Iterable[Path], on_error: Callable[[Path, str], None]) -> 
         if path in seen:
             continue
         seen.add(path)
+        if roots.isdisjoint([path, *path.parents]):
+            on_error(given, f"it is a link to {path}; to import that, specify it as well")
+            continue
         try:
-            status = given.stat()
+            status = given.stat() if is_argument else path.lstat()
             if stat.S_ISDIR(status.st_mode):
                 pending += [(child, False) for child in path.iterdir()]
             elif stat.S_ISREG(status.st_mode):
@@ -179,9 +205,8 @@ def rotating_logs(files: Sequence[LogFile], *, now_s: float) -> list[Path]:
         families[file.path.with_name(_ROTATED.sub("", file.path.name, count=1) or file.path.name)].append(file)
     logs = []
     for log, members in sorted(families.items()):
-        times_s = [member.status.st_mtime for member in members]
-        has_rotations = max(times_s) - min(times_s) > COPY_S or _has_other_rotation(log, members)
-        if now_s - max(times_s) < ROTATION_S and (has_rotations or log.is_relative_to("/var/log")):
+        is_recent = now_s - max(member.status.st_mtime for member in members) < ROTATION_S
+        if is_recent and (len(members) > 1 or _has_other_rotation(log, members) or log.is_relative_to("/var/log")):
             logs.append(log)
     return logs
 

@@ -62,16 +62,21 @@ class Uploader:
         """
         timeout_s = min(CHECK_S, self._timeout_s)
         try:
-            principal = await self._request("GET", "/v1/principal", timeout_s=timeout_s)
-            if "roles" in principal and Role.WRITER not in principal["roles"]:  # a 0.7 gateway omits them
-                raise UploadFailed("the token does not have the writer role", HTTPStatus.FORBIDDEN)
             await self._request("POST", "/v1/batch", options, timeout_s=timeout_s)
         except UploadFailed as exc:
-            if exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            if exc.status and await self._is_denied(timeout_s):
                 raise Failure(str(exc), exit_code=ExitCode.DENIED, remedy="set AUTH_TOKEN to a writer's token") from exc
             exit_code = ExitCode.USAGE if exc.status in _BAD_FILE else ExitCode.TRY_AGAIN
             remedy = "" if exc.status else "check --gateway or REPLICAD_HTTP, and --ca or REPLICAD_CA"
             raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
+
+    async def _is_denied(self, timeout_s: float) -> bool:
+        """Return whether the token is invalid or lacks the writer role. A 0.7 gateway does not report roles."""
+        try:
+            principal = await self._request("GET", "/v1/principal", timeout_s=timeout_s)
+        except UploadFailed as exc:
+            return exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+        return "roles" in principal and Role.WRITER not in principal["roles"]
 
     async def upload(
         self, file: LogFile, options: MultiMapping[str], *, on_bytes: OnBytes, on_retry: Callable[[str], None]

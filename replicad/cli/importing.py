@@ -187,7 +187,7 @@ class _Import:
         if logs := rotating_logs(files, now_s=time.time()):
             self._output.note(
                 f"{_some_names(logs)} may still be rotated, after which a rerun would import the renamed files again;"
-                " if so, import a copy"
+                " unless this is a copy, import one instead"
             )
         checked = []
         for file, on_bytes in self._with_progress("checking", files):

@@ -253,8 +253,8 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
     return short_text(without_tokens(text.encode(errors="replace")).decode())
 
 
-def batch_parser(request: HasQuery) -> Parser:
-    """Return the parser for a batch request or file upload."""
+def batch_parser(request: HasQuery, *, is_strict: bool = False) -> Parser:
+    """Return the parser for a batch request or file upload. See :func:`parse_batch` for ``is_strict``."""
     selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
     options = selectors.options
     selection = _selection(selectors)
@@ -265,7 +265,8 @@ def batch_parser(request: HasQuery) -> Parser:
         )
     if "\ufffd" in options.get("file", ""):  # U+FFFD replaces invalid bytes, so distinct names could collide
         raise BadRequest("the file name is not UTF-8; rename the file")
-    parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
+    file = options.get("file", "")
+    parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=file, is_strict=is_strict)
     return _with_unwrapping(parse, options)
 
 

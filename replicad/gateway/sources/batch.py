@@ -67,7 +67,13 @@ class Selection:
 
 
 def parse_batch(
-    stream: Stream, *, selection: Selection, array_pointer: Pointer = (), file: str = "", is_streamed: bool = False
+    stream: Stream,
+    *,
+    selection: Selection,
+    array_pointer: Pointer = (),
+    file: str = "",
+    is_streamed: bool = False,
+    is_strict: bool = False,
 ) -> Iterator[Entry | None]:
     """Yield the body's entries. A yielded None lets other requests run.
 
@@ -79,6 +85,7 @@ def parse_batch(
             to the file name and its position in the file. Otherwise, the body is read in full first and is never
             rejected because of its content.
         is_streamed: The body has no size limit, so read only its first ``FILE.max_bytes`` before yielding entries.
+        is_strict: Reject a malformed event array, whose remaining events would otherwise become one entry.
 
     Raises:
         ValueError: The file is truncated, or its first entry indicates that the wrong file was uploaded.
@@ -102,6 +109,8 @@ def parse_batch(
         if frame is None:
             yield None
             continue
+        if is_strict and framer.has_broken_array:
+            raise ValueError(f"an array of events is truncated or malformed at byte {frame.position}")
         if frame.document is not None:
             entry = selection.entry_of(frame.content, frame.document, _text_at)
         elif frame.kind is FrameKind.PIECE:

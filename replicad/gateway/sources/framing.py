@@ -146,6 +146,7 @@ class Framer:
         self._is_first = True  # nothing but a gap has been consumed so far
         self._has_arrays = False  # an event array has been seen
         self._is_in_long_line = False  # the last frame was a fragment of an unfinished line
+        self.has_broken_array = False  # an event array was abandoned at a malformed element
         self.ends_in_array = False  # the body was truncated inside an event array
 
     def frames(self) -> Iterator[Frame | None]:
@@ -281,6 +282,7 @@ class Framer:
         while (yield from self._skip_gap()) and not body.data.startswith(b"]"):
             end = yield from self._measure(json_stream.skip_element)
             if not end or bytes(body.data[end : end + 1]) not in (b",", b"]", b""):
+                self.has_broken_array = True
                 return
             has_comma = body.data.startswith(b",", end)
             frame = self._take(kind, end, end + 1 if has_comma else end)

@@ -9,7 +9,6 @@ import os
 import shutil
 import struct
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -120,6 +119,10 @@ def test_nothing_of_a_bad_file_is_imported(stage: Stage, tmp_path: Path) -> None
         "truncated.gz": intact[:-100],
         "truncated.xz": lzma.compress(lines("Mar 14", 20_000))[:-20],
         "truncated.json": b'[{"a": 1}, {"a": 2},',
+        "cut-in-event.json": b'[{"a": 1}, {"a": 2',
+        "missing-quote.json": b'[{"a": 1}, {"a: 2}, {"a": 3}]',
+        "second-stream.bz2": bz2.compress(b"first\n") + b"X" + bz2.compress(b"second\n")[1:],
+        "appended.xz": lzma.compress(b"first\n") + b"a line that was appended later\n",
         "archive.zip": b"PK\x03\x04",
         "wtmp": struct.pack("<ii32s4s32s", 7, 4711, b"pts/0", b"ts/0", b"mira").ljust(384, b"\0"),
         os.fsdecode(b"not-utf8-\xff"): b"line\n",
@@ -127,12 +130,13 @@ def test_nothing_of_a_bad_file_is_imported(stage: Stage, tmp_path: Path) -> None
     for name, content in bad_files.items():
         (tmp_path / name).write_bytes(content)
     (tmp_path / "dangling").symlink_to("missing")
-    (tmp_path / "good.log").write_text("good\n")
+    (tmp_path / "outside").symlink_to(__file__)
+    (tmp_path / "good.xz").write_bytes(lzma.compress(b"good\n") + bytes(8) + lzma.compress(b"padded\n"))
     result = stage.cli.run("import", "--stream", "bad", str(tmp_path))
     assert result.code == ExitCode.STORAGE
-    for name in [*list(bad_files)[:-1], r"not-utf8-\xff", "dangling"]:
+    for name in [*list(bad_files)[:-1], r"not-utf8-\xff", "dangling", "outside"]:
         assert f"skipping {tmp_path}/{name}: " in result.err
-    assert stage.payloads("bad") == [b"good"]
+    assert stage.payloads("bad") == [b"good", b"padded"]
 
 
 def test_rerun_with_another_time_zone_stores_nothing(stage: Stage, tmp_path: Path) -> None:
@@ -146,14 +150,13 @@ def test_rerun_with_another_time_zone_stores_nothing(stage: Stage, tmp_path: Pat
 def test_one_year_is_rejected_for_files_on_both_sides_of_new_year(stage: Stage, tmp_path: Path) -> None:
     (tmp_path / "auth.log.1").write_bytes(lines("Dec 28"))
     (tmp_path / "auth.log").write_bytes(lines("Jan  4"))
-    stage.cli.fails(ExitCode.USAGE, "import", "--year", "2024", str(tmp_path))
+    result = stage.cli.run("import", "--year", "2024", str(tmp_path))
+    assert (result.code, "different years" in result.err) == (ExitCode.USAGE, True)
 
 
-def test_logs_that_are_still_rotated_cause_a_warning_unless_copied(stage: Stage, tmp_path: Path) -> None:
+def test_logs_that_are_still_rotated_cause_a_warning(stage: Stage, tmp_path: Path) -> None:
     for name in ("auth.log", "auth.log.1"):
         (tmp_path / name).write_bytes(lines("Mar 14"))
-    stage.cli.succeeds("import", "--dry-run", str(tmp_path))
-    os.utime(tmp_path / "auth.log.1", (time.time() - 7 * 86_400,) * 2)
     for path in (tmp_path, tmp_path / "auth.log"):
         assert "auth.log may still be rotated" in stage.cli.run("import", "--dry-run", str(path)).err
 

@@ -223,3 +223,12 @@ def test_search_never_combines_releases(first: int, later: int, variant: str) ->
     with pytest.raises(Unavailable, match="match fields differently") as raised:
         cursor.take(page(next_offset=2, explanation=pb.Explanation(fields=["a"], query_version=later)))
     assert (raised.value.variant, cursor.next_offset, cursor.is_done) == (variant, 1, False)
+
+
+def test_tail_continues_on_an_upgraded_node_but_not_on_an_older_one() -> None:
+    cursor = Search(Range(0, filter=Filter(query="a:b"), follow=True))
+    for offset, version in ((1, 2), (2, 3)):
+        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(fields=["a"], query_version=version)))
+    with pytest.raises(Unavailable, match="match fields differently"):
+        cursor.take(tailed(next_offset=3, explanation=pb.Explanation(fields=["a"], query_version=2)))
+    assert cursor.next_offset == 2
