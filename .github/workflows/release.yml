@@ -49,6 +49,8 @@ jobs:
     timeout-minutes: 15
     permissions:
       contents: write
+      attestations: write
+      id-token: write # identifies this workflow in the provenance
     steps:
       - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
@@ -56,6 +58,10 @@ jobs:
       - run: sha256sum --check SHA256SUMS
       - name: Pack the apt repository, because release assets cannot be directories
         run: tar --create --gzip --remove-files --file apt.tar.gz apt
+      - name: Attest the build provenance
+        uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-path: ./*
       - name: Create the draft
         env:
           GH_TOKEN: ${{ github.token }}
