@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def main(tuning: Tuning | None = None) -> int:
-    """Run the ``replicad`` command and return its exit code. The ``tuning`` argument is for tests only."""
+    """Run the daemon or ``replicad dev`` and return its exit code. The ``tuning`` argument is for tests only."""
     hangup = EarlySighup()
     try:
         from replicad.files import fill_standard_streams  # noqa: PLC0415 - these imports take 20 ms
@@ -32,6 +32,11 @@ def main(tuning: Tuning | None = None) -> int:
         grpc_tuning.tune(os.environ)
         if exit_code := _check_libraries():
             return exit_code
+        if sys.argv[1:2] == ["dev"]:
+            from replicad import dev  # noqa: PLC0415 - a node does not need it
+
+            hangup.restore()  # only a node reloads on SIGHUP
+            return dev.main(sys.argv[2:])
         from replicad.daemon import command  # noqa: PLC0415 - gRPC reads its environment at import
 
         return command.main(hangup=hangup, tuning=tuning)
