@@ -89,8 +89,7 @@ def drill_keyring(
         erasure_keys = [*erasure_keys, *config.erasure_keys]
         legacy = order_book_of(config).legacy
     keyring = Keyring(keys) if keys else NoKeyring()
-    keyring.order_book = lambda: OrderBook(ErasureKeys(cluster, erasure_keys), legacy=legacy)
-    return keyring
+    return keyring.with_order_book(OrderBook(ErasureKeys(cluster, erasure_keys), legacy=legacy))
 
 
 @contextmanager

@@ -44,17 +44,28 @@ class Keyring:
 
         Batch signatures do not reveal erasure, so ``order_book`` returns the orders that can currently authorize one.
         """
-        self.order_book = order_book
+        self._order_book = order_book
         self.checks_erasures = True
         self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}
         # Each node's most recently matched key is tried first, so most batches need only one verification.
         self._matched: dict[str, TrustedKey] = {}
 
+    def order_book(self) -> OrderBook:
+        """Return the orders that can currently authorize an erasure."""
+        return self._order_book()
+
+    def with_order_book(self, book: OrderBook) -> Keyring:
+        """Return a copy that checks every erased record against ``book``."""
+        keyring = copy(self)
+        keyring.checks_erasures = True
+        keyring._order_book = lambda: book
+        return keyring
+
     def accepting_erased(self) -> Keyring:
         """Return a copy that accepts every erased record, for callers that check them with an ErasureAudit."""
         keyring = copy(self)
         keyring.checks_erasures = False
-        keyring.order_book = OrderBook  # unused now, and the original may not be picklable
+        keyring._order_book = OrderBook  # unused now, and the original may not be picklable
         return keyring
 
     def check(self, batch: Batch, statement: bytes) -> str:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from copy import copy
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -84,9 +83,7 @@ async def rebuild(
         own = old.orders()
         book = OrderBook(configured.keys, own, legacy=[*configured.legacy, *own]).including(peer_orders)
         store.store_orders(book.orders)
-        keyring = copy(keyring)
-        keyring.order_book = lambda: book
-        work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
+        work = _Rebuild(config, keyring.with_order_book(book), old, store, fetch=fetch, base_of=base_of)
         await work.begin()
         while work.tree.size < old.size and not old.is_superseded(size=work.tree.size, last_epoch=work.copy.last_epoch):
             await work.step(drop_older=drop_older)

@@ -18,9 +18,7 @@ from tests.support.erasure import KEY
 
 def trusting_keyring() -> Keyring:
     """Return the nodes' keys and the erasure key."""
-    keys = keyring()
-    keys.order_book = lambda: OrderBook(ErasureKeys(CLUSTER, [KEY.public]))
-    return keys
+    return keyring().with_order_book(OrderBook(ErasureKeys(CLUSTER, [KEY.public])))
 
 
 def canary(offset: int) -> bytes:

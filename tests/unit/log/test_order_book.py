@@ -19,10 +19,11 @@ from replicad.log.erasure import (
     make_order,
     parse_order_file,
 )
+from replicad.log.keyring import Keyring
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.record import Messages
 from replicad.log.tree import Tree
-from tests.support.builders import CLUSTER, LogBuilder, empty_start, keyring
+from tests.support.builders import CLUSTER, NODES, LogBuilder, empty_start, node_key
 from tests.support.erasure import KEY, OTHER_KEY
 
 KEYS = ErasureKeys(CLUSTER, [KEY.public])
@@ -67,8 +68,7 @@ def test_forged_order_authorizes_nothing(kind: str) -> None:
     book = book.including([forged], logged=Orders([forged]).chain)  # even if a log contains it
     assert (list(book.committed), list(book.trusted), list(book.erasable)) == ([order], [], [])
 
-    node_keys = keyring()
-    node_keys.order_book = lambda: book
+    node_keys = Keyring({node: [node_key(node)] for node in NODES}, lambda: book)
     chain = BatchChain(cluster=CLUSTER, keyring=node_keys)
     for append in log.appends[:-2]:
         chain.add(append.batch)

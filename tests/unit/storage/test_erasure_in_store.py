@@ -122,8 +122,7 @@ def test_uncovered_erasure_is_rejected_everywhere(log: Log, offset: int, orders:
         list(log.store.records([offset]))
 
     blanked = log.store.verified_append(offset)
-    keyring = NoKeyring()
-    keyring.order_book = lambda: book_of(orders)
+    keyring = NoKeyring().with_order_book(book_of(orders))
     with pytest.raises(PeerError, match="erasure_keys"):
         check_batch(blanked.batch, tree=Tree(), last_epoch=0, cluster="c", keyring=keyring)
 
@@ -143,11 +142,10 @@ def test_restore_accepts_an_erased_record_whose_order_was_signed_again(tmp_path:
         store.set_promise(1, NODE)
         store.append([apply_orders(append, Orders([order]))], commit_size=1)
         store.store_orders([KEY.sign(order, CLUSTER)])  # as after a restore, before the order is committed
-    keyring = maker.key.keyring
-    keyring.order_book = lambda: OrderBook(ErasureKeys(CLUSTER, [KEY.public]))
+    keyring = maker.key.keyring.with_order_book(OrderBook(ErasureKeys(CLUSTER, [KEY.public])))
     back_up(tmp_path / "data", tmp_path / "backup", cluster=CLUSTER, keyring=keyring)
 
-    keyring.order_book = lambda: OrderBook(ErasureKeys(CLUSTER, [OTHER_KEY.public]))
+    keyring = keyring.with_order_book(OrderBook(ErasureKeys(CLUSTER, [OTHER_KEY.public])))
     run = partial(restore, tmp_path / "backup", tmp_path / "restored", cluster=CLUSTER, node=NODE, keyring=keyring)
     assert "was erased" in str(run(new_log=NewLog(1, leads=True), unproved=True).fault)
     assert run(new_log=NewLog(1, leads=True), unproved=True, newer_orders=[OTHER_KEY.sign(order, CLUSTER)]).ok
