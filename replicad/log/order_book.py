@@ -58,16 +58,24 @@ class ErasureKeys:
         """``lines`` are keys in NAME+ID+KEY form. Raises KeyFileError."""
         self._cluster = cluster
         self._by_id = {key.key_id.hex(): key for key in map(parse_vkey, lines)}
+        # Every new order makes a new book with these keys, which would otherwise verify all earlier orders again.
+        # Only valid signatures are remembered, so forgeries cannot fill memory.
+        self._verified: set[tuple[bytes, str]] = set()  # (hash of the order's line, signature)
 
     def valid_signatures(self, order: Order) -> tuple[str, ...]:
         """Return the order's signatures that these keys made for this cluster."""
-        valid = []
-        for signature in order.signatures:
-            key_id, _, encoded = signature.partition(":")
-            key = self._by_id.get(key_id)
-            if key and key.verify(b64decode(encoded), _signed_bytes(order, self._cluster)):
-                valid.append(signature)
-        return tuple(valid)
+        return tuple(signature for signature in order.signatures if self._is_valid(signature, order))
+
+    def _is_valid(self, signature: str, order: Order) -> bool:
+        claim = (sha256(order.line).digest(), signature)
+        if claim in self._verified:
+            return True
+        key_id, _, encoded = signature.partition(":")
+        key = self._by_id.get(key_id)
+        if key is None or not key.verify(b64decode(encoded), _signed_bytes(order, self._cluster)):
+            return False
+        self._verified.add(claim)
+        return True
 
 
 NO_KEYS = ErasureKeys()
@@ -120,7 +128,8 @@ class OrderBook:
 
         Pass ``logged`` if the log's chain has grown. If nothing changes, this book is returned.
         """
-        offered = [order for order in offered if order.encode() not in self.encoded]
+        present = set(self.encoded)
+        offered = [order for order in offered if order.encode() not in present]
         logged = self.committed.chain if logged is None else logged
         _, links = _walk_back(logged, [*self.legacy, *self.orders, *offered])
         is_committed = set(links).__contains__

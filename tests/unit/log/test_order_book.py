@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64decode
 from dataclasses import replace
 
 import pytest
@@ -81,6 +82,21 @@ def test_forged_order_authorizes_nothing(kind: str) -> None:
     book = book.including([KEY.sign(order, CLUSTER)])
     chain.add(log.appends[-1].batch)
     assert list(book.erasable) == [order]
+
+
+def test_each_signature_is_verified_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    orders, _ = history(1, 2, 3)
+    book = OrderBook(ErasureKeys(CLUSTER, [KEY.public]), orders[:2])
+    verified = []
+
+    def decode(signature: str) -> bytes:
+        verified.append(signature)
+        return b64decode(signature)
+
+    monkeypatch.setattr("replicad.log.order_book.b64decode", decode)
+    assert book.including(orders).signed == set(orders)
+    assert len(verified) == 1
+    assert not book.keys.valid_signatures(replace(unsigned(4), signatures=orders[0].signatures))
 
 
 @pytest.mark.parametrize("record_id", ["replicad:erasure:1", "replicad:erasure:3", "replicad:erasure:02"])
