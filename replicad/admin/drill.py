@@ -21,8 +21,8 @@ from replicad.security.keyring import keys_by_node, node_key
 from replicad.security.order_files import order_book_of
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.draft import check_free_space
-from replicad.storage.evidence import Evidence
 from replicad.storage.restore import NewLog, check_source, last_time_ms, restore
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport
 
 _NODE = "drill"
@@ -47,7 +47,7 @@ class Drill:
         *,
         cluster: str,
         keyring: Keyring,
-        evidence: Evidence,
+        trust_anchors: TrustAnchors,
         newer_orders: Sequence[Order],
         unproved: bool,
         all_signatures: bool,
@@ -64,7 +64,7 @@ class Drill:
             node=_NODE,
             new_log=NewLog(new_log_id(), leads=False),
             keyring=keyring,
-            evidence=evidence,
+            trust_anchors=trust_anchors,
             newer_orders=newer_orders,
             unproved=unproved,
             all_signatures=all_signatures,

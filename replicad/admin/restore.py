@@ -21,8 +21,8 @@ from replicad.log.checkpoint import is_of_log
 from replicad.log.erasure import Order
 from replicad.progress import ReportProgress
 from replicad.security.keyring import keyring_of
-from replicad.storage.evidence import Evidence
 from replicad.storage.restore import NewLog, check_source, restore
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport
 
 _CONNECT_TIMEOUT_S = 2.0  # a node that does not accept a connection within this time is considered stopped
@@ -33,7 +33,7 @@ def restore_node(
     backup: Path,
     *,
     log_id: int | None,
-    evidence: Evidence,
+    trust_anchors: TrustAnchors,
     newer_orders: Sequence[Order],
     unproved: bool,
     all_signatures: bool,
@@ -46,8 +46,8 @@ def restore_node(
         config: The node's config. Its data directory must be missing or empty.
         backup: A file created by ``replicad-cli backup``.
         log_id: The new log ID. It must be the same on all restored nodes, or they will not replicate from each other.
-            None joins the running cluster, which requires the evidence from :func:`plan_join`.
-        evidence: The policy and checkpoints to verify the backup against.
+            None joins the running cluster, which requires the trust anchors from :func:`plan_join`.
+        trust_anchors: The policy and checkpoints to verify the backup against.
         newer_orders: Saved erasure orders that the backup may lack.
         unproved: Whether to also restore records that are not covered by a verified checkpoint.
         all_signatures: Whether to check every batch signature instead of a sample.
@@ -75,7 +75,7 @@ def restore_node(
         new_log=new_log,
         keyring=keyring_of(config),
         newer_orders=newer_orders,
-        evidence=evidence,
+        trust_anchors=trust_anchors,
         unproved=unproved,
         all_signatures=all_signatures,
         progress=progress,
@@ -87,11 +87,11 @@ class JoinPlan(NamedTuple):
     """What the running cluster contributes to seeding a node."""
 
     log_id: int
-    evidence: Evidence  # includes the proof that the cluster's log extends the backup
+    trust_anchors: TrustAnchors  # includes the proof that the cluster's log extends the backup
     orders: list[Order]  # the other nodes' erasure orders, not verified
 
 
-def plan_join(config_file: Path, backup: Path, evidence: Evidence, *, patient: bool = False) -> JoinPlan:
+def plan_join(config_file: Path, backup: Path, trust_anchors: TrustAnchors, *, patient: bool = False) -> JoinPlan:
     """Check that the running cluster's log extends the backup, before spending hours on verifying it.
 
     Raises:
@@ -123,7 +123,7 @@ def plan_join(config_file: Path, backup: Path, evidence: Evidence, *, patient: b
     if not current.covers(claims.root):
         raise unusable("contains records that the cluster's log does not have", ExitCode.VERIFY_FAILED)
     orders = asyncio.run(repair_client(config).all_orders())
-    return JoinPlan(claims.log_id, replace(evidence, current=current), orders)
+    return JoinPlan(claims.log_id, replace(trust_anchors, current=current), orders)
 
 
 def _require_stopped(config: Config) -> None:

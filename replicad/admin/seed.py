@@ -20,10 +20,10 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.admin.evidence import gather_evidence
 from replicad.admin.peers import cluster_checkpoint, peer_config
 from replicad.admin.restore import plan_join
 from replicad.admin.seed_link import SeedLink, open_link
+from replicad.admin.trust_anchors import gather_trust_anchors
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, CorruptionError, DiskFullError, ExitCode, OffsetExpired
 from replicad.files import exists
@@ -235,14 +235,14 @@ def _verify_and_install(
     warn: Callable[[str], None],
 ) -> VerificationReport:
     config = peer_config(config_file)  # keys may have been added during the transfer
-    plan = plan_join(config_file, draft, gather_evidence(config, (), ()), patient=True)
+    plan = plan_join(config_file, draft, gather_trust_anchors(config, (), ()), patient=True)
     report = install(
         draft,
         cluster=config.cluster,
         node=config.node,
         new_log=None,
         keyring=keyring_of(config),
-        evidence=plan.evidence,
+        trust_anchors=plan.trust_anchors,
         newer_orders=plan.orders,
         replaced=replaced,
         all_signatures=all_signatures,

@@ -14,7 +14,7 @@ from replicad.config.model import Config
 from replicad.log.keyring import Keyring, NoKeyring
 from replicad.node.missing_keys import Missing, missing_keys
 from replicad.progress import ReportProgress
-from replicad.storage.evidence import Evidence
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport, verify_directory
 
 
@@ -36,9 +36,14 @@ class CopyVerification(NamedTuple):
 
 
 def verify_copy(
-    copy: CopyToVerify, evidence: Evidence, config: Config | None, progress: ReportProgress, *, all_signatures: bool
+    copy: CopyToVerify,
+    trust_anchors: TrustAnchors,
+    config: Config | None,
+    progress: ReportProgress,
+    *,
+    all_signatures: bool,
 ) -> CopyVerification:
-    """Verify every record in the copy and compare the log with the checkpoints in ``evidence``.
+    """Verify every record in the copy and compare the log with the checkpoints in ``trust_anchors``.
 
     If the keyring was built from a node config, pass that config as ``config``. An invalid record is described in the
     returned report, whereas a structurally corrupt file raises CorruptionError.
@@ -47,7 +52,7 @@ def verify_copy(
         copy.path,
         cluster=copy.cluster,
         keyring=copy.keyring,
-        evidence=evidence,
+        trust_anchors=trust_anchors,
         all_signatures=all_signatures,
         progress=progress,
     )

@@ -17,9 +17,9 @@ import click
 from click.core import ParameterSource
 
 from replicad import __version__
-from replicad.admin.evidence import fixed_policy
 from replicad.admin.period import report as period_report
 from replicad.admin.proof_files import read_checkpoint, read_policy
+from replicad.admin.trust_anchors import fixed_policy
 from replicad.archive import report, search_commands
 from replicad.archive.keys import BatchKeys, stored_keys
 from replicad.archive.options import (
@@ -36,7 +36,6 @@ from replicad.archive.options import (
 from replicad.archive.verify import UNERASED
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
-from replicad.cli.evidence import trusted_cluster
 from replicad.cli.options import (
     CommandGroup,
     FilePath,
@@ -53,6 +52,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, record_options, show_receipt
+from replicad.cli.verification import trusted_cluster
 from replicad.cli.verify_period import period_options, period_options_of
 from replicad.config.file import load_for_tool
 from replicad.errors import ExitCode
@@ -60,7 +60,7 @@ from replicad.log.policy import policy_keys
 from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
 from replicad.security.order_files import legacy_orders
-from replicad.storage.evidence import Evidence
+from replicad.storage.trust_anchors import TrustAnchors
 
 PROGRAM = "replicad-archive"
 
@@ -447,7 +447,7 @@ def restore(
         archive, history, fields = conversion.write(out, keys)
         report.show_restored(out, archive, history, keys, output, fields=fields)
         return
-    evidence = Evidence(options.policies, kept={str(file): read_checkpoint(file) for file in checkpoint_files})
+    trust_anchors = TrustAnchors(options.policies, kept={str(file): read_checkpoint(file) for file in checkpoint_files})
     with drilling() as rehearsal:
         backup = rehearsal.directory / "archive.backup"
         _, _, fields = conversion.write(backup, keys)
@@ -464,7 +464,7 @@ def restore(
             output,
             cluster=cluster,
             keyring=drill_keyring(cluster, config, node_keys=signing_keys, erasure_keys=erasure_keys),
-            evidence=evidence,
+            trust_anchors=trust_anchors,
             unproved=unproved,
             all_signatures=all_signatures,
             source_fields=fields,

@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from replicad.admin.evidence import config_policy, fixed_policy
 from replicad.admin.proof_files import read_policy
+from replicad.admin.trust_anchors import config_policy, fixed_policy
 from replicad.archive import report
 from replicad.archive.target import Directory, Target
 from replicad.archive.verify import COLD, UNERASED, UNREADABLE, ArchiveProblem, VerifyOptions
 from replicad.cli.errors import Failure, missing_extra_failure
-from replicad.cli.evidence import origins_of, parse_erasure_keys
 from replicad.cli.options import (
     timeout_option,
 )
 from replicad.cli.proofs import policies_option
+from replicad.cli.verification import origins_of, parse_erasure_keys
 from replicad.config.model import Config
 from replicad.errors import ExitCode
 from replicad.log.policy import OUTDATED, Policy

@@ -20,17 +20,6 @@ from replicad.admin.drill import Drill, drill_keyring, drilling
 from replicad.admin.proof_files import read_policy
 from replicad.admin.restore import plan_join, restore_node
 from replicad.cli.errors import Failure
-from replicad.cli.evidence import (
-    INCONCLUSIVE,
-    NEWER_CHECKPOINT,
-    evidence_of,
-    evidence_options,
-    parse_erasure_keys,
-    proof_fields,
-    proof_text,
-    records_text,
-    trusted_cluster,
-)
 from replicad.cli.options import (
     FilePath,
     Session,
@@ -42,6 +31,17 @@ from replicad.cli.options import (
     output_option,
 )
 from replicad.cli.output import Output, confirm
+from replicad.cli.verification import (
+    INCONCLUSIVE,
+    NEWER_CHECKPOINT,
+    evidence_options,
+    parse_erasure_keys,
+    proof_fields,
+    proof_text,
+    records_text,
+    trust_anchors_of,
+    trusted_cluster,
+)
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import CorruptionError, ExitCode
@@ -51,8 +51,8 @@ from replicad.log.policy import OUTDATED, Policy, policy_keys
 from replicad.node.missing_keys import missing_keys
 from replicad.security.order_files import read_orders
 from replicad.storage.bootstrap import new_log_id
-from replicad.storage.evidence import TRUNCATED, Evidence
 from replicad.storage.restore import UNPROVED
+from replicad.storage.trust_anchors import TRUNCATED, TrustAnchors
 from replicad.storage.verify import VerificationReport
 from replicad.text.human import count_text
 from replicad.text.json_text import time_text
@@ -199,7 +199,7 @@ def command(
                 output,
                 cluster=cluster,
                 keyring=keyring,
-                evidence=evidence_of(drill_config, policy_files, checkpoint_files),
+                trust_anchors=trust_anchors_of(drill_config, policy_files, checkpoint_files),
                 orders=orders,
                 invalid_orders=len(invalid_lines),
                 unproved=unproved,
@@ -207,7 +207,7 @@ def command(
             )
         return
     config = load_for_tool(config_file)
-    evidence = evidence_of(config, policy_files, checkpoint_files)
+    trust_anchors = trust_anchors_of(config, policy_files, checkpoint_files)
     if config.retention and not join:
         output.note("retention is configured, so the nodes will delete any restored records that have expired")
     if not (yes or join):
@@ -217,12 +217,12 @@ def command(
     peer_orders: list[Order] = []
     with closing(output.progress_line()) as progress, _explaining_corruption(backup):
         if join:
-            log_id, evidence, peer_orders = plan_join(config_file, backup, evidence)
+            log_id, trust_anchors, peer_orders = plan_join(config_file, backup, trust_anchors)
         report = restore_node(
             config,
             backup,
             log_id=None if join else log_id,
-            evidence=evidence,
+            trust_anchors=trust_anchors,
             newer_orders=[*orders, *peer_orders],
             unproved=unproved,
             all_signatures=all_signatures,
@@ -310,7 +310,7 @@ def run_drill(
     *,
     cluster: str,
     keyring: Keyring,
-    evidence: Evidence,
+    trust_anchors: TrustAnchors,
     unproved: bool,
     all_signatures: bool,
     orders: Sequence[Order] = (),
@@ -323,7 +323,7 @@ def run_drill(
             backup,
             cluster=cluster,
             keyring=keyring,
-            evidence=evidence,
+            trust_anchors=trust_anchors,
             newer_orders=orders,
             unproved=unproved,
             all_signatures=all_signatures,

@@ -8,7 +8,6 @@ from pathlib import Path
 import click
 
 from replicad.admin.seed import receive_seed, send_seed
-from replicad.cli.evidence import records_text
 from replicad.cli.options import (
     FilePath,
     Session,
@@ -19,6 +18,7 @@ from replicad.cli.options import (
     timeout_option,
 )
 from replicad.cli.output import Output
+from replicad.cli.verification import records_text
 from replicad.text.human import count_text
 
 

@@ -15,17 +15,17 @@ import click
 from replicad.admin.proof_files import read_policy
 from replicad.admin.verify import CopyToVerify, CopyVerification, verify_copy
 from replicad.cli.errors import Failure
-from replicad.cli.evidence import (
+from replicad.cli.options import FilePath, Session, all_signatures_option, epilog, offset, output_option
+from replicad.cli.output import Output
+from replicad.cli.verification import (
     INCONCLUSIVE,
     NEWER_CHECKPOINT,
-    evidence_of,
     evidence_options,
     proof_fields,
     proof_text,
     records_text,
+    trust_anchors_of,
 )
-from replicad.cli.options import FilePath, Session, all_signatures_option, epilog, offset, output_option
-from replicad.cli.output import Output
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import CorruptionError, ExitCode, KeyFileError
@@ -35,7 +35,7 @@ from replicad.log.keyring import Keyring, NoKeyring, TrustedKey
 from replicad.log.policy import OUTDATED
 from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
-from replicad.storage.evidence import TRUNCATED
+from replicad.storage.trust_anchors import TRUNCATED
 from replicad.storage.verify import VerificationReport
 from replicad.text.human import erasure_fields, erasure_text, escape_text
 
@@ -126,11 +126,11 @@ def command(
     copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_files)
     if all_signatures and isinstance(copy.keyring, NoKeyring):
         raise click.UsageError("--all-signatures requires the nodes' public keys; specify --config or --key")
-    evidence = evidence_of(config, policy_files, checkpoint_files)
+    trust_anchors = trust_anchors_of(config, policy_files, checkpoint_files)
     started = time.monotonic()
     with closing(output.progress_line()) as progress:
         try:
-            result = verify_copy(copy, evidence, config, progress.show, all_signatures=all_signatures)
+            result = verify_copy(copy, trust_anchors, config, progress.show, all_signatures=all_signatures)
         except CorruptionError as exc:
             raise Failure(
                 f"verification failed: {copy.path} is corrupt or incomplete: {exc}",

@@ -18,7 +18,6 @@ from replicad.admin.period import report
 from replicad.admin.period.options import Gap, Period, PeriodOptions, Selection
 from replicad.admin.period.sources import check_cluster, check_copy
 from replicad.cli.connect import make_sync_client
-from replicad.cli.evidence import parse_erasure_keys
 from replicad.cli.options import (
     FilePath,
     Session,
@@ -32,6 +31,7 @@ from replicad.cli.options import (
 from replicad.cli.output import Output
 from replicad.cli.proofs import proof_option
 from replicad.cli.records import event_time_option
+from replicad.cli.verification import parse_erasure_keys
 from replicad.log.checkpoint import cluster_of
 from replicad.security.rfc3161 import read_roots
 from replicad.wire.filters import Filter

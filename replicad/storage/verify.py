@@ -6,7 +6,7 @@ There are two levels of assurance:
    match them exactly. If the start offset is above 0, the log must also contain the retention record that authorized
    deleting the older records. Likewise, every erased record requires an erasure record or a trusted order.
 2. Anyone with a single node's key can forge an intact log, so records are *verified* only if they are covered by a
-   checkpoint signed by a majority (:mod:`replicad.storage.evidence`).
+   checkpoint signed by a majority (:mod:`replicad.storage.trust_anchors`).
 
 Worker processes check parts of the log in parallel. Each part starts from the stored tree, which is not verified yet,
 so its result counts only if it starts at the root with which the previous part ended. If a part does not count, or its
@@ -31,13 +31,13 @@ from replicad.log.tree import Tree, root_at
 from replicad.process.workers import worker_count, worker_pool
 from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.storage.errors import translated
-from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 from replicad.storage.sqlite.ids.repair import bucket_ranges
 from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, Part, SignerRun, Verified, inspecting
 from replicad.storage.sqlite.steps import Signatures
 from replicad.storage.store import Corruption
+from replicad.storage.trust_anchors import NO_PROOF, NO_TRUST_ANCHORS, TRUNCATED, Proof, TrustAnchors
 
 T = TypeVar("T")
 
@@ -89,7 +89,7 @@ def verify_directory(
     *,
     cluster: str,
     keyring: Keyring,
-    evidence: Evidence = NO_EVIDENCE,
+    trust_anchors: TrustAnchors = NO_TRUST_ANCHORS,
     all_signatures: bool = False,
     progress: ReportProgress = ignore_progress,
 ) -> VerificationReport:
@@ -101,7 +101,7 @@ def verify_directory(
         data_dir: A stopped node's data directory, a copy of one, or a backup file.
         cluster: The expected cluster name.
         keyring: The public keys of all nodes that may have signed batches, and the erasure keys, if known.
-        evidence: The operator's policy and checkpoints.
+        trust_anchors: The operator's policy and checkpoints.
         all_signatures: Check the root and signature of every batch instead of a sample, which is much slower.
         progress: Receives progress reports.
 
@@ -115,7 +115,7 @@ def verify_directory(
     """
     signatures = Signatures(cluster, keyring.accepting_erased(), all_signatures)
     with locked_database(data_dir) as path:
-        return _verify_file(path, signatures, keyring.order_book(), evidence, progress=progress)
+        return _verify_file(path, signatures, keyring.order_book(), trust_anchors, progress=progress)
 
 
 @contextmanager
@@ -134,7 +134,7 @@ def _verify_file(
     path: Path,
     signatures: Signatures,
     order_book: OrderBook,
-    evidence: Evidence,
+    trust_anchors: TrustAnchors,
     *,
     progress: ReportProgress,
 ) -> VerificationReport:
@@ -144,7 +144,7 @@ def _verify_file(
         try:
             with translated(f"read {path}"):
                 verification.check_intact(progress)
-                verification.prove(evidence)
+                verification.prove(trust_anchors)
                 verification.check_erasures()
                 verification.check_comparable()
         except VerificationError as exc:
@@ -259,11 +259,11 @@ class _Verification:
         if first := min(duplicates, default=None):
             raise InvalidLogError(first.offset, first.reason)
 
-    def prove(self, evidence: Evidence) -> None:
+    def prove(self, trust_anchors: TrustAnchors) -> None:
         """Compare the intact log against checkpoints. Raises VerificationError."""
         begin = self._stored.begin
         hashes = self._stored.tree_hashes(self.size)
-        self._proof = evidence.prove(
+        self._proof = trust_anchors.prove(
             self._stored.note, sizes=range(begin, self.size + 1), root_at=partial(root_at, hashes)
         )
         # An attacker with one node's key could delete old records and append a retention record to cover it up.

@@ -25,7 +25,7 @@ from replicad.errors import CommandRejected
 from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.seal import Part
-from replicad.storage.evidence import Evidence
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import verify_directory
 from tests.support.archives import policy_for, restore, trusting, write_file
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
@@ -68,7 +68,7 @@ def test_batches_round_trip_byte_for_byte(
         report = verify(target, VerifyOptions(trusting(), keyring()))
         assert report.problems == []
         restore(root, backup, VerifyOptions(trusting()))
-        found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), evidence=Evidence(trusting()))
+        found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), trust_anchors=TrustAnchors(trusting()))
         assert (found.fault, found.proof.size, found.root) == (None, log.size, log.tree.root())
         with closing(LogReader(backup)) as reader:
             assert reader.read(0, max_bytes=1 << 30) == [each.batch for each in log.appends]

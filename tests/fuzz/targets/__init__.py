@@ -35,7 +35,7 @@ EXEMPT = {
     "security.signing_key.load_erasure_signer": "parses a key file as security.signing_key.load_signer does",
     "security.order_files.read_orders": "reads files by log.erasure.parse_order_file",
     "log.order_book.parse_erasure_key": "reads a key by log.public_key.parse_vkey",
-    "cli.evidence.parse_erasure_keys": "reads each key by log.order_book.parse_erasure_key",
+    "cli.verification.parse_erasure_keys": "reads each key by log.order_book.parse_erasure_key",
     "storage.erasure.load_orders": "reads the node's own rows by log.erasure.decode_order",
     "security.key_files.read_private": "returns bytes, which its callers parse",
     "security.key_files.read_file": "returns bytes, which its callers parse",

@@ -32,7 +32,7 @@ from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.checkpoint import origin_of
 from replicad.log.tree import leaf_hashes
-from replicad.storage.evidence import Evidence
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import verify_directory
 from tests.support.archives import (
     ORIGIN,
@@ -74,8 +74,8 @@ class Archive(NamedTuple):
     def restored_size(self, *, log: str | None = None, unproved: bool = False, **wanted: Any) -> int:
         (out := self.root.with_name("log.backup")).unlink(missing_ok=True)
         restore(self.root, out, VerifyOptions(**{"policies": trusting(), **wanted}), log=log, unproved=unproved)
-        evidence = Evidence(wanted.get("policies", trusting()))
-        report = verify_directory(out, cluster=CLUSTER, keyring=keyring(), evidence=evidence)
+        trust_anchors = TrustAnchors(wanted.get("policies", trusting()))
+        report = verify_directory(out, cluster=CLUSTER, keyring=keyring(), trust_anchors=trust_anchors)
         assert report.ok
         assert unproved or report.proof.size == report.records
         return report.records

@@ -23,11 +23,11 @@ from replicad.log.state import NO_STAMPS, Membership
 from replicad.progress import Progress
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
-from replicad.storage.evidence import Evidence
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.restore import NewLog
 from replicad.storage.sqlite import SqliteStore, row_copy
 from replicad.storage.sqlite.offline import OfflineLog
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 from tests.support.small_disk import fill_with_index
@@ -507,9 +507,9 @@ def joined(node: Node, file: Path, data_dir: Path, *, name: str = "n3") -> Verif
     checkpoint = checkpoint_of(node.log)
     current = Consistency(checkpoint.size, (), checkpoint)
     policy = Mock(verify=lambda checkpoint: Cosigned(checkpoint, {}, 0))
-    evidence = Evidence([lambda _: policy], current=current)
+    trust_anchors = TrustAnchors([lambda _: policy], current=current)
     return restore.restore(
-        file, data_dir, cluster=CLUSTER, node=name, new_log=None, keyring=keyring(), evidence=evidence
+        file, data_dir, cluster=CLUSTER, node=name, new_log=None, keyring=keyring(), trust_anchors=trust_anchors
     )
 
 

@@ -22,11 +22,11 @@ from replicad.errors import CorruptionError, DataDirectoryError, ReplicadError
 from replicad.log.block import join_blocks
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import payload_digest
-from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.batches import checksum_of, heads_from
 from replicad.storage.sqlite.inspection import SignerRun
 from replicad.storage.sqlite.state import stored_state, write_state
+from replicad.storage.trust_anchors import Proof
 from replicad.storage.verify import VerificationReport, Violation, verify_directory
 from tests.support.builders import LogBuilder, keyring, node_key
 from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker

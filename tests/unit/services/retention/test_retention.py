@@ -22,11 +22,11 @@ from replicad.log.voters import EpochLists
 from replicad.services.retention import expiry as retention
 from replicad.services.retention.expiry import Mark
 from replicad.storage.backup import back_up
-from replicad.storage.evidence import Evidence
 from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.sweep import STEP_BYTES
 from replicad.storage.store import Store
+from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, node_key
 from tests.support.memory_store import MemoryStore
@@ -269,8 +269,8 @@ def test_start_offset_requires_checkpointed_retention_record(tmp_path: Path) -> 
         ([oldest, before], "begin"),
         ([oldest, after], "truncated"),
     ):
-        evidence = Evidence(trusting(), kept={str(checkpoint.size): checkpoint for checkpoint in kept})
-        fault = verify_directory(data, cluster=CLUSTER, keyring=keyring(), evidence=evidence).fault
+        trust_anchors = TrustAnchors(trusting(), kept={str(checkpoint.size): checkpoint for checkpoint in kept})
+        fault = verify_directory(data, cluster=CLUSTER, keyring=keyring(), trust_anchors=trust_anchors).fault
         assert (fault and fault.check) == check
 
 

@@ -67,7 +67,7 @@ class _Claim(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Evidence:
+class TrustAnchors:
     """The policies and checkpoints that the operator supplies in order to verify a copy of the log."""
 
     policies: Sequence[PolicyFor] = ()
@@ -131,5 +131,5 @@ class Evidence:
         return Proof(cosigned, size=stored.old_size)
 
 
-NO_EVIDENCE = Evidence()
+NO_TRUST_ANCHORS = TrustAnchors()
 NO_PROOF = Proof()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from replicad.admin.evidence import gather_evidence
+from replicad.admin.trust_anchors import gather_trust_anchors
 from replicad.cli.options import FilePath
 from replicad.cli.proofs import policies_option
 from replicad.config.model import Config
@@ -20,7 +20,7 @@ from replicad.errors import ExitCode, KeyFileError
 from replicad.log.checkpoint import cluster_of
 from replicad.log.order_book import parse_erasure_key
 from replicad.log.policy import OUTDATED, Policy
-from replicad.storage.evidence import TRUNCATED, Evidence
+from replicad.storage.trust_anchors import TRUNCATED, TrustAnchors
 from replicad.text.human import cosigners_fields, cosigners_text, count_text, second_text
 
 if TYPE_CHECKING:  # replicad-archive must start without the storage libraries
@@ -49,12 +49,14 @@ def evidence_options(function: _Function) -> _Function:
     )(function)
 
 
-def evidence_of(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
+def trust_anchors_of(
+    config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]
+) -> TrustAnchors:
     """Load the given policies and checkpoints. Raises click.UsageError, KeyFileError, VerificationError, OSError."""
-    evidence = gather_evidence(config, policy_files, checkpoint_files)
-    if evidence.kept and not evidence.policies:
+    trust_anchors = gather_trust_anchors(config, policy_files, checkpoint_files)
+    if trust_anchors.kept and not trust_anchors.policies:
         raise click.UsageError("--checkpoint requires --policy or --config")
-    return evidence
+    return trust_anchors
 
 
 def parse_erasure_keys(context: click.Context, parameter: click.Parameter, lines: Sequence[str]) -> list[str]:

@@ -17,10 +17,12 @@ from replicad.errors import KeyFileError, OutdatedPolicyError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
 from replicad.log.policy import OUTDATED, Policy, PolicyFor, parse_policy
 from replicad.security.keyring import historical_policy_of, policy_of
-from replicad.storage.evidence import Evidence
+from replicad.storage.trust_anchors import TrustAnchors
 
 
-def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
+def gather_trust_anchors(
+    config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]
+) -> TrustAnchors:
     """Load the policies and checkpoints supplied by the operator. Raises KeyFileError, VerificationError or OSError.
 
     Args:
@@ -33,10 +35,10 @@ def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpo
     kept = {str(path): read_checkpoint(path) for path in checkpoint_files}
     if policy_files:
         policies = [fixed_policy(read_policy(path).policy) for path in policy_files]
-        return Evidence(policies, is_required=True, kept=kept)
+        return TrustAnchors(policies, is_required=True, kept=kept)
     if config is not None:
-        return Evidence([partial(config_policy, config)], kept=kept)
-    return Evidence(kept=kept)
+        return TrustAnchors([partial(config_policy, config)], kept=kept)
+    return TrustAnchors(kept=kept)
 
 
 def fixed_policy(policy: Policy) -> PolicyFor:
