@@ -50,7 +50,7 @@ class Burst(NamedTuple):
     usage: DiskUsage
 
 
-class _Progress(NamedTuple):
+class _Sample(NamedTuple):
     passed_s: float
     indexed: int  # records indexed by the slowest node
 
@@ -90,7 +90,7 @@ async def highest_rate(parent: Path, *, seconds: float) -> float:
 
     Posts are throttled as the lag approaches MAX_LAG, so the rate converges on the point where the lag is stable.
     """
-    progress: list[_Progress] = []
+    progress: list[_Sample] = []
 
     async def events(rig: Rig, observer: AsyncClient) -> AsyncIterator[NewMessage]:
         messages = _messages()
@@ -100,7 +100,7 @@ async def highest_rate(parent: Path, *, seconds: float) -> float:
         while perf_counter() - started_at < seconds:
             slowest = min([(await observer.status(address)).indexed or 0 for address in rig.addresses])
             indexed = max(indexed, slowest)  # the reported count dips while an index file is being closed
-            progress.append(_Progress(perf_counter() - started_at, indexed))
+            progress.append(_Sample(perf_counter() - started_at, indexed))
             rate = max(1, int((MAX_LAG - (sent - indexed)) / FILL_S))
             async for event in _paced(messages, rate, STEP_S):
                 sent += 1

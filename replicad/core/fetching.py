@@ -29,7 +29,7 @@ from replicad.core.effects import (
     TailDropped,
 )
 from replicad.core.messages import Fetch, Promise, RootAnswer, Supply
-from replicad.core.progress import Progress
+from replicad.core.progress import WorkerProgress
 from replicad.core.replication import Replication
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
@@ -37,7 +37,7 @@ from replicad.log.batch import Batch
 
 @dataclass(slots=True)
 class _Source:
-    worker: Progress
+    worker: WorkerProgress
     promise: Promise  # describes the log to fetch
     chosen_at: float
     search: RootSearch | None  # None once the common prefix is known

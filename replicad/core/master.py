@@ -82,7 +82,7 @@ from replicad.core.messages import (
 )
 from replicad.core.opening import Opening
 from replicad.core.pending_writes import PendingWrites
-from replicad.core.progress import Lag, Phase, Progress
+from replicad.core.progress import Lag, Phase, WorkerProgress
 from replicad.core.read_index import ReadIndex
 from replicad.core.replication import Replication
 from replicad.core.settings import NEVER, CoreSettings
@@ -419,7 +419,7 @@ class Master:
         reaches = [1 + len(observed.reached_by(candidate.name, names)) for candidate in candidates]
         return survivable_failures(reaches, quorum=settings.commit_quorum, needed=needed)
 
-    def lag_s(self, worker: Progress) -> float:
+    def lag_s(self, worker: WorkerProgress) -> float:
         """Return how long the worker's oldest unacknowledged record has been in this master's log."""
         return self._replication.lag_s(worker, self._now)
 
@@ -572,7 +572,7 @@ class Master:
             effects += self._replication.update_lag(worker, self._now)
         return effects + self._advance()
 
-    def _rejected(self, worker: Progress, frame: Refused) -> list[Effect]:
+    def _rejected(self, worker: WorkerProgress, frame: Refused) -> list[Effect]:
         """Handle a worker's rejection: step down if this epoch is outdated; otherwise reconnect."""
         worker.fault = frame.text
         worker.unfit = frame.reason == "full"

@@ -60,7 +60,7 @@ class Lag(Enum):
 
 
 @dataclass(slots=True)
-class Progress:
+class WorkerProgress:
     """The replication state of one worker.
 
     1. The worker has the first ``acked_size`` records of this master's log on disk.

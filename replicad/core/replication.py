@@ -17,7 +17,7 @@ from replicad.core.effects import BaseRead, BatchesRead, Effect, Hangup, LogEven
 from replicad.core.instances import SECOND_INSTANCE
 from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
-from replicad.core.progress import Health, Lag, Phase, Progress
+from replicad.core.progress import Health, Lag, Phase, WorkerProgress
 from replicad.core.settings import NEVER, CoreSettings
 from replicad.core.size_history import SizeHistory
 from replicad.log.limits import FORMAT
@@ -38,7 +38,9 @@ class Replication:
         self.log = log
         self.epoch = epoch
         self._can_commit = can_commit
-        self.workers = {name: Progress(name, settings.window_bytes, settings.read_bytes) for name in settings.workers}
+        self.workers = {
+            name: WorkerProgress(name, settings.window_bytes, settings.read_bytes) for name in settings.workers
+        }
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
         self.is_promised = False  # whether the master's own promise is on disk
         self.probe = 0  # the number of the latest probe; each heartbeat includes it
@@ -85,11 +87,11 @@ class Replication:
         """Record the new log size for lag calculations."""
         self._size_history.record(self.log.tip, now)
 
-    def lag_s(self, worker: Progress, now: float) -> float:
+    def lag_s(self, worker: WorkerProgress, now: float) -> float:
         """Return how long the worker's oldest unacknowledged record has been in this master's log."""
         return self._size_history.age_s(worker.acked_size, now)
 
-    def update_lag(self, worker: Progress, now: float) -> list[Effect]:
+    def update_lag(self, worker: WorkerProgress, now: float) -> list[Effect]:
         """Update ``worker.lag``, and log when a replicating worker stalls or catches up."""
         was_stalled = worker.lag is Lag.STALLED
         lag_s = self.lag_s(worker, now)
@@ -116,7 +118,7 @@ class Replication:
         self.is_promised = True
         return [self._prepare(worker) for worker in self.workers.values() if worker.phase is not Phase.DOWN]
 
-    def _prepare(self, worker: Progress) -> Effect:
+    def _prepare(self, worker: WorkerProgress) -> Effect:
         settings = self.settings
         return Send(worker.name, Prepare(settings.cluster, settings.node, self.epoch, self.log.membership.log_id))
 
@@ -125,7 +127,7 @@ class Replication:
         held = [worker for worker in self.workers.values() if worker.phase is Phase.HELD]
         return [effect for worker in held for effect in self._compare_logs(worker)]
 
-    def _compare_logs(self, worker: Progress) -> list[Effect]:
+    def _compare_logs(self, worker: WorkerProgress) -> list[Effect]:
         """Start comparing a worker's log with the master's.
 
         If the worker is recovering, it must catch up to the current end of the log before it counts as recovered,
@@ -158,7 +160,7 @@ class Replication:
         text = f"lost connection to {event.peer}: {event.reason}"
         return [LogEvent("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
 
-    def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
+    def frame(self, worker: WorkerProgress, frame: WorkerFrame) -> list[Effect]:
         """Handle a worker's response, unless it belongs to an earlier phase of the replication session."""
         match frame:
             case Ack():
@@ -172,7 +174,7 @@ class Replication:
                 return worker.truncated(frame.size, self.log)
         return []
 
-    def _promise(self, worker: Progress, promise: Promise) -> list[Effect]:
+    def _promise(self, worker: WorkerProgress, promise: Promise) -> list[Effect]:
         """Check and record a worker's promise to follow this master."""
         if promise.node != worker.name:
             worker.fault = f"node {promise.node} responded at the address of {worker.name}; fix `nodes` in the config"
@@ -228,7 +230,7 @@ class Replication:
                 effects += self.declare_whole(worker, now)
         return effects
 
-    def _may_be_whole(self, worker: Progress) -> bool:
+    def _may_be_whole(self, worker: WorkerProgress) -> bool:
         """Return whether a recovering worker has regained every record and promise that it may have lost."""
         if worker.acked_size < worker.whole_size:
             return False
@@ -237,7 +239,7 @@ class Replication:
         # The probe rules out that this master is stale and is itself missing committed records.
         return self.log.commit_size >= worker.whole_size and self.confirmed_probe() >= worker.whole_probe
 
-    def declare_whole(self, worker: Progress, now: float) -> list[Effect]:
+    def declare_whole(self, worker: WorkerProgress, now: float) -> list[Effect]:
         """Notify a worker that it has recovered.
 
         The worker counts toward majorities only after it confirms in an Ack that it has persisted the new state.
@@ -249,7 +251,7 @@ class Replication:
 
     # --- heartbeats --------------------------------------------------------------------------------
 
-    def _heartbeat(self, worker: Progress, now: float) -> Effect:
+    def _heartbeat(self, worker: WorkerProgress, now: float) -> Effect:
         return worker.heartbeat(self.log, probe=self.probe, now=now, cannot_commit=not self._can_commit())
 
     def send_probe(self, now: float) -> list[Effect]:

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from replicad.core import switchover
 from replicad.core.health import Observed
-from replicad.core.progress import Progress
+from replicad.core.progress import WorkerProgress
 from replicad.core.settings import CoreSettings
 
 
@@ -44,7 +44,7 @@ class StepDownPolicy:
         self._since: dict[str, float] = {}  # by kind: since when the fault has been continuously present
 
     def decide(
-        self, settings: CoreSettings, voting: Sequence[Progress], observed: Observed, now: float
+        self, settings: CoreSettings, voting: Sequence[WorkerProgress], observed: Observed, now: float
     ) -> Decision | None:
         """Return a decision if the master must step down now. Call this at least every ``check_s``."""
         if not settings.elects:  # with manual failover, the master only reports its faults
@@ -61,7 +61,9 @@ class StepDownPolicy:
         return None
 
 
-def _find_evidence(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> dict[str, _Evidence]:
+def _find_evidence(
+    settings: CoreSettings, voting: Sequence[WorkerProgress], observed: Observed
+) -> dict[str, _Evidence]:
     """Return the master's current faults that a change of master would resolve, keyed by kind."""
     evidence = {}
     if fault := observed.fault_of(settings.node, settings):
@@ -76,7 +78,7 @@ def _find_evidence(settings: CoreSettings, voting: Sequence[Progress], observed:
     return evidence
 
 
-def _cut_off_from(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> list[str]:
+def _cut_off_from(settings: CoreSettings, voting: Sequence[WorkerProgress], observed: Observed) -> list[str]:
     """Return the voters that the master cannot reach, if that is a reason to step down.
 
     The result is empty if the master can still reach a majority, or if no other node could take over.

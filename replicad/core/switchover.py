@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from replicad.core.effects import Send, SwitchoverEnded
 from replicad.core.health import Observed
 from replicad.core.messages import TimeoutNow
-from replicad.core.progress import Phase, Progress
+from replicad.core.progress import Phase, WorkerProgress
 from replicad.core.ranking import MAX_LAG_RECORDS
 from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, ServiceError, Unavailable
@@ -35,7 +35,7 @@ class OngoingSwitchover:
     is_requested: bool = False  # TimeoutNow was sent to the target
     session: int = 0  # the session in which it was sent; a different number means that the target reconnected
 
-    def request(self, target: Progress, epoch: int) -> Send:
+    def request(self, target: WorkerProgress, epoch: int) -> Send:
         """Ask the target to take over from the master of ``epoch``.
 
         The target handles this in ``Worker._timeout_now``. Once it claims a higher epoch, :meth:`ended` is called.
@@ -44,7 +44,7 @@ class OngoingSwitchover:
         self.session = target.session
         return Send(self.to, TimeoutNow(epoch))
 
-    def check(self, target: Progress, now: float) -> str:
+    def check(self, target: WorkerProgress, now: float) -> str:
         """Return why the switchover has failed, or "" if it can still succeed.
 
         If the target has reconnected, also clear ``is_requested`` so that TimeoutNow is resent.
@@ -70,7 +70,7 @@ class OngoingSwitchover:
         return SwitchoverEnded(self.ticket, "", Unavailable(f"the switchover was interrupted: {why}"))
 
 
-def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
+def best(settings: CoreSettings, voting: Sequence[WorkerProgress]) -> str:
     """Return the worker best suited to become master, or "" if no ready worker has a nonzero priority.
 
     As in an election, the highest priority wins among the workers that are nearly up to date.
@@ -84,7 +84,7 @@ def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
     return max(up_to_date, key=lambda worker: (priority[worker.name], worker.acked_size)).name
 
 
-def successor(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> str:
+def successor(settings: CoreSettings, voting: Sequence[WorkerProgress], observed: Observed) -> str:
     """Return the worker that should take over when the master stops or steps down, or "" if none can.
 
     The worker must be free of faults and able to reach a majority of ready voters without the old master.
@@ -93,7 +93,7 @@ def successor(settings: CoreSettings, voting: Sequence[Progress], observed: Obse
     return best(settings, able_to_lead(settings, ready, observed)) if settings.elects else ""
 
 
-def able_to_lead(settings: CoreSettings, workers: Sequence[Progress], observed: Observed) -> list[Progress]:
+def able_to_lead(settings: CoreSettings, workers: Sequence[WorkerProgress], observed: Observed) -> list[WorkerProgress]:
     """Return the workers that could become master.
 
     A worker qualifies if it has a nonzero priority, has no known fault, and can reach enough of the other ``workers``
@@ -109,7 +109,7 @@ def able_to_lead(settings: CoreSettings, workers: Sequence[Progress], observed: 
     return able
 
 
-def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: int) -> str | ServiceError:
+def choose(to: str, settings: CoreSettings, voting: Sequence[WorkerProgress], *, tip: int) -> str | ServiceError:
     """Return the target node for a switchover, or an error that tells the operator why there is none.
 
     ``to`` is the requested target, or "" to let :func:`best` choose. ``tip`` is the size of the master's log.
@@ -134,7 +134,7 @@ def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: 
     return target
 
 
-def _fault(worker: Progress) -> str:
+def _fault(worker: WorkerProgress) -> str:
     """Return why a worker is not ready."""
     if worker.partial:
         return "its disk is new or restored, and it is not in sync yet"

@@ -56,7 +56,7 @@ from replicad.gateway.problems import (
     problem_json,
     service_error,
 )
-from replicad.gateway.progress import Progress
+from replicad.gateway.progress import ProgressReporter
 from replicad.gateway.responses import in_chunks, send, send_json, send_metrics, text_response, write, write_all
 from replicad.gateway.search_results import (
     RecordFormat,
@@ -98,7 +98,7 @@ _GET = ("GET", "HEAD")
 _PROBE = (*_GET, "OPTIONS")  # HAProxy health checks use OPTIONS by default
 
 Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
-_LongQuery = Callable[[Progress, Reservation], Coroutine[Any, Any, web.StreamResponse]]
+_LongQuery = Callable[[ProgressReporter, Reservation], Coroutine[Any, Any, web.StreamResponse]]
 
 
 class _Route(NamedTuple):
@@ -298,7 +298,7 @@ class Api:
             async with self._limits.admitted(request, token, peer, self._page_bytes):
                 return await self._limits.time_slice(token).run(send_page())
 
-        async def send_timeline(progress: Progress, memory: Reservation) -> web.StreamResponse:
+        async def send_timeline(progress: ProgressReporter, memory: Reservation) -> web.StreamResponse:
             reserve = partial(memory.hold, max(self._page_bytes, GROUP_BYTES), timeout_s=TIMEOUT_S)
             page = await progress.run(
                 timeline_page(self._cluster, token, timeline, report=progress.report, reserve_memory=reserve)
@@ -314,7 +314,7 @@ class Api:
         token = requests.token_of(request)
         options = requests.count_options(request)
 
-        async def send_counts(progress: Progress, _: Reservation) -> web.StreamResponse:
+        async def send_counts(progress: ProgressReporter, _: Reservation) -> web.StreamResponse:
             if options.is_prometheus:
                 call = partial(self._cluster.count, token)
                 metrics = await progress.run(count_metrics(call, options, deadline=progress.start_by))
@@ -329,7 +329,7 @@ class Api:
         token = requests.token_of(request)
         query = requests.fields_request(request)
 
-        async def send_fields(progress: Progress, _: Reservation) -> web.StreamResponse:
+        async def send_fields(progress: ProgressReporter, _: Reservation) -> web.StreamResponse:
             return await progress.send_result(await progress.run(fields_parts(self._cluster, token, query)))
 
         return await self._run_long_query(request, token, peer, send_fields)
@@ -338,7 +338,9 @@ class Api:
         self, request: web.BaseRequest, token: str, peer: str, respond: _LongQuery
     ) -> web.StreamResponse:
         """Run a query that may search the whole log, once one of the token's count slots is free."""
-        progress = Progress(request, is_reported=requests.wants_progress(request), timeout_s=self._tuning.count_s)
+        progress = ProgressReporter(
+            request, is_reported=requests.wants_progress(request), timeout_s=self._tuning.count_s
+        )
         try:
             async with (
                 self._limits.admitted(request, token, peer) as memory,

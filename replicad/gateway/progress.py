@@ -16,7 +16,7 @@ from replicad.gateway.responses import in_chunks, send, send_json, write, write_
 T = TypeVar("T")
 
 
-class Progress:
+class ProgressReporter:
     """Runs a query under a timeout and sends its JSON result.
 
     If the client asks for progress reports, the response consists of JSON lines, and each report restarts the timeout.

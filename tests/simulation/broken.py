@@ -35,7 +35,7 @@ from replicad.core.messages import Ack, AppendBatch, Prepare, TimeoutNow, Trunca
 from replicad.core.monitor import Monitor
 from replicad.core.opening import Opening
 from replicad.core.poll import Poll
-from replicad.core.progress import Progress
+from replicad.core.progress import WorkerProgress
 from replicad.core.recent_ids import RecentIds
 from replicad.core.replica import Replica
 from replicad.core.replication import Replication
@@ -418,26 +418,26 @@ def a_commit_waits_for_all_nodes() -> list[Replacement]:
 
 @breakage(within_seeds=50, seed=5)
 def a_slow_worker_has_no_window() -> list[Replacement]:
-    original = Progress.up
+    original = WorkerProgress.up
 
-    def up(self: Progress, now: float) -> None:
+    def up(self: WorkerProgress, now: float) -> None:
         self.window_bytes = 1 << 60
         original(self, now)
 
-    return [(Progress, "up", up)]
+    return [(WorkerProgress, "up", up)]
 
 
 @breakage(within_seeds=50, seed=2)
 def a_dead_worker_keeps_its_window() -> list[Replacement]:
-    original = Progress.down
+    original = WorkerProgress.down
 
-    def down(self: Progress, reason: str) -> None:
+    def down(self: WorkerProgress, reason: str) -> None:
         kept, size = list(self.window), self.in_flight_bytes
         original(self, reason)
         self.window.extend(kept)
         self.in_flight_bytes = size
 
-    return [(Progress, "down", down)]
+    return [(WorkerProgress, "down", down)]
 
 
 @breakage(within_seeds=800, fault_mix="duel")
@@ -458,16 +458,16 @@ def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
 
 @breakage(within_seeds=500, fault_mix="old-master-returns", nodes=3)
 def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
-    original = Progress.begin_search
+    original = WorkerProgress.begin_search
 
-    def begin_search(self: Progress, log: LocalLog) -> list[Effect]:
+    def begin_search(self: WorkerProgress, log: LocalLog) -> list[Effect]:
         stored, log.stored_size = log.stored_size, log.tip
         try:
             return original(self, log)
         finally:
             log.stored_size = stored
 
-    return [(Progress, "begin_search", begin_search)]
+    return [(WorkerProgress, "begin_search", begin_search)]
 
 
 @breakage(within_seeds=20, fault_mix="late-frame")
@@ -520,7 +520,7 @@ def a_master_that_says_that_it_leads_is_ignored() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="large-batches")
 def a_master_hears_only_acknowledgements() -> list[Replacement]:
-    return [(Progress, "pre_vote_arrived", lambda self, now: None)]
+    return [(WorkerProgress, "pre_vote_arrived", lambda self, now: None)]
 
 
 @breakage(within_seeds=200, seed=16, fault_mix="paused-master")
@@ -540,7 +540,7 @@ def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="firewall")
 def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
-    return [edited(Progress, "pre_vote_arrived", "self.unfit", "True")]
+    return [edited(WorkerProgress, "pre_vote_arrived", "self.unfit", "True")]
 
 
 @breakage(within_seeds=200, seed=2, fault_mix="two-sites", nodes=5)
@@ -573,7 +573,7 @@ def the_promise_of_a_partial_voter_counts() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=2, fault_mix="lost-disks", nodes=3)
 def a_partial_voter_completes_a_commit() -> list[Replacement]:
-    return [edited(Progress, "counted_size", "if self.partial", "if False")]
+    return [edited(WorkerProgress, "counted_size", "if self.partial", "if False")]
 
 
 @breakage(within_seeds=200, fault_mix="emptied-majority")
@@ -726,7 +726,10 @@ def a_master_that_nobody_can_call_stays() -> list[Replacement]:
 
 @breakage(within_seeds=5, seed=2, fault_mix="all-disks-are-slow")
 def a_master_gives_way_to_a_node_with_the_same_fault() -> list[Replacement]:
-    return [(switchover, "successor", lambda settings, voting, observed: voting[0].name), (Progress, "is_ready", True)]
+    return [
+        (switchover, "successor", lambda settings, voting, observed: voting[0].name),
+        (WorkerProgress, "is_ready", True),
+    ]
 
 
 @breakage(within_seeds=5, fault_mix="fault-returns-to-the-same-master")
@@ -749,7 +752,7 @@ def a_new_master_waits_for_a_source_that_sends_nothing() -> list[Replacement]:
 
 @breakage(within_seeds=5, fault_mix="disks-of-the-workers-hang")
 def a_worker_counts_because_it_answers() -> list[Replacement]:
-    return [edited(Progress, "is_storing", "self.fault or is_stalled", "self.fault")]
+    return [edited(WorkerProgress, "is_storing", "self.fault or is_stalled", "self.fault")]
 
 
 # --- histories --------------------------------------------------------------------------------------------------
@@ -845,7 +848,7 @@ def a_worker_gives_up_records_that_have_not_expired() -> list[Replacement]:
 
 @breakage(within_seeds=300, seed=10, retention=True, fault_mix="lost-disks")
 def a_worker_becomes_whole_through_a_base() -> list[Replacement]:
-    return [edited(Progress, "base_read", "    text =", "    self.declared_whole = True\n    text =")]
+    return [edited(WorkerProgress, "base_read", "    text =", "    self.declared_whole = True\n    text =")]
 
 
 @breakage(within_seeds=100, seed=7, retention=True)

@@ -20,7 +20,7 @@ from replicad.errors import ReplicadError
 from replicad.query.scanning import AFTER_STEP
 from replicad.services.search.engine import execution  # noqa: F401 - load it now rather than during the first query
 from replicad.services.search.engine.lookup import close_deleted_splits
-from replicad.services.search.process.channel import CANCEL, REPORT_OFFSET, Channel, Crash, Progress, Reply
+from replicad.services.search.process.channel import CANCEL, REPORT_OFFSET, Channel, Crash, Reply, TaskProgress
 
 HEARTBEAT_S = 0.1  # also the interval at which a running task checks for cancellation
 CLEANUP_S = 0.5  # a deleted split occupies disk space until it is unmapped
@@ -67,7 +67,7 @@ class _Worker:
     def serve(self) -> None:
         channel = self._channel
         AFTER_STEP.set(self._heartbeat)
-        REPORT_OFFSET.set(lambda offset: channel.send(Progress(offset)))
+        REPORT_OFFSET.set(lambda offset: channel.send(TaskProgress(offset)))
         channel.send(Reply(__version__, time.process_time()))
         cleanup_at = 0.0
         while True:
@@ -92,5 +92,5 @@ class _Worker:
             return
         if self._channel.is_readable(within_s=0):  # the node sends nothing but CANCEL during a task
             raise CancelledError
-        self._channel.send(Progress())
+        self._channel.send(TaskProgress())
         self._heartbeat_at = time.monotonic() + HEARTBEAT_S

@@ -7,7 +7,7 @@ import pytest
 from replicad.core.effects import Effect, ReadBatches
 from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ack
-from replicad.core.progress import Health, Phase, Progress
+from replicad.core.progress import Health, Phase, WorkerProgress
 from replicad.errors import InvariantError
 from tests.support.builders import LogBuilder, empty_start
 from tests.support.script import promise, stored
@@ -27,11 +27,11 @@ def log_of(*counts: int, cache_bytes: int = CACHE_ALL, stored_size: int | None =
     return log, builder
 
 
-def worker(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> Progress:
-    return Progress("n2", window_bytes, read_bytes)
+def worker(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> WorkerProgress:
+    return WorkerProgress("n2", window_bytes, read_bytes)
 
 
-def with_promise(log: LogBuilder | None = None, *, commit_size: int = 0, window_bytes: int = 1 << 20) -> Progress:
+def with_promise(log: LogBuilder | None = None, *, commit_size: int = 0, window_bytes: int = 1 << 20) -> WorkerProgress:
     """A worker that has sent Promise with this log."""
     progress = worker(window_bytes=window_bytes)
     progress.up(10.0)
@@ -39,7 +39,7 @@ def with_promise(log: LogBuilder | None = None, *, commit_size: int = 0, window_
     return progress
 
 
-def replicating(log: LocalLog, builder: LogBuilder, *, window_bytes: int = 1 << 20) -> Progress:
+def replicating(log: LocalLog, builder: LogBuilder, *, window_bytes: int = 1 << 20) -> WorkerProgress:
     """A worker that is in sync with the log."""
     progress = with_promise(builder, window_bytes=window_bytes)
     progress.begin_search(log)
@@ -288,7 +288,7 @@ def test_a_new_stream_empties_the_window() -> None:
 # --- from disk --------------------------------------------------------------------------------------------------
 
 
-def behind(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> tuple[Progress, LocalLog, LogBuilder]:
+def behind(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> tuple[WorkerProgress, LocalLog, LogBuilder]:
     """A worker that needs batches from offset 1 on, and a log with only the batch at offset 9 in memory."""
     log, builder = log_of(1, 2, 3, 3, cache_bytes=0)
     log.appended(builder.add(1), builder.tree.copy())

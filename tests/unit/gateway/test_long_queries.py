@@ -13,7 +13,7 @@ from aiohttp.test_utils import make_mocked_request
 from replicad.client.cursor import Range
 from replicad.client.read.cursors import Search
 from replicad.errors import BadRequest, Unavailable
-from replicad.gateway.progress import Progress
+from replicad.gateway.progress import ProgressReporter
 from replicad.gateway.requests import TimelineOptions
 from replicad.gateway.search_results import RecordPage
 from replicad.gateway.timeline import timeline_page
@@ -27,7 +27,7 @@ async def test_only_reported_progress_extends_the_timeout(monkeypatch: pytest.Mo
     clock = Mock(return_value=0)
 
     async def run(*, is_reported: bool, step_s: int) -> None:
-        progress = Progress(make_mocked_request("GET", "/"), is_reported=is_reported, timeout_s=30)
+        progress = ProgressReporter(make_mocked_request("GET", "/"), is_reported=is_reported, timeout_s=30)
 
         async def query() -> None:
             for step in range(4):

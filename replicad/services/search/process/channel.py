@@ -1,7 +1,8 @@
 """The protocol between the node and a search process.
 
 The child first sends a Reply with its version. After that, the node sends one task at a time, which is a pickled
-callable, and may follow it with CANCEL. The child sends any number of Progress messages, and then one Reply or Crash.
+callable, and may follow it with CANCEL. The child sends any number of TaskProgress messages, and then one Reply or
+Crash.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ REPORT_OFFSET = ContextVar[Callable[[int], None]]("report_offset", default=lambd
 _LENGTH = struct.Struct(">Q")
 
 
-class Progress(NamedTuple):
+class TaskProgress(NamedTuple):
     """A heartbeat, optionally with the offset of the record that is being evaluated."""
 
     offset: int | None = None

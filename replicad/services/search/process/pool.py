@@ -21,7 +21,7 @@ from typing import Any, TypeVar, cast
 
 from replicad import __version__
 from replicad.query.scanning import end_step
-from replicad.services.search.process.channel import CANCEL, Channel, Crash, Progress, Reply
+from replicad.services.search.process.channel import CANCEL, Channel, Crash, Reply, TaskProgress
 
 T = TypeVar("T")
 
@@ -225,7 +225,7 @@ class _Process:
                         return result
                     case Crash(reason):
                         raise ProcessFailed(reason, self._offset)
-                    case Progress(offset) if offset is not None:
+                    case TaskProgress(offset) if offset is not None:
                         self._offset = offset
             if not is_canceled and _is_caller_canceled():
                 is_canceled = True

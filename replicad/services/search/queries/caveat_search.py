@@ -21,7 +21,7 @@ MAX_CAVEAT_HINTS = 4  # each one takes a search
 MAX_CACHED_QUERIES = 64
 
 
-class _Progress(NamedTuple):
+class _SearchState(NamedTuple):
     searched: range
     found_at: Mapping[Hint, int]  # the offset of a record to which each hint applies
 
@@ -33,7 +33,7 @@ class _Progress(NamedTuple):
 class CaveatSearch:
     def __init__(self, runner: SearchRunner) -> None:
         self._runner = runner
-        self._progress: dict[object, _Progress] = {}  # least recently used first
+        self._progress: dict[object, _SearchState] = {}  # least recently used first
 
     async def hints(
         self, caveats: tuple[Caveat, ...], offsets: range, share: Share, *, streams: Streams, may_read_all: bool
@@ -42,7 +42,7 @@ class CaveatSearch:
         key = (share.principal, streams, caveats, offsets.step)
         progress = self._progress.pop(key, None)
         if progress is None or not progress.can_continue_in(offsets):
-            progress = _Progress(offsets[:0], {})
+            progress = _SearchState(offsets[:0], {})
         found_at = dict(progress.found_at)
         remaining = range(progress.searched.stop, offsets.stop, offsets.step)
         while remaining and len(found_at) < min(len(caveats), MAX_CAVEAT_HINTS):
@@ -53,7 +53,7 @@ class CaveatSearch:
             if not first.has_enough:
                 break
             found_at |= {caveat.hint: remaining.start for caveat in caveats if caveat.condition in first.met}
-        self._progress[key] = _Progress(range(progress.searched.start, remaining.start, offsets.step), found_at)
+        self._progress[key] = _SearchState(range(progress.searched.start, remaining.start, offsets.step), found_at)
         if len(self._progress) > MAX_CACHED_QUERIES:
             del self._progress[next(iter(self._progress))]
         return list(found_at)[:MAX_CAVEAT_HINTS]
