@@ -5,7 +5,8 @@ tests/unit/docs/test_interfaces.py requires every released line to still be pres
 restricts a caller is part of an existing line: a new required parameter changes the line of its operation, and a new
 limit changes the line of its parameter. Relaxing a restriction also changes a line, which you then delete by hand.
 
-To add the current lines to the released ones, run ``python -m scripts.interfaces``.
+To add the current lines to the released ones, run ``python -m scripts.interfaces``. The fields of JSON output require
+running the commands, so tests/integration/compatibility/test_json_output.py records and checks them.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ OPENAPI = Path(replicad.gateway.__file__).with_name("openapi.yaml")
 _ANNOTATIONS = ("description", "example", "deprecated")
 _COMBINATIONS = ("allOf", "anyOf", "oneOf")
 _PROTOCOLS = ("__enter__", "__aenter__", "__iter__", "__aiter__")
+_KEYED_BY_DATA = ("authorities", "cosigners", "fields", "headers")  # JSON objects whose keys are not ours
 _CONSTRUCTED_BY_USERS = ("Client", "AsyncClient", "AuditHandler", "NewMessage")
 
 
@@ -223,6 +225,19 @@ def _option_lines(command: str, option: click.Option) -> Lines:
             yield f"{command} {spelling}: can be repeated"
     if isinstance(option.default, str) and option.default:
         yield f"{command} {option.opts[-1]}: defaults to {option.default}"
+
+
+def json_lines(path: str, value: object) -> Lines:
+    """Describe the fields of a command's JSON output, at any depth, as jq paths that start with ``path``."""
+    if isinstance(value, list):
+        for element in value:
+            yield from json_lines(f"{path}[]", element)
+    elif isinstance(value, dict):
+        for name, child in value.items():
+            yield f"{path}.{name}"
+            is_data = name in _KEYED_BY_DATA and isinstance(child, dict)
+            if not is_data and name != "hints":  # any release may change which hints it gives
+                yield from json_lines(f"{path}.{name}", child)
 
 
 def _environment_lines() -> Lines:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -72,6 +73,23 @@ def test_openapi_change(old: str, new: str, is_compatible: bool) -> None:
     assert old in OPENAPI
     before = set(interfaces.openapi_lines(yaml.safe_load(OPENAPI)))
     after = set(interfaces.openapi_lines(yaml.safe_load(OPENAPI.replace(old, new))))
+    assert (before <= after) == is_compatible
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_compatible"),
+    [
+        ('"total"', '"sum"', False),
+        ('"count"', '"records"', False),
+        ('[{"count": 1}]', '{"count": 1}', False),
+        ('"count"', '"new": 0, "count"', True),
+        ('"actor"', '"user"', True),
+    ],
+)
+def test_json_output_change(old: str, new: str, is_compatible: bool) -> None:
+    output = '{"total": 1, "rows": [{"count": 1}], "headers": {"actor": "anna"}}'
+    before = set(interfaces.json_lines("", json.loads(output)))
+    after = set(interfaces.json_lines("", json.loads(output.replace(old, new))))
     assert (before <= after) == is_compatible
 
 
