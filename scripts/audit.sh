@@ -16,7 +16,8 @@ if ! "$work/venv/bin/python" -m pip install --quiet pip-audit 2>"$work/errors"; 
     echo "audit: SKIPPED the vulnerability check: cannot install pip-audit; check the network" >&2
     exit 75
 fi
-sort --unique requirements/{dev,docs}.txt >"$work/pins.txt" # pip-audit rejects duplicate entries
+# pip-audit rejects duplicate entries, and the two files may have different markers for the same pin.
+sort --unique --key=1,1 requirements/{dev,docs}.txt >"$work/pins.txt"
 status=0
 timeout 120 "$work/venv/bin/pip-audit" --requirement "$work/pins.txt" --no-deps --disable-pip --format json \
     --output "$work/report.json" 2>"$work/errors" || status=$?

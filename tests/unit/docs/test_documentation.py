@@ -145,12 +145,14 @@ def test_every_requirement_is_pinned(file: str) -> None:
     else:
         wanted += groups["docs"]
     pins = [line for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
-    assert all(re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.]+(; [a-z_]+ .+)?", pin) for pin in pins)
+    assert all(re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.]+( ; .+)?", pin) for pin in pins)
     for item in map(Requirement, wanted):
         versions = [
             str(pin.specifier).removeprefix("==")
             for pin in map(Requirement, pins)
-            if _name(pin.name) == _name(item.name) and item.marker in (None, pin.marker)
+            if _name(pin.name) == _name(item.name)
+            # uv rewrites python_version in markers.
+            and (item.marker is None or str(item.marker) == str(pin.marker).replace("_full_version", "_version"))
         ]
         assert versions, item
         assert all(map(item.specifier.contains, versions)), item
