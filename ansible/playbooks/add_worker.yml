@@ -44,7 +44,7 @@
         name: replicad.cluster.replicad
         tasks_from: prepare
       vars:
-        replicad_key_event: "{{ 'key' if replicad_node in replicad_running_nodes else 'joining' }}"
+        replicad_key_event: "{{ 'key' if replicad_node in _replicad_running_nodes else 'joining' }}"
 
 - name: Find the addresses for the new node's firewall
   hosts: "{{ groups | replicad.cluster.rolling_order(worker | default('none')) }}"

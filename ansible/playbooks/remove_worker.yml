@@ -33,7 +33,7 @@
       ansible.builtin.group_by:
         key: replicad_leading
       changed_when: false
-      when: inventory_hostname == replicad_leading_host
+      when: inventory_hostname == _replicad_leading_host
 
 - name: Update the fleet directory
   ansible.builtin.import_playbook: parts/preflight.yml

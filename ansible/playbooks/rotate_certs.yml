@@ -31,7 +31,7 @@
 
     - name: Read the certificate
       ansible.builtin.slurp:
-        src: "{{ replicad_tls_certificate_file }}"
+        src: "{{ _replicad_tls_certificate_file }}"
       register: replicad_tls_read
       check_mode: false
 
@@ -62,7 +62,7 @@
 
     - name: Install the CA certificate
       replicad.cluster.configure:
-        ca: "{{ replicad_ca }}"
+        ca: "{{ _replicad_ca }}"
 
     - name: Reload the node
       ansible.builtin.import_role:

@@ -91,12 +91,12 @@
         tasks_from: rotate_key
       vars:
         replicad_rotate_step: status
-      when: replicad_node_info.rotating | default(false)
+      when: _replicad_node_info.rotating | default(false)
 
     - name: Determine whether the node still signs with its old key
       ansible.builtin.set_fact:
         replicad_restart_needed: >-
-          {{ replicad_node_info.rotating | default(false)
+          {{ _replicad_node_info.rotating | default(false)
              and (replicad_key_state.state == 'prepared' or replicad_key_state.signs_with != replicad_key_state.key_id) }}
       vars:
         replicad_key_state: "{{ replicad_rotate.objects | first }}"
@@ -135,7 +135,7 @@
         tasks_from: rotate_key
       vars:
         replicad_rotate_step: retire
-      when: replicad_node_info.rotating | default(false)
+      when: _replicad_node_info.rotating | default(false)
 
     - name: Write and reload the configuration
       ansible.builtin.import_role:

@@ -27,8 +27,8 @@
 
     - name: Compare the installed, target and running versions
       replicad.cluster.installed:
-        packages: "{{ replicad_plan.packages }}"
-        wanted: "{{ replicad_plan.version }}"
+        packages: "{{ _replicad_package_plan.packages }}"
+        wanted: "{{ _replicad_package_plan.version }}"
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
 
@@ -61,7 +61,7 @@
 
         - name: Remove the setting that release 0.7 rejects
           ansible.builtin.replace:
-            path: "{{ replicad_config_file }}"
+            path: "{{ _replicad_config_file }}"
             regexp: ^revoked_tls_keys:.*\n([ -].*\n)*
           when: replicad_upgrade_before.wanted is match('0[.]7[.]')
 

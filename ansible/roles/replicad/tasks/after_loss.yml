@@ -1,7 +1,7 @@
 ---
 - name: Wait until the cluster is healthy
   replicad.cluster.cluster_info:
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     wait_for: health
     timeout: 30

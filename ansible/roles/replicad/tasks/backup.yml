@@ -2,7 +2,7 @@
 # Copy this host's log to the controller. The file is renamed to its final name only after it is complete and verified.
 - name: Report the backup in check mode
   ansible.builtin.debug:
-    msg: would copy the log of {{ replicad_node }} to {{ replicad_backup_path }}
+    msg: would copy the log of {{ replicad_node }} to {{ _replicad_backup_path }}
   when: ansible_check_mode
 
 - name: Copy the log
@@ -14,7 +14,7 @@
         path: "{{ replicad_directory }}"
         state: directory
         mode: "0700"
-      loop: ["{{ replicad_backup_path }}", "{{ replicad_checkpoint_dir }}"]
+      loop: ["{{ _replicad_backup_path }}", "{{ _replicad_checkpoint_dir }}"]
       loop_control:
         loop_var: replicad_directory
       delegate_to: localhost
@@ -45,15 +45,15 @@
     - name: Fetch the copy
       replicad.cluster.transfer:
         direction: download
-        remote: "{{ replicad_backup_file }}"
-        local: "{{ replicad_backup_part }}"
+        remote: "{{ _replicad_backup_file }}"
+        local: "{{ _replicad_backup_part }}"
 
     - name: Save the checkpoint and policy separately from the backup
       ansible.builtin.copy:
-        content: "{{ replicad_backup_info[replicad_kind] }}"
-        dest: "{{ replicad_checkpoint_dir }}/{{ replicad_backup_file | basename }}.{{ replicad_kind }}"
+        content: "{{ _replicad_backup_info[replicad_kind] }}"
+        dest: "{{ _replicad_checkpoint_dir }}/{{ _replicad_backup_file | basename }}.{{ replicad_kind }}"
         mode: "0644"
-      loop: "{{ replicad_checkpoint_kinds if replicad_backup_info.checkpoint | default('', true) else [] }}"
+      loop: "{{ _replicad_checkpoint_kinds if _replicad_backup_info.checkpoint | default('', true) else [] }}"
       loop_control:
         loop_var: replicad_kind
       delegate_to: localhost
@@ -67,8 +67,8 @@
           - -ec
           - chmod 600 "$1"; sync "$1"; mv "$1" "$2"; sync "${2%/*}"
           - sh
-          - "{{ replicad_backup_part }}"
-          - "{{ replicad_backup_destination }}"
+          - "{{ _replicad_backup_part }}"
+          - "{{ _replicad_backup_destination }}"
       delegate_to: localhost
       become: false
       changed_when: true
@@ -86,7 +86,7 @@
   ansible.builtin.command:
     argv: [runuser, -u, replicad, --, sh, -ec, "cat >last-backup.new; mv -fT last-backup.new last-backup"]
     chdir: "{{ replicad_data_dir }}"
-    stdin: "{{ (replicad_backup_file | split('-') | last | to_datetime('%Y%m%dT%H%M%S%z.backup')).timestamp() | int }}"
+    stdin: "{{ (_replicad_backup_file | split('-') | last | to_datetime('%Y%m%dT%H%M%S%z.backup')).timestamp() | int }}"
   changed_when: true
   ignore_errors: true # noqa: ignore-errors (a node with a full disk can still be backed up)
   when: not ansible_check_mode
@@ -96,8 +96,8 @@
     path: "{{ replicad_backup_old }}"
     state: absent
   loop: >-
-    {{ [] if ansible_check_mode else replicad_backup_path | replicad.cluster.old_backups(
-         replicad_cluster, replicad_fleet_nodes, replicad_backup_keep | int, replicad_backup_destination) }}
+    {{ [] if ansible_check_mode else _replicad_backup_path | replicad.cluster.old_backups(
+         replicad_cluster, _replicad_fleet_nodes, replicad_backup_keep | int, _replicad_backup_destination) }}
   loop_control:
     loop_var: replicad_backup_old
   delegate_to: localhost
@@ -107,8 +107,8 @@
 - name: Show the backup
   ansible.builtin.debug:
     msg: >-
-      {{ replicad_backup_destination }}: {{ replicad_backup_info.size }} records from {{ replicad_node }},
-      {{ replicad_backup_info.bytes }} bytes, root {{ replicad_backup_info.root }}. Back up {{ replicad_fleet_dir }}
-      too; replicad.cluster.restore needs it{{ '' if replicad_backup_info.checkpoint | default('', true) else
+      {{ _replicad_backup_destination }}: {{ _replicad_backup_info.size }} records from {{ replicad_node }},
+      {{ _replicad_backup_info.bytes }} bytes, root {{ _replicad_backup_info.root }}. Back up {{ replicad_fleet_dir }}
+      too; replicad.cluster.restore needs it{{ '' if _replicad_backup_info.checkpoint | default('', true) else
       '. The backup has NO CHECKPOINT, so a restore needs -e replicad_restore_unproved=true' }}
   when: not ansible_check_mode

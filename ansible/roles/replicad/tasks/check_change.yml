@@ -13,14 +13,14 @@
 
 - name: Read the cluster status
   replicad.cluster.cluster_info:
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     wait_for: voters
     timeout: "{{ replicad_majority_timeout }}"
-  delegate_to: "{{ replicad_leading_host }}"
+  delegate_to: "{{ _replicad_leading_host }}"
   run_once: true
   register: replicad_status
-  when: replicad_running_nodes != []
+  when: _replicad_running_nodes != []
 
 - name: Check that the cluster is ready for the change
   ansible.builtin.assert:
@@ -30,12 +30,12 @@
   run_once: true
   vars:
     replicad_problems: >-
-      {{ replicad_peers | replicad.cluster.membership_problems(replicad_change_node, change=replicad_change,
-           configured=replicad_running_nodes, info=replicad_status, anyway=replicad_roll_anyway | bool) }}
+      {{ replicad_peers | replicad.cluster.membership_problems(_replicad_change_node, change=replicad_change,
+           configured=_replicad_running_nodes, info=replicad_status, anyway=replicad_roll_anyway | bool) }}
 
 # With only two voters, restarting either one unavoidably blocks posts.
 - name: Allow restarts without a majority if there are at most two other voters
   ansible.builtin.set_fact:
     replicad_roll_anyway: true
   run_once: true
-  when: replicad_status.nodes | selectattr('voter') | rejectattr('node', 'eq', replicad_change_node) | length <= 2
+  when: replicad_status.nodes | selectattr('voter') | rejectattr('node', 'eq', _replicad_change_node) | length <= 2

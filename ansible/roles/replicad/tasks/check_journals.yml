@@ -9,7 +9,7 @@
   block:
     - name: Read the size of the log
       replicad.cluster.cluster_info:
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
       register: _replicad_probe_status
       when: inventory_hostname == _replicad_checker
@@ -29,7 +29,7 @@
 
     - name: Wait until the lines are in the log
       replicad.cluster.check_journals:
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         authors: "{{ dict(groups['_replicad_senders'] | zip(groups['_replicad_senders'] | map('replicad.cluster.journal_name'))) }}"
         word: "{{ _replicad_probe }}"

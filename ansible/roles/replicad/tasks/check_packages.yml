@@ -1,5 +1,5 @@
 ---
 - name: Check the operating system and the packages
   ansible.builtin.fail:
-    msg: "Cannot install replicad on {{ inventory_hostname }}: {{ replicad_plan.problem }}"
-  when: replicad_plan.problem != ''
+    msg: "Cannot install replicad on {{ inventory_hostname }}: {{ _replicad_package_plan.problem }}"
+  when: _replicad_package_plan.problem != ''

@@ -6,7 +6,7 @@
     - name: Post a message and read it back from every node
       replicad.cluster.check_replication:
         text: "{{ replicad_test_message | default(replicad_deployed) }}"
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         nodes: "{{ replicad_peers | selectattr('host', 'in', ansible_play_hosts) | items2dict('name', 'address') }}"
       vars:

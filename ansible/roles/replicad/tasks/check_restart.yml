@@ -4,7 +4,7 @@
 - name: Check that the first node can be restarted
   replicad.cluster.node:
     name: "{{ replicad_node }}"
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     state: restartable
     majority: required

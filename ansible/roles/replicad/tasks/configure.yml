@@ -3,15 +3,15 @@
 # bundle is written as well.
 - name: Check that all public keys are known
   ansible.builtin.assert:
-    that: ansible_check_mode or replicad_peers_unknown == []
+    that: ansible_check_mode or _replicad_peers_unknown == []
     quiet: true
     fail_msg: >-
-      {{ replicad_fleet_dir }}/nodes is missing the public key of {{ replicad_peers_unknown | join(', ') }}, and every
+      {{ replicad_fleet_dir }}/nodes is missing the public key of {{ _replicad_peers_unknown | join(', ') }}, and every
       configuration needs it. Run replicad.cluster.deploy without --limit first
 
 - name: Write the configuration
   replicad.cluster.configure:
-    ca: "{{ replicad_ca if replicad_key is defined else omit }}"
+    ca: "{{ _replicad_ca if replicad_key is defined else omit }}"
     tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_preflight.installs_tokens else omit }}"
     timestamp_ca: >-
       {{ lookup('ansible.builtin.file', replicad_timestamp_ca_file | expanduser | realpath, rstrip=false)
@@ -41,4 +41,4 @@
 
 - name: Set up or remove the firewall
   ansible.builtin.include_tasks: firewall_{{ 'on' if replicad_firewall | bool else 'off' }}.yml
-  when: (replicad_firewall | bool or replicad_host.has_firewall) and not replicad_lacks_packages
+  when: (replicad_firewall | bool or replicad_host.has_firewall) and not _replicad_lacks_packages

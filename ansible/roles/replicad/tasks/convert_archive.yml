@@ -1,10 +1,10 @@
 ---
-# Turn this host's archive into the backup file replicad_restore_path on the controller.
+# Turn this host's archive into the backup file _replicad_restore_path on the controller.
 - name: Convert the archive
   block:
     - name: Create the backup directory on the controller
       ansible.builtin.file:
-        path: "{{ replicad_backup_path }}"
+        path: "{{ _replicad_backup_path }}"
         state: directory
         mode: "0700"
       delegate_to: localhost
@@ -39,7 +39,7 @@
       replicad.cluster.transfer:
         direction: download
         remote: "{{ _replicad_convert_dir.path }}/backup"
-        local: "{{ replicad_restore_path }}"
+        local: "{{ _replicad_restore_path }}"
   always:
     - name: Remove the temporary directory
       ansible.builtin.file:

@@ -52,7 +52,7 @@
     state: absent
   loop:
     - /etc/replicad
-    - "{{ replicad_config_file }}"
+    - "{{ _replicad_config_file }}"
   loop_control:
     loop_var: replicad_purge_path
   when: replicad_decommission_purge | length > 0
@@ -61,6 +61,6 @@
   ansible.builtin.debug:
     msg: >-
       {{ replicad_node }} has been removed. Its host still has the log in {{ replicad_data_dir }}, the keys and tokens in
-      /etc/replicad, and {{ replicad_config_file }}, which replicad.cluster.deploy will reuse. To delete
+      /etc/replicad, and {{ _replicad_config_file }}, which replicad.cluster.deploy will reuse. To delete
       them, run replicad.cluster.decommission with -e replicad_decommission_purge={{ replicad_cluster }}
   when: replicad_decommission_purge | length == 0

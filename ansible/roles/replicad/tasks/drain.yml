@@ -3,10 +3,10 @@
 - name: Wait until the node can be restarted, and switch over if it is the master
   replicad.cluster.node:
     name: "{{ replicad_node }}"
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     state: drained
-    majority: "{{ replicad_majority }}"
+    majority: "{{ _replicad_majority }}"
     majority_timeout: "{{ replicad_majority_timeout }}"
   register: replicad_drained
   when: replicad_restart_needed

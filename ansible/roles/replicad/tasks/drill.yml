@@ -11,7 +11,7 @@
 # The archive alone cannot show that its newest files are missing.
 - name: Ask a node how much has been archived
   replicad.cluster.cluster_info:
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
   delegate_to: "{{ groups['replicad_reachable'] | default([inventory_hostname]) | first }}"
   register: _replicad_drill_status
@@ -29,10 +29,10 @@
 - name: Restore the backup with the controller's replicad-cli
   replicad.cluster.cli:
     arguments: >-
-      {{ ['restore', '--drill', replicad_restore_path]
-         + replicad_restore_evidence.items() | map('join', '=') | map('regex_replace', '^', '--')
-         + ([] if replicad_restore_evidence else _replicad_policy_files[-1:] | map('regex_replace', '^', '--policy='))
-         + (['--orders', replicad_orders_file] if replicad_orders_file is exists else [])
+      {{ ['restore', '--drill', _replicad_restore_path]
+         + _replicad_restore_evidence.items() | map('join', '=') | map('regex_replace', '^', '--')
+         + ([] if _replicad_restore_evidence else _replicad_policy_files[-1:] | map('regex_replace', '^', '--policy='))
+         + (['--orders', _replicad_orders_file] if _replicad_orders_file is exists else [])
          + replicad_preflight.erasure_keys | map('regex_replace', '^', '--erasure-key=')
          + replicad_fleet_dir | replicad.cluster.public_keys | map('regex_replace', '^', '--node-key=')
          + (['--all-signatures'] if replicad_restore_all_signatures | bool else [])

@@ -5,7 +5,7 @@
   block:
     - name: Install the packages on a blank host
       ansible.builtin.include_tasks: install.yml
-      when: "'replicad-archive' in replicad_plan.missing"
+      when: "'replicad-archive' in _replicad_package_plan.missing"
 
     - name: Find the end of the archive
       ansible.builtin.include_role:

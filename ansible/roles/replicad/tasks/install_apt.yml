@@ -31,11 +31,11 @@
   when: replicad_apt_uri | length > 0
 
 - name: Install the packages
-  when: replicad_plan.names != []
+  when: _replicad_package_plan.names != []
   block:
     - name: Install the packages with apt
       replicad.cluster.packages:
-        names: "{{ replicad_plan.names }}"
+        names: "{{ _replicad_package_plan.names }}"
         state: latest
         downgrade: "{{ replicad_downgrade }}"
         remedy: >-

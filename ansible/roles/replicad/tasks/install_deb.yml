@@ -5,13 +5,13 @@
 - name: Report that the installed version is kept
   ansible.builtin.debug:
     msg: >-
-      replicad {{ replicad_plan.installed }} stays installed although replicad_deb_dir contains
-      {{ replicad_plan.version }}. To change the version, run
+      replicad {{ _replicad_package_plan.installed }} stays installed although replicad_deb_dir contains
+      {{ _replicad_package_plan.version }}. To change the version, run
       replicad.cluster.{{ 'auditors -e replicad_package_state=latest' if 'replicad_auditors' in group_names else 'upgrade' }}
-  when: replicad_plan.files == []
+  when: _replicad_package_plan.files == []
 
 - name: Install the files
-  when: replicad_plan.files != []
+  when: _replicad_package_plan.files != []
   block:
     - name: Create a directory for the files
       ansible.builtin.file:
@@ -28,14 +28,14 @@
         owner: root
         group: root
         mode: "0644"
-      loop: "{{ replicad_plan.files }}"
+      loop: "{{ _replicad_package_plan.files }}"
       loop_control:
         loop_var: replicad_deb_file
         label: "{{ replicad_deb_file | basename }}"
 
     - name: Install all files in one transaction
       replicad.cluster.packages:
-        names: "{{ replicad_plan.files | map('basename') | map('regex_replace', '^', '/var/cache/replicad-deb/') }}"
+        names: "{{ _replicad_package_plan.files | map('basename') | map('regex_replace', '^', '/var/cache/replicad-deb/') }}"
         state: latest
         downgrade: "{{ replicad_downgrade }}"
 

@@ -9,7 +9,7 @@
     - name: Make this node the master
       replicad.cluster.node:
         name: "{{ replicad_node }}"
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         state: master
         ready_timeout: "{{ replicad_ready_timeout }}"
@@ -18,7 +18,7 @@
     - name: Record the worker as a non-voter
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"
-        node: "{{ replicad_change_node }}"
+        node: "{{ _replicad_change_node }}"
         event: leaving
         value: "{{ replicad_status.master.size }}"
 
@@ -37,7 +37,7 @@
 
     - name: Read the size of the master's log
       replicad.cluster.cluster_info:
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         wait_for: master
         timeout: "{{ replicad_ready_timeout }}"
@@ -46,7 +46,7 @@
     - name: Record this size as the end offset of the worker's keys
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"
-        node: "{{ replicad_change_node }}"
+        node: "{{ _replicad_change_node }}"
         event: left
         value: "{{ replicad_leave_status.master.size }}"
 

@@ -2,9 +2,9 @@
 # See plugins/plugin_utils/preflight.py. Sets replicad_host, replicad_preflight and the replicad_reachable group.
 - name: Check the inventory
   ansible.builtin.assert:
-    that: replicad_inventory_problems == []
+    that: _replicad_inventory_problems == []
     quiet: true
-    fail_msg: "Nothing was changed. {{ replicad_inventory_problems | join('\n') }}"
+    fail_msg: "Nothing was changed. {{ _replicad_inventory_problems | join('\n') }}"
 
 - name: Inspect the host
   replicad.cluster.survey:
@@ -23,7 +23,7 @@
   replicad.cluster.survey:
     data_dir: "{{ hostvars[replicad_other].replicad_data_dir | default(replicad_data_dir) }}"
   delegate_to: "{{ replicad_other }}"
-  loop: "{{ replicad_other_hosts }}"
+  loop: "{{ _replicad_other_hosts }}"
   loop_control:
     loop_var: replicad_other
   run_once: true
@@ -33,7 +33,7 @@
   replicad.cluster.preflight:
     playbook: "{{ replicad_playbook | default('deploy') }}"
     hosts: >-
-      {{ dict((ansible_play_batch + replicad_other_hosts)
+      {{ dict((ansible_play_batch + _replicad_other_hosts)
               | zip(ansible_play_batch | map('extract', hostvars, 'replicad_host') + replicad_other_surveys.results)) }}
     lost: "{{ lost | default([]) | replicad.cluster.host_list if replicad_playbook | default('') == 'recover' else [] }}"
     checks_only: "{{ _replicad_checks_only | default(false) }}"

@@ -7,7 +7,7 @@
 - name: Create the signing key
   replicad.cluster.signing_key:
     node: "{{ replicad_node }}"
-    path: "{{ replicad_key_file }}"
+    path: "{{ _replicad_key_file }}"
   register: replicad_key
 
 - name: Record the public key

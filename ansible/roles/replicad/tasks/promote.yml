@@ -2,7 +2,7 @@
 - name: Promote the best survivor
   replicad.cluster.node:
     name: "{{ replicad_node }}"
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     state: promoted
     accept_data_loss: "{{ not replicad_preflight.recovery.has_majority and replicad_accept_data_loss == replicad_cluster }}"

@@ -7,13 +7,13 @@
 - name: Show how the log is protected, and what is missing
   ansible.builtin.debug:
     msg: |-
-      {{ groups | replicad.cluster.expiry_note(hostvars, replicad_ca) }}
+      {{ groups | replicad.cluster.expiry_note(hostvars, _replicad_ca) }}
       {% if replicad_timestamp_urls %}
       {{ replicad_status.master | default({}) | replicad.cluster.timestamp_note }}
       {% endif %}
-      {% if replicad_has_auditor_token %}
+      {% if _replicad_has_auditor_token %}
       To update or test the auditor hosts, run replicad.cluster.auditors.
-      {% elif replicad_auditor_hosts %}
+      {% elif _replicad_auditor_hosts %}
       The auditor hosts are not set up yet. Run replicad.cluster.auditors.
       {% endif %}
       {% if _replicad_missing %}
@@ -27,4 +27,4 @@
     _replicad_missing: >-
       {{ groups | replicad.cluster.missing_safeguards(
            hostvars, timestamps=replicad_timestamp_urls, retention=replicad_retention,
-           heartbeat=replicad_heartbeat_url | default(''), auditor=replicad_has_auditor_token) }}
+           heartbeat=replicad_heartbeat_url | default(''), auditor=_replicad_has_auditor_token) }}

@@ -7,12 +7,12 @@
 
 - name: Remove the restore marker
   ansible.builtin.file:
-    path: "{{ replicad_restore_marker }}"
+    path: "{{ _replicad_restore_marker }}"
     state: absent
 
 - name: Delete the backup that was made from the archive, because no erasure would reach it
   ansible.builtin.file:
-    path: "{{ replicad_restore_path }}"
+    path: "{{ _replicad_restore_path }}"
     state: absent
   when: backup is not defined
   run_once: true

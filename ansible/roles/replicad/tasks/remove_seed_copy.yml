@@ -8,7 +8,7 @@
       - >-
         test ! -d "$0" || find "$0/" -maxdepth 1 -ignore_readdir_race -name 'replicad-seed-*.unfinished' -type d -uid "$(id -u)"
         -print0 | xargs -0 -I @ flock -n -E 0 @/draft-lock rm -rv @
-      - "{{ replicad_seed_space }}"
+      - "{{ _replicad_seed_space }}"
   delegate_to: "{{ replicad_seed_sender.host }}"
   register: replicad_seed_removed
   changed_when: replicad_seed_removed.stdout != ''

@@ -17,8 +17,8 @@
 
     - name: Move its signing key aside
       ansible.builtin.command:
-        argv: [mv, --backup=numbered, "{{ replicad_key_file }}", "{{ replicad_key_file }}.replaced"]
-        removes: "{{ replicad_key_file }}"
+        argv: [mv, --backup=numbered, "{{ _replicad_key_file }}", "{{ _replicad_key_file }}.replaced"]
+        removes: "{{ _replicad_key_file }}"
 
 # From now on, no record that a lost key has signed can arrive.
 - name: Read the size of each log

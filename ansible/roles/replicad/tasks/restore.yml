@@ -33,38 +33,38 @@
     - name: Copy the backup to the host
       replicad.cluster.transfer:
         direction: upload
-        local: "{{ replicad_restore_path }}"
+        local: "{{ _replicad_restore_path }}"
         remote: "{{ replicad_restore_temp_dir.path }}/backup"
 
     - name: Copy the checkpoint and policy that were saved for this backup
       ansible.builtin.copy:
-        src: "{{ replicad_restore_evidence[replicad_kind] }}"
+        src: "{{ _replicad_restore_evidence[replicad_kind] }}"
         dest: "{{ replicad_restore_temp_dir.path }}/{{ replicad_kind }}"
         mode: "0600"
-      loop: "{{ replicad_restore_evidence | list }}"
+      loop: "{{ _replicad_restore_evidence | list }}"
       loop_control:
         loop_var: replicad_kind
 
     # The nodes verify the backup themselves, so not even the archiver's host can forge it.
     - name: Copy the policy from the fleet directory
       ansible.builtin.copy:
-        content: "{{ _replicad_policy_files | replicad.cluster.policy_for(replicad_restore_path) }}"
+        content: "{{ _replicad_policy_files | replicad.cluster.policy_for(_replicad_restore_path) }}"
         dest: "{{ replicad_restore_temp_dir.path }}/policy"
         mode: "0600"
       when: backup is not defined
 
     - name: Copy the saved erasure orders
       ansible.builtin.copy:
-        src: "{{ replicad_orders_file }}"
+        src: "{{ _replicad_orders_file }}"
         dest: "{{ replicad_restore_temp_dir.path }}/erasure.orders"
         mode: "0600"
-      when: replicad_orders_file is exists
+      when: _replicad_orders_file is exists
 
     # The restored log is moved into place atomically. This marker lets a rerun recognize which backup it came from.
     - name: Record which backup is being restored
       ansible.builtin.copy:
-        content: "{{ replicad_restore_checksum }} {{ replicad_restore_log_id }}\n"
-        dest: "{{ replicad_restore_marker }}"
+        content: "{{ _replicad_restore_checksum }} {{ replicad_restore_log_id }}\n"
+        dest: "{{ _replicad_restore_marker }}"
         owner: root
         group: root
         mode: "0600"
@@ -73,9 +73,9 @@
       replicad.cluster.cli:
         arguments: >-
           {{ ['restore', '--yes', '--log-id', replicad_restore_log_id, replicad_directory ~ '/backup']
-             + (['--checkpoint', replicad_directory ~ '/checkpoint'] if 'checkpoint' in replicad_restore_evidence else [])
-             + (['--policy', replicad_directory ~ '/policy'] if 'policy' in replicad_restore_evidence or backup is not defined else [])
-             + (['--orders', replicad_directory ~ '/erasure.orders'] if replicad_orders_file is exists else [])
+             + (['--checkpoint', replicad_directory ~ '/checkpoint'] if 'checkpoint' in _replicad_restore_evidence else [])
+             + (['--policy', replicad_directory ~ '/policy'] if 'policy' in _replicad_restore_evidence or backup is not defined else [])
+             + (['--orders', replicad_directory ~ '/erasure.orders'] if _replicad_orders_file is exists else [])
              + (['--all-signatures'] if replicad_restore_all_signatures | bool else [])
              + (['--unproved'] if replicad_restore_unproved | bool else []) }}
         background: true
@@ -87,17 +87,17 @@
       ansible.builtin.debug:
         msg: |
           Restored {{ replicad_restore_result.objects[0].size }} records.
-          {% if replicad_orders_file is not exists %}
-          There are no saved erasure orders in {{ replicad_orders_file }}, so any erasure after the backup is undone.
+          {% if _replicad_orders_file is not exists %}
+          There are no saved erasure orders in {{ _replicad_orders_file }}, so any erasure after the backup is undone.
           {% else %}
           Erasure orders applied in addition to the backup's: {{ replicad_restore_result.objects[0].newer_orders }}.
           {% endif %}
           {% for note in replicad_restore_result.notes %}
           WARNING: {{ note }}
           {% endfor %}
-          {% if replicad_old_orders_file is exists %}
+          {% if _replicad_old_orders_file is exists %}
           WARNING: the unsigned orders from release 0.6 were not applied. To sign and apply them, run:
-          replicad-cli erase --orders {{ replicad_old_orders_file }} --signing-key KEY --sign-new --file {{ replicad_orders_file }}
+          replicad-cli erase --orders {{ _replicad_old_orders_file }} --signing-key KEY --sign-new --file {{ _replicad_orders_file }}
           {% endif %}
   always:
     - name: Remove the copy of the backup
@@ -115,11 +115,11 @@
 - name: Limit the validity of a lost key
   when:
     - not ansible_check_mode
-    - replicad_node_info.former_keys | default([]) | rejectattr('until', 'defined') | length > 0
+    - _replicad_node_info.former_keys | default([]) | rejectattr('until', 'defined') | length > 0
   block:
     - name: Count the records that an earlier run restored
       replicad.cluster.cli:
-        arguments: [verify, --config, "{{ replicad_config_file }}"]
+        arguments: [verify, --config, "{{ _replicad_config_file }}"]
         read_only: true
         background: true
       register: replicad_restore_verified

@@ -7,7 +7,7 @@
   ansible.builtin.set_fact:
     _replicad_restore: >-
       {{ dict(ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'replicad_host')))
-         | replicad.cluster.restore_plan(_replicad_archives, file=replicad_restore_path, checksum=replicad_restore_checksum,
+         | replicad.cluster.restore_plan(_replicad_archives, file=_replicad_restore_path, checksum=_replicad_restore_checksum,
                                          from_archive=backup is not defined, policies=_replicad_policy_files) }}
   run_once: true
 

@@ -1,7 +1,7 @@
 ---
 - name: Compute the checksum of the backup
   ansible.builtin.stat:
-    path: "{{ replicad_restore_path }}"
+    path: "{{ _replicad_restore_path }}"
     checksum_algorithm: sha256
   register: replicad_restore_file
   run_once: true

@@ -1,17 +1,17 @@
 ---
 - name: Check that the backup exists
   ansible.builtin.assert:
-    that: backup is not defined or replicad_restore_path is file
+    that: backup is not defined or _replicad_restore_path is file
     quiet: true
     fail_msg: >-
-      Nothing was changed: there is no file {{ replicad_restore_path }}.
+      Nothing was changed: there is no file {{ _replicad_restore_path }}.
       Pass a backup file on the controller with -e backup={{ replicad_backup_dir }}/FILE, or omit it to use the archive
 
 - name: Check that the policy exists
   ansible.builtin.assert:
-    that: replicad_restore_evidence.policy is file
+    that: _replicad_restore_evidence.policy is file
     quiet: true
     fail_msg: >-
-      Nothing was changed: there is no file {{ replicad_restore_evidence.policy }}. Pass the saved output of
+      Nothing was changed: there is no file {{ _replicad_restore_evidence.policy }}. Pass the saved output of
       replicad-cli policy with -e replicad_restore_policy=FILE
-  when: "'policy' in replicad_restore_evidence"
+  when: "'policy' in _replicad_restore_evidence"

@@ -1,18 +1,18 @@
 ---
 # The survivors may have missed an order. Submitting one twice has no effect.
 - name: Submit the saved erasure orders again
-  when: replicad_preflight.recovery.data_loss and replicad_orders_file is exists
+  when: replicad_preflight.recovery.data_loss and _replicad_orders_file is exists
   block:
     - name: Copy the saved erasure orders
       ansible.builtin.copy:
-        src: "{{ replicad_orders_file }}"
+        src: "{{ _replicad_orders_file }}"
         dest: /run/replicad-erasure.orders
         mode: "0600"
 
     - name: Submit the orders
       replicad.cluster.cli:
         arguments: [erase, --orders, /run/replicad-erasure.orders, --yes]
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         success_codes: [0]
         background: true

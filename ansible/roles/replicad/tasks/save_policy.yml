@@ -7,7 +7,7 @@
     - name: Fetch the policy
       replicad.cluster.cli:
         arguments: [policy]
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         read_only: true
         success_codes: [0]

@@ -3,7 +3,7 @@
 # the controller. These tasks only decide whether that is worthwhile; `replicad-cli seed` checks that it is safe.
 - name: Read the status of the peers
   replicad.cluster.cluster_info:
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
   register: replicad_seed_status
 

@@ -32,7 +32,7 @@
 
     - name: Send from the peer
       replicad.cluster.cli:
-        arguments: [seed, --to, "{{ replicad_node }}", --temp-dir, "{{ replicad_seed_space }}", "{{ replicad_seed_timeout }}"]
+        arguments: [seed, --to, "{{ replicad_node }}", --temp-dir, "{{ _replicad_seed_space }}", "{{ replicad_seed_timeout }}"]
         background: true
       delegate_to: "{{ replicad_seed_source.host }}"
       register: replicad_seed_sent

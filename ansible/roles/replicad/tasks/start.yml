@@ -4,10 +4,10 @@
     - name: Start, reload or restart the node, and wait until it is in sync
       replicad.cluster.node:
         name: "{{ replicad_node }}"
-        addresses: "{{ replicad_addresses }}"
+        addresses: "{{ _replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         state: "{{ 'restarted' if replicad_restarts | default(false) else _replicad_start_state | default('started') }}"
-        majority: "{{ replicad_majority if replicad_is_rolling | default(false) else replicad_deploy_majority }}"
+        majority: "{{ _replicad_majority if replicad_is_rolling | default(false) else _replicad_deploy_majority }}"
         had_master: "{{ replicad_needs_master | default(false) or replicad_drained.had_master | default(false) }}"
         new_cluster: "{{ replicad_peers | map(attribute='name') if replicad_begins_log | default(false) else [] }}"
         lead: "{{ replicad_leads | default(replicad_role == 'master' and replicad_failover == 'manual') }}"

@@ -1,12 +1,12 @@
 ---
 - name: Check the certificate
   replicad.cluster.certificate_info:
-    key: "{{ replicad_tls_key_file }}"
-    certificate: "{{ replicad_tls_certificate_file }}"
-    owner: "{{ replicad_tls_owner }}"
-    ca: "{{ replicad_ca }}"
-    names: "{{ replicad_tls_hosts | replicad.cluster.alternative_names }}"
-    usages: "{{ replicad_tls_usages }}"
+    key: "{{ _replicad_tls_key_file }}"
+    certificate: "{{ _replicad_tls_certificate_file }}"
+    owner: "{{ _replicad_tls_owner }}"
+    ca: "{{ _replicad_ca }}"
+    names: "{{ _replicad_tls_hosts | replicad.cluster.alternative_names }}"
+    usages: "{{ _replicad_tls_usages }}"
     days: "{{ _replicad_tls_days }}"
     revoked: "{{ replicad_preflight.revoked_tls_keys }}"
   register: replicad_tls_present
@@ -16,6 +16,6 @@
 - name: Issue a new certificate or install the provided one
   ansible.builtin.include_tasks: "{{ 'tls_provided' if replicad_tls_certificate else 'tls_issue' }}.yml"
   when:
-    - not replicad_lacks_packages
+    - not _replicad_lacks_packages
     - replicad_tls_certificate | length > 0 or replicad_tls_present.problem != ''
     - not _replicad_tls_only_renews | default(false) or replicad_tls_present.is_due | default(false)

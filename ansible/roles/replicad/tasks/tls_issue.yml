@@ -3,11 +3,11 @@
 # always finds a matching pair.
 - name: Create the new TLS key and a certificate request
   replicad.cluster.certificate_request:
-    key: "{{ replicad_tls_key_file }}.new"
-    owner: "{{ replicad_tls_owner }}"
-    common_name: "{{ replicad_tls_common_name }}"
-    names: "{{ replicad_tls_hosts | replicad.cluster.alternative_names }}"
-    usages: "{{ replicad_tls_usages }}"
+    key: "{{ _replicad_tls_key_file }}.new"
+    owner: "{{ _replicad_tls_owner }}"
+    common_name: "{{ _replicad_tls_common_name }}"
+    names: "{{ _replicad_tls_hosts | replicad.cluster.alternative_names }}"
+    usages: "{{ _replicad_tls_usages }}"
   register: replicad_tls_request
 
 - name: Issue and install the certificate
@@ -21,7 +21,7 @@
         # The lookup decrypts Ansible Vault files.
         ownca_privatekey_content: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/ca.key') }}"
         ownca_not_before: -1h # allow for clock skew
-        ownca_not_after: "{{ replicad_ca | replicad.cluster.certificate_end(_replicad_tls_days) }}"
+        ownca_not_after: "{{ _replicad_ca | replicad.cluster.certificate_end(_replicad_tls_days) }}"
       register: replicad_tls_signed
       delegate_to: localhost
       become: false
@@ -35,7 +35,7 @@
         node: "{{ replicad_node }}"
         certificate: "{{ replicad_tls_signed.certificate }}"
       throttle: 1 # all hosts write the same file
-      when: "'clientAuth' in replicad_tls_usages"
+      when: "'clientAuth' in _replicad_tls_usages"
 
     - name: Replace the key and the certificate together
       ansible.builtin.command:
@@ -44,7 +44,7 @@
           - -ec
           - cat >"$2.new"; chmod 644 "$2.new"; sync "$1.new" "$2.new"; mv "$1.new" "$1"; mv "$2.new" "$2"; sync "${2%/*}"
           - sh
-          - "{{ replicad_tls_key_file }}"
-          - "{{ replicad_tls_certificate_file }}"
+          - "{{ _replicad_tls_key_file }}"
+          - "{{ _replicad_tls_certificate_file }}"
         stdin: "{{ replicad_tls_signed.certificate | trim }}"
       changed_when: true

@@ -39,7 +39,7 @@
 - name: Install the key
   ansible.builtin.copy:
     content: "{{ lookup('ansible.builtin.file', replicad_tls_key) ~ '\n' }}"
-    dest: "{{ replicad_tls_key_file }}"
+    dest: "{{ _replicad_tls_key_file }}"
     owner: replicad
     group: replicad
     mode: "0600"
@@ -48,7 +48,7 @@
 - name: Install the certificate
   ansible.builtin.copy:
     src: "{{ replicad_tls_certificate }}"
-    dest: "{{ replicad_tls_certificate_file }}"
+    dest: "{{ _replicad_tls_certificate_file }}"
     owner: root
     group: root
     mode: "0644"

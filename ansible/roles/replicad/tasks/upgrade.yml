@@ -5,7 +5,7 @@
 
 - name: Check that the node runs the installed version
   replicad.cluster.installed:
-    packages: "{{ replicad_plan.packages }}"
+    packages: "{{ _replicad_package_plan.packages }}"
     wanted: "{{ replicad_upgrade_before.wanted }}"
     downgrade: "{{ replicad_downgrade }}"
   register: replicad_upgrade_after

@@ -9,6 +9,6 @@
   ansible.builtin.file:
     path: "{{ replicad_archive_file }}"
     state: absent
-  loop: "{{ [replicad_archive_dir] + replicad_archive_drop_ins | list }}"
+  loop: "{{ [_replicad_archive_dir] + _replicad_archive_drop_ins | list }}"
   loop_control:
     loop_var: replicad_archive_file

@@ -2,7 +2,7 @@
 - name: Check the variables
   ansible.builtin.assert:
     that:
-      - replicad_archive_is_bucket or (replicad_archive_target is match('/[^\s]+$') and not replicad_archive_lock)
+      - _replicad_archive_is_bucket or (replicad_archive_target is match('/[^\s]+$') and not replicad_archive_lock)
     quiet: true
     fail_msg: replicad_archive_target must be s3://BUCKET/PREFIX or an absolute path, and replicad_archive_lock requires S3
 
@@ -32,9 +32,9 @@
 
 - name: Configure and start the archiver
   ansible.builtin.include_tasks: service.yml
-  when: not ansible_check_mode and replicad_archiver_secret is exists
+  when: not ansible_check_mode and _replicad_archiver_secret is exists
 
 - name: Report an archiver that has not been deployed
   ansible.builtin.debug:
     msg: "WARNING: this archiver has no token yet. Run replicad.cluster.deploy to create one and start the archiver"
-  when: not ansible_check_mode and replicad_archiver_secret is not exists
+  when: not ansible_check_mode and _replicad_archiver_secret is not exists

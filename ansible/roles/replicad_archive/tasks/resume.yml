@@ -6,7 +6,7 @@
     patterns: [_keys, log=*]
     file_type: directory
   register: _replicad_archive_traces
-  when: _replicad_archive_is_replaced and not replicad_archive_is_bucket
+  when: _replicad_archive_is_replaced and not _replicad_archive_is_bucket
 
 - name: Reset the consumer
   vars:
@@ -15,7 +15,7 @@
     _replicad_archive_position: "{{ [_replicad_archive_state.position, _replicad_archive_state.begin] | max }}"
   module_defaults:
     replicad.cluster.cli:
-      addresses: "{{ replicad_addresses }}"
+      addresses: "{{ _replicad_addresses }}"
       token: "{{ replicad_operator_token }}"
       success_codes: [0]
   when: _replicad_archive_is_gone or _replicad_has_new_history | default(false)

@@ -1,7 +1,7 @@
 ---
 - name: Create the configuration directory
   ansible.builtin.file:
-    path: "{{ replicad_archive_dir }}"
+    path: "{{ _replicad_archive_dir }}"
     state: directory
     mode: "0755"
 
@@ -12,18 +12,18 @@
     owner: replicad-archive
     group: replicad-archive
     mode: "0750"
-  when: not replicad_archive_is_bucket
+  when: not _replicad_archive_is_bucket
 
 - name: Copy the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_fleet_dir }}/ca.crt"
-    dest: "{{ replicad_archive_dir }}/"
+    dest: "{{ _replicad_archive_dir }}/"
     mode: "0644"
 
 - name: Copy the policies that the weekly check needs for earlier histories
   ansible.builtin.copy:
     src: "{{ replicad_archive_file }}"
-    dest: "{{ replicad_archive_dir }}/policies/"
+    dest: "{{ _replicad_archive_dir }}/policies/"
     mode: "0644"
     directory_mode: "0755"
   loop: "{{ replicad_fleet_dir | replicad.cluster.former_policies }}"
@@ -33,7 +33,7 @@
 - name: Write the settings
   ansible.builtin.template:
     src: environment.j2
-    dest: "{{ replicad_archive_dir }}/environment"
+    dest: "{{ _replicad_archive_dir }}/environment"
     mode: "0600"
   diff: false
   register: replicad_archive_settings
@@ -43,16 +43,16 @@
     path: "{{ replicad_archive_file | dirname }}"
     state: directory
     mode: "0755"
-  loop: "{{ replicad_archive_drop_ins | list }}"
+  loop: "{{ _replicad_archive_drop_ins | list }}"
   loop_control:
     loop_var: replicad_archive_file
 
 - name: Write the drop-ins
   ansible.builtin.copy:
-    content: "# Written by Ansible. Changes are overwritten by the next run.\n{{ replicad_archive_drop_ins[replicad_archive_file] }}"
+    content: "# Written by Ansible. Changes are overwritten by the next run.\n{{ _replicad_archive_drop_ins[replicad_archive_file] }}"
     dest: "{{ replicad_archive_file }}"
     mode: "0644"
-  loop: "{{ replicad_archive_drop_ins | list }}"
+  loop: "{{ _replicad_archive_drop_ins | list }}"
   loop_control:
     loop_var: replicad_archive_file
   register: replicad_archive_units
@@ -61,7 +61,7 @@
 - name: Add the consumer
   replicad.cluster.cli:
     arguments: [consumers, add, "{{ replicad_archive_consumer }}", --from, start, --owner, archiver]
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
     success_codes: [0, 6]
   delegate_to: "{{ _replicad_archive_admin_host }}"
@@ -74,7 +74,7 @@
 - name: Look for a restart that an interrupted run has missed
   replicad.cluster.service_info:
     name: replicad-archive.service
-    files: ["{{ replicad_archive_dir }}/environment"]
+    files: ["{{ _replicad_archive_dir }}/environment"]
   register: _replicad_archive_service
 
 # The service signals readiness once it has gained access to both the cluster and the target.

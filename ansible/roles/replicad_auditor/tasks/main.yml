@@ -16,7 +16,7 @@
     replicad_auditor_node: "{{ hostvars[groups['replicad'] | first] }}"
     replicad_auditor_node_source: >-
       {{ replicad_auditor_node.replicad_deb_dir | default('') ~ replicad_auditor_node.replicad_apt_uri | default('') }}
-  when: replicad_plan.missing != []
+  when: _replicad_package_plan.missing != []
 
 - name: Install the package
   ansible.builtin.include_role:
@@ -42,5 +42,5 @@
 - name: Configure and start the timer
   ansible.builtin.include_tasks: timer.yml
   vars:
-    replicad_auditor_token: "{{ lookup('ansible.builtin.file', replicad_auditor_token_file) | trim }}"
+    replicad_auditor_token: "{{ lookup('ansible.builtin.file', _replicad_auditor_token_file) | trim }}"
   when: not ansible_check_mode

@@ -19,7 +19,7 @@
 - name: Fetch the cluster's policy
   replicad.cluster.cli:
     arguments: [policy]
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     ca: /etc/replicad-checkpoint/ca.crt
     token: "{{ replicad_auditor_token }}"
     read_only: true
@@ -28,7 +28,7 @@
 
 - name: Write the policy and the settings
   replicad.cluster.auditor:
-    addresses: "{{ replicad_addresses }}"
+    addresses: "{{ _replicad_addresses }}"
     policy: "{{ replicad_auditor_policy.objects[0].policy }}"
     keep: "{{ replicad_auditor_keep }}"
     erased: "{{ replicad_auditor_erased | string }}"

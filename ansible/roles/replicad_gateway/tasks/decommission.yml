@@ -15,6 +15,6 @@
         state: absent
       loop: >-
         {{ ['/etc/apt/sources.list.d/replicad.sources', '/etc/apt/keyrings/replicad.asc']
-           + ([replicad_gateway_dir] if replicad_gateway_purges else []) }}
+           + ([_replicad_gateway_dir] if replicad_gateway_purges else []) }}
       loop_control:
         loop_var: replicad_gateway_file

@@ -2,9 +2,9 @@
 - name: Check the variables
   ansible.builtin.assert:
     that:
-      - replicad_gateway_has_own_certificate == (replicad_gateway_tls_key | length > 0)
+      - _replicad_gateway_has_own_certificate == (replicad_gateway_tls_key | length > 0)
       - >-
-        replicad_gateway_has_own_certificate or replicad_gateway_plain_http | bool
+        _replicad_gateway_has_own_certificate or replicad_gateway_plain_http | bool
         or replicad_pki_ca_certificate | default('') | length == 0
     quiet: true
     fail_msg: >-
@@ -34,11 +34,11 @@
   ansible.builtin.debug:
     msg: would configure and start replicad-gateway.service
   changed_when: true
-  when: replicad_lacks_packages
+  when: _replicad_lacks_packages
 
 - name: Configure and start the gateway
   ansible.builtin.include_tasks: "{{ replicad_gateway_step }}.yml"
   loop: "{{ ([] if replicad_gateway_plain_http | bool else ['tls']) + ['service'] }}"
   loop_control:
     loop_var: replicad_gateway_step
-  when: not replicad_lacks_packages
+  when: not _replicad_lacks_packages

@@ -2,27 +2,27 @@
 - name: Install the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_fleet_dir }}/ca.crt"
-    dest: "{{ replicad_gateway_dir }}/ca.crt"
+    dest: "{{ _replicad_gateway_dir }}/ca.crt"
     owner: root
     group: root
     mode: "0644"
 
 - name: Install the ID key
   ansible.builtin.copy:
-    src: "{{ replicad_id_key_file }}"
-    dest: "{{ replicad_gateway_dir }}/id.key"
+    src: "{{ _replicad_id_key_file }}"
+    dest: "{{ _replicad_gateway_dir }}/id.key"
     owner: replicad-gateway
     group: replicad-gateway
     mode: "0600"
   diff: false
-  when: replicad_id_key != ''
+  when: _replicad_id_key != ''
 
 - name: Warn if the cluster has no ID key
   ansible.builtin.debug:
     msg: >-
       WARNING: this cluster has no ID key, so anyone who sees the ID of an event from a source can test guesses about its content.
       See "The ID key" in docs/operate/gateway.md
-  when: replicad_id_key == ''
+  when: _replicad_id_key == ''
 
 - name: Write the settings
   ansible.builtin.template:

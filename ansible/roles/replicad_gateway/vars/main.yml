@@ -1,4 +1,4 @@
 ---
 # Internal variables. Do not set them.
-replicad_gateway_dir: /etc/replicad-gateway
-replicad_gateway_has_own_certificate: "{{ replicad_gateway_tls_certificate | length > 0 }}"
+_replicad_gateway_dir: /etc/replicad-gateway
+_replicad_gateway_has_own_certificate: "{{ replicad_gateway_tls_certificate | length > 0 }}"

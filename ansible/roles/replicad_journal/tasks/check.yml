@@ -2,7 +2,7 @@
 - name: Check that the cluster is deployed and has a gateway
   ansible.builtin.assert:
     that:
-      - (replicad_journal_fleet_dir ~ '/ca.crt') is exists
+      - (_replicad_journal_fleet_dir ~ '/ca.crt') is exists
       - replicad_journal_url is match('https://[^/@]+/?$')
     quiet: true
     fail_msg: >-

@@ -39,14 +39,14 @@
     path: "{{ replicad_journal_path }}"
     state: directory
     mode: "0755"
-  loop: ["{{ replicad_journal_dir }}", "{{ replicad_journal_unit_dir }}"]
+  loop: ["{{ _replicad_journal_dir }}", "{{ _replicad_journal_unit_dir }}"]
   loop_control:
     loop_var: replicad_journal_path
 
 - name: Install the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_journal_ca }}"
-    dest: "{{ replicad_journal_ca_file }}"
+    dest: "{{ _replicad_journal_ca_file }}"
     mode: "0644"
   when: replicad_journal_ca | length > 0
   register: replicad_journal_trust
@@ -57,9 +57,9 @@
     url: "{{ replicad_journal_url | trim('/') }}/upload"
     method: POST
     url_username: journal
-    url_password: "{{ replicad_journal_token }}"
+    url_password: "{{ _replicad_journal_token }}"
     force_basic_auth: true
-    ca_path: "{{ replicad_journal_ca_file }}"
+    ca_path: "{{ _replicad_journal_ca_file }}"
     use_proxy: false
   when: not ansible_check_mode
 
@@ -67,14 +67,14 @@
 - name: Write the service drop-in
   ansible.builtin.copy:
     src: replicad.conf
-    dest: "{{ replicad_journal_unit_dir }}/replicad.conf"
+    dest: "{{ _replicad_journal_unit_dir }}/replicad.conf"
     mode: "0644"
   register: replicad_journal_unit
 
 - name: Write the URL with the token
   ansible.builtin.template:
     src: journal-upload.conf.j2
-    dest: "{{ replicad_journal_dir }}/replicad.conf"
+    dest: "{{ _replicad_journal_dir }}/replicad.conf"
     owner: root
     group: systemd-journal
     mode: "0640"
@@ -97,7 +97,7 @@
 - name: Look for a restart that an interrupted run has missed
   replicad.cluster.service_info:
     name: systemd-journal-upload.service
-    files: ["{{ replicad_journal_dir }}/replicad.conf"]
+    files: ["{{ _replicad_journal_dir }}/replicad.conf"]
   register: _replicad_journal_service
 
 - name: Start or restart the service

@@ -3,7 +3,7 @@
 - name: Look for a reason to skip the host
   ansible.builtin.set_fact:
     _replicad_journal_obstacle: >-
-      {{ 'it has not been set up' if replicad_journal_token_file is not exists
+      {{ 'it has not been set up' if _replicad_journal_token_file is not exists
          else 'it is unreachable' if 'error' in replicad_host
          else 'there is no gateway' if not replicad_journal_url
          else '' }}
@@ -14,4 +14,4 @@
       {{ _replicad_warnings | default([])
          + ['The journal of %s may not arrive, because %s. Run replicad.cluster.journals when possible'
             | format(inventory_hostname, _replicad_journal_obstacle)] }}
-  when: _replicad_journal_obstacle != '' and replicad_journal_token_file is exists
+  when: _replicad_journal_obstacle != '' and _replicad_journal_token_file is exists

@@ -1,22 +1,22 @@
 ---
 # Internal variables. Do not set them.
 # Journal hosts are usually outside the replicad group, so read the cluster's variables from a node.
-replicad_journal_cluster: "{{ hostvars[groups['replicad'] | first] }}"
-replicad_journal_fleet_dir: >-
-  {{ replicad_journal_cluster.replicad_fleet_dir | default(replicad_journal_cluster.inventory_dir ~ '/fleet') }}
-replicad_journal_gateways: >-
+_replicad_journal_cluster: "{{ hostvars[groups['replicad'] | first] }}"
+_replicad_journal_fleet_dir: >-
+  {{ _replicad_journal_cluster.replicad_fleet_dir | default(_replicad_journal_cluster.inventory_dir ~ '/fleet') }}
+_replicad_journal_gateways: >-
   {{ {'replicad_gateways': groups['replicad_gateways'] | default([]) | reject('in', groups['_replicad_lost'] | default([]))}
      | replicad.cluster.gateways(hostvars) }}
-replicad_journal_token_file: "{{ inventory_hostname | replicad.cluster.journal_token_file(replicad_journal_fleet_dir) }}"
+_replicad_journal_token_file: "{{ inventory_hostname | replicad.cluster.journal_token_file(_replicad_journal_fleet_dir) }}"
 # Check mode does not create a token for a new host.
-replicad_journal_token: >-
-  {{ 'TOKEN' if ansible_check_mode and replicad_journal_token_file is not exists
-     else lookup('ansible.builtin.file', replicad_journal_token_file) | trim }}
+_replicad_journal_token: >-
+  {{ 'TOKEN' if ansible_check_mode and _replicad_journal_token_file is not exists
+     else lookup('ansible.builtin.file', _replicad_journal_token_file) | trim }}
 
-replicad_journal_dir: /etc/systemd/journal-upload.conf.d
-replicad_journal_unit_dir: /etc/systemd/system/systemd-journal-upload.service.d
-replicad_journal_ca_file: >-
-  {{ replicad_journal_dir ~ '/replicad-ca.crt' if replicad_journal_ca else _replicad_journal_paths[_replicad_journal_cas] }}
+_replicad_journal_dir: /etc/systemd/journal-upload.conf.d
+_replicad_journal_unit_dir: /etc/systemd/system/systemd-journal-upload.service.d
+_replicad_journal_ca_file: >-
+  {{ _replicad_journal_dir ~ '/replicad-ca.crt' if replicad_journal_ca else _replicad_journal_paths[_replicad_journal_cas] }}
 
 _replicad_journal_paths:
   uploader: /lib/systemd/systemd-journal-upload

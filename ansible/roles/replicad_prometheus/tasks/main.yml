@@ -7,7 +7,7 @@
       Prometheus cannot reach the metrics of {{ replicad_prometheus_unreachable | join(', ') }}. Set
       replicad_metrics_listen_address to 0.0.0.0 in the inventory, and run replicad.cluster.deploy
   vars:
-    replicad_prometheus_unreachable: "{{ replicad_prometheus_nodes | rejectattr('metrics_address') | map(attribute='name') }}"
+    replicad_prometheus_unreachable: "{{ _replicad_prometheus_nodes | rejectattr('metrics_address') | map(attribute='name') }}"
 
 - name: Check that Prometheus has a token
   ansible.builtin.assert:
@@ -38,29 +38,29 @@
 - name: Write the token
   ansible.builtin.copy:
     content: "{{ replicad_prometheus_token }}\n"
-    dest: "{{ replicad_prometheus_prefix }}.token"
+    dest: "{{ _replicad_prometheus_prefix }}.token"
     group: "{{ replicad_prometheus_group }}"
     mode: "0640"
   no_log: true
 
 - name: Install the CA certificate
   ansible.builtin.copy:
-    src: "{{ replicad_prometheus_fleet_dir }}/ca.crt"
-    dest: "{{ replicad_prometheus_prefix }}.ca.crt"
+    src: "{{ _replicad_prometheus_fleet_dir }}/ca.crt"
+    dest: "{{ _replicad_prometheus_prefix }}.ca.crt"
     mode: "0644"
   # Check mode does not create the CA of a new cluster.
-  when: not ansible_check_mode or (replicad_prometheus_fleet_dir ~ '/ca.crt') is exists
+  when: not ansible_check_mode or (_replicad_prometheus_fleet_dir ~ '/ca.crt') is exists
 
 - name: Write the targets
   ansible.builtin.template:
     src: targets.yml.j2
-    dest: "{{ replicad_prometheus_prefix }}.targets.yml"
+    dest: "{{ _replicad_prometheus_prefix }}.targets.yml"
     mode: "0644"
 
 - name: Write the targets for auditor and archiver hosts
   ansible.builtin.template:
     src: auditors.yml.j2
-    dest: "{{ replicad_prometheus_prefix }}.auditors.yml"
+    dest: "{{ _replicad_prometheus_prefix }}.auditors.yml"
     mode: "0644"
 
 - name: Install the alerting rules
@@ -81,7 +81,7 @@
 - name: Write the token for counts
   ansible.builtin.copy:
     content: "{{ replicad_prometheus_count_token }}\n"
-    dest: "{{ replicad_prometheus_prefix }}.count.token"
+    dest: "{{ _replicad_prometheus_prefix }}.count.token"
     group: "{{ replicad_prometheus_group }}"
     mode: "0640"
   when: replicad_prometheus_count_token | length > 0
