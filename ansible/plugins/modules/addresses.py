@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Look up the nodes' addresses and the source addresses used to reach them."""
 
 from __future__ import annotations

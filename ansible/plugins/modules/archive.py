@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Run `replicad-archive restore --newest` with the fleet's policies and keys."""
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ OPTIONS = {
     "consumer": {"type": "str", "default": "archive"},
     "cluster": {"type": "str", "required": True},
     "variables": {"type": "json", "no_log": True},  # see the action plugin
-    "erasure_keys": {"type": "list", "elements": "str", "default": []},
+    "erasure_keys": {"type": "list", "elements": "str", "default": [], "no_log": False},
     "policies": {"type": "list", "elements": "str", "default": []},
     "public_keys": {"type": "list", "elements": "str", "default": []},
     "out": {"type": "str", "default": ""},

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Write the policy and settings of replicad-checkpoint.service."""
 
 from __future__ import annotations

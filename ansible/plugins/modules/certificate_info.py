@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Report whether a host needs a new TLS key and certificate."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Generate a TLS key and a certificate signing request on a host."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Wait until a line from each journal host is in the log."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Post a test message and read it back from each node."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Run replicad-cli on the host without exposing the token in a command line, log or file."""
 
 from __future__ import annotations

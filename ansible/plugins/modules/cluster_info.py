@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Report the status of the cluster."""
 
 from __future__ import annotations

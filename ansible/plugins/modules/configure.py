@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Write a node's CA bundle, tokens and configuration."""
 
 from __future__ import annotations

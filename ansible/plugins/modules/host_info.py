@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Report the state of replicad on a host."""
 
 from __future__ import annotations

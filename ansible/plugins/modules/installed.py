@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Report which version of replicad is installed and whether the node runs it."""
 
 from __future__ import annotations

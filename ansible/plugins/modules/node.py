@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Start, reload or restart a node while the cluster continues to accept posts."""
 
 from __future__ import annotations

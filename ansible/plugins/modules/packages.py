@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Install or remove packages with apt-get."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Find out whether a service still runs with its previous settings."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Create a node's signing key if it does not exist."""
 
 from __future__ import annotations

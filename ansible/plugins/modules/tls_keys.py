@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python
 """Documentation stub. The module is implemented in plugins/action/tls_keys.py."""
 
 DOCUMENTATION = r"""
