@@ -651,9 +651,25 @@ async def test_message_too_large_for_grpc_is_rejected_and_blocks_no_other(a: Scr
     async with AsyncClient(a.address, token="") as client:
         large = asyncio.create_task(client.post(bytes(2 << 20)))
         small = posting(client, "x", "y", concern=1)
-        error = await error_of(large)
-        assert (type(error), error.applied) == (TooLarge, Applied.NO)
+        # ``applied`` varies here. If the rejection interrupts the write, grpc.aio replaces the status with INTERNAL
+        # (grpc/grpc#36066), so the client cannot know what became of that attempt. The next test covers both cases.
+        assert type(await error_of(large)) is TooLarge
         await soon(asyncio.gather(*small))
+
+
+@pytest.mark.parametrize(("is_status_lost", "applied"), [(False, Applied.NO), (True, Applied.UNKNOWN)])
+async def test_oversized_message_is_known_not_to_be_applied_unless_a_status_was_lost(
+    a: ScriptedServer, client: AsyncClient, is_status_lost: bool, applied: Applied
+) -> None:
+    [post] = posting(client, "x")
+    errors: list[ServiceError] = [Unavailable("Internal error from Core")] if is_status_lost else []
+    errors.append(TooLarge("Received message larger than max"))
+    for error in errors:
+        call = await a.call()
+        await call.frame()
+        call.end(error)
+    error = await error_of(post)
+    assert (type(error), error.applied) == (TooLarge, applied)
 
 
 async def test_a_client_belongs_to_one_event_loop(a: ScriptedServer) -> None:
