@@ -53,7 +53,10 @@ def _remedy(report: PeriodReport) -> str:
             "--accept-gap FROM/TO"
         )
     if report.completeness and report.completeness.omitted.count:
-        remedies.append("ask for an export with the same query, streams and period, made with `list --scan`")
+        remedies.append(
+            "records may have been withheld, so read the omitted ones, or ask for an export with the same query, "
+            "streams and period, made with `list --scan`"
+        )
     return "; ".join(remedies)
 
 
