@@ -46,7 +46,7 @@ def _remedy(report: PeriodReport) -> str:
     elif "start" in kinds:
         remedies.append("a period can start only after timestamps were enabled, and within the retained records")
     if "end" in kinds:
-        remedies.append("a period must end before the last timestamp, so check --until")
+        remedies.append("a period must end before the last timestamp, so check --until or use a newer copy")
     if "gap" in kinds or not all(misdated.is_accepted for misdated in report.misdated):
         remedies.append(
             "an outage or a wrong clock looks the same as a rewrite, so ask for independent evidence before you pass "
