@@ -93,10 +93,10 @@ build/linters/.ready: requirements/linters.conda.txt
 run: $(RUN_READY)  ## start a local three-node cluster with a guided tour; Ctrl-C stops it
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, one to two minutes (ARGS="..." is passed to pytest)
+test: $(READY)  ## run the quick tests, two to three minutes (ARGS="..." is passed to pytest)
 	$(PY) $(PYTEST) --part=quick $(ARGS)
 
-test-extended: $(READY)  ## run the other tests of `make check`, including property tests and simulations; three minutes
+test-extended: $(READY)  ## run the other tests of `make check`, including property tests and simulations; seven minutes
 	$(PY) $(PYTEST) --part=extended $(ARGS)
 
 # Measuring slows every process down, which can fail tests that check response times. Python 3.14 and later avoid this.

@@ -1,5 +1,5 @@
 ---
-- name: Create the hosts; the default scenario takes about four minutes in all
+- name: Create the hosts; the default scenario takes four to six minutes in all
   hosts: localhost
   gather_facts: false
   tasks:
