@@ -93,7 +93,7 @@ build/linters/.ready: requirements/linters.conda.txt
 run: $(RUN_READY)  ## start a local three-node cluster with a guided tour; Ctrl-C stops it
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, two to three minutes (ARGS="..." is passed to pytest)
+test: $(READY)  ## run the quick tests, about two minutes (ARGS="..." is passed to pytest)
 	$(PY) $(PYTEST) --part=quick $(ARGS)
 
 test-extended: $(READY)  ## run the other tests of `make check`, including property tests and simulations; seven minutes
