@@ -276,6 +276,9 @@ def gap_problems(archive: Archive, histories: Iterable[History], options: Verify
                     f"file was changed: its final root does not match the start of {name.path}",
                 )
             elif not is_reported and link.file not in expired:
+                if before is None:
+                    # The missing file may be the link to an earlier log's directory, whose records are still there.
+                    end = max((file.end.size for file in archive.files if file.end.size < name.first), default=0)
                 text = f"the records from offset {end} to {name.first - 1} are missing before this file"
                 remedy = "a shorter --keep" if options.expired_ms else f"--from {name.first}"
                 yield ArchiveProblem("gap", name.path, f"{text}; if that is intended, pass {remedy}")

@@ -386,6 +386,17 @@ def test_a_former_log_is_not_missing_if_its_files_were_written_again_after_a_res
     assert archive.problems(policies=trusting(RESTORED), origins=[ORIGIN, RESTORED]) == []
 
 
+def test_a_gap_before_a_restored_log_names_only_the_missing_records(archive: Archive) -> None:
+    first = archive.log.size
+    add_position(archive.log, archive.notes[2])
+    write_file(archive.root, archive.log, first, origin=RESTORED)
+    archive.path(2).unlink()
+
+    [gap] = archive.report(policies=[*trusting(), *trusting(RESTORED)]).problems
+
+    assert f"from offset {archive.notes[2].name.first} to {first - 1} are missing" in gap.text
+
+
 def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
     archive: Archive, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
