@@ -4,7 +4,8 @@ The search includes the directories of the cluster's earlier logs, because a res
 directory while its older records remain in the previous one.
 
 Each file contains records from a single day, and the date is part of its path. However old the archive is, only the
-days for which the log still has records need to be listed. A file is recognized by one of these tests, cheapest first:
+days for which the log still has records need to be listed, except once after a restore. A file is recognized by one of
+these tests, cheapest first:
 
 1. Its fingerprint (size plus ETag or modification time) matches a manifest entry, so it has not been modified. This
    test does not read the file.
@@ -15,9 +16,10 @@ days for which the log still has records need to be listed. A file is recognized
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import Enum, auto
+from functools import cached_property
 from typing import BinaryIO, NamedTuple
 
 from replicad.archive import parquet
@@ -87,13 +89,16 @@ class Inventory:
             self._day_at[offset] = day_of(batches[0].time_ms)
         day = self._day_at[offset]
         if day not in self._days:
-            files = {}
-            for directory in self._directories:
-                for stored in self._target.list(day_prefix(directory, day)):
-                    if name := name_of(stored.path):
-                        files[name] = stored
-            self._days[day] = files
+            self._days[day] = self._list(day_prefix(directory, day) for directory in self._directories)
         return self._days[day]
+
+    @cached_property
+    def _all_files(self) -> dict[FileName, StoredFile]:
+        return self._list(f"{directory}/" for directory in self._directories)
+
+    def _list(self, prefixes: Iterable[str]) -> dict[FileName, StoredFile]:
+        listed = (stored for prefix in prefixes for stored in self._target.list(prefix))
+        return {name: stored for stored in listed if (name := name_of(stored.path))}
 
     def candidates(self, offset: int) -> list[tuple[FileName, StoredFile]]:
         """Return the files that may contain ``offset``, in order of preference.
@@ -101,6 +106,10 @@ class Inventory:
         Files with a manifest entry come first, followed by files in the current log's directory.
         """
         files = self._files_near(offset)
+        if self._directory not in self._directories and not self._ledger.binding_for(offset, offset + 1):
+            # This log has no files yet, so a restore may have abandoned a file that starts exactly here. That file is
+            # dated by its own records, which can be from any day.
+            files = files | {name: stored for name, stored in self._all_files.items() if name.first == offset}
         names = sorted(name for name in files if name.first <= offset)
         recorded = [name for name in names if any(entry.end > offset for entry in self._ledger.of(name))]
         # Without a manifest entry, a file's end is unknown. Files in one directory never overlap, so the only candidate

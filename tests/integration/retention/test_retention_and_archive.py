@@ -11,9 +11,17 @@ import pytest
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
+from replicad.archive.target import Directory
 from replicad.client import BadRequest, OffsetExpired, verify_receipt
 from replicad.errors import CommandRejected, TargetError
-from tests.support.archives import ArchiverRound, WatchedDirectory, archive_module, archive_program, offsets_in
+from tests.support.archives import (
+    ArchiverRound,
+    WatchedDirectory,
+    archive_module,
+    archive_program,
+    offsets_in,
+    restore_all_nodes,
+)
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.nodes import edit_config, reload
@@ -187,3 +195,32 @@ def test_an_archiver_that_retention_has_overtaken_reports_the_gap(tmp_path: Path
         assert archiver.run("run", "--once", "--consumer=late", "late").code == 0
         ran = archiver.run("restore", "late", "--consumer=late", "--config", str(node.config_file), "--out=log.backup")
         assert (ran.code, f"from offset {begin}" in ran.out) == (0, True)
+
+
+@pytest.mark.parametrize("days", [0, 2])
+def test_a_history_that_diverges_between_two_files_needs_confirmation(tmp_path: Path, days: int) -> None:
+    target = Directory(tmp_path / "archive")
+    with running_with_clocks(tmp_path / "cluster", {}, nodes=1) as clocks, clocks.client() as client:
+        cluster = clocks.cluster
+        client.add_consumer("archive", "start")
+        client.post("kept")
+        ArchiverRound(client, target)
+        boundary = client.consumer("archive").position
+        client.post("abandoned")
+        ArchiverRound(client, target)
+        cluster.kill()
+        options = (f"--config={cluster.master.config_file}", f"--before={boundary}", "--out=backup")
+        archive_program(None, tmp_path).succeeds("restore", "archive", *options)
+        clocks.days = days
+        clocks.write()
+        restore_all_nodes(cluster, tmp_path / "backup")
+        client.post("new")
+
+        with pytest.raises(CommandRejected) as refusal:
+            ArchiverRound(client, target)
+
+        assert refusal.value.remedy.endswith(f"consumers reset archive --to {boundary}`")
+        assert len(target.directories()) == 1
+        client.reset_consumer("archive", boundary)
+        ArchiverRound(client, target)
+        assert len(target.directories()) == 2
