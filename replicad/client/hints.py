@@ -33,6 +33,8 @@ ERASED_QUERY = "@erased:true"
 ENCRYPTED_QUERY = "@encrypted:true"
 _UNPARSED_QUERY = "@unparsed:true"
 
+_FIELDS_SINCE_0_8 = ("@maybe_program", "@line_time")
+
 #: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
 _DERIVED_FIELDS = (
     "@event_time",
@@ -243,6 +245,14 @@ def check_explained(match: pb.Filter, response: Response) -> None:
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
+    if response.explanation.query_version < 3:
+        for name in _FIELDS_SINCE_0_8:
+            # The node took it for an ordinary field that no record has.
+            if name in response.explanation.fields or f"{name}:" in match.query:
+                raise Unavailable(
+                    f"{name} requires release 0.8; upgrade the nodes, or remove it from the query",
+                    variant=ErrorVariant.OLD_RELEASE,
+                )
 
 
 def check_calendar(request: pb.CountRequest, response: pb.CountResponse) -> None:

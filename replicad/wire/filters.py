@@ -50,6 +50,11 @@ class Filter:
     extract: str = ""  # adds fields to the matches instead of selecting them
     checks_query_version: bool = field(default=True, compare=False)  # false for some stock gRPC clients
 
+    @property
+    def inspects_payloads(self) -> bool:
+        """Whether the result can depend on how a release parses payloads."""
+        return bool(self.query or self.texts or self.extract) or self.clock == "event"
+
     @classmethod
     def of(
         cls,

@@ -146,8 +146,8 @@ class Search(Cursor):
         if self.streams is None:
             self.streams = tuple(page.explanation.streams)
         check_same_streams(page.explanation.streams, earlier=self.streams)
-        if self.range.follow and self.explanation and page.explanation.query_version > self.explanation.query_version:
-            self.explanation = None  # a tail has no single result to keep consistent, and must outlive an upgrade
+        if self.range.follow and self.explanation and page.explanation.query_version != self.explanation.query_version:
+            self.explanation = None  # a tail has no single result to keep consistent, and must outlive a release change
         self.explanation = explanation_of(page.explanation, self.explanation)  # may reject the page
         if isinstance(page, public.ListResponse):
             self.range = self.range.within(page.size)

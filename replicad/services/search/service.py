@@ -218,6 +218,9 @@ class SearchService(Service):
             offset = unsearched.start
             page.next_offset = offset
             page.stale = self._reader.is_stale(request.level)
+            if not request.filter.inspects_payloads:
+                # A 0.7 client stops following if the version changes, and the rules for this filter have not.
+                page.explanation.query_version = 2
             _trace_page(call, page)
             yield page.SerializeToString()
             del page  # free the memory during the wait

@@ -15,7 +15,7 @@ from replicad.dev import DevCluster
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.faults.release import on_previous_release, previous_release
-from tests.support.commandline import CommandLine
+from tests.support.commandline import CommandLine, read_lines
 from tests.support.nodes import PATIENT, TOKEN, edit_config, reload, running_cluster, verify_node
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -69,6 +69,9 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
 
         new_cli.succeeds("post", "-w", "all", "user=Anna")
         check_mixed_queries(cluster, new_cli, old_cli)
+        on_old_node = ("--address", cluster.node("node-1").address, "--timeout=1s")
+        for search in (("list", "NOT @maybe_program:sudo"), ("count", "--by=@maybe_program")):
+            assert "requires release 0.8" in new_cli.run(*search, *on_old_node).err
 
         for member in cluster.nodes:
             edit_config(member, limits={"payload": "2MiB"})
@@ -78,9 +81,13 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             assert [row["version"] == __version__ for row in rows] == [False, True]
             assert [row["problems"].count("needs_restart") for row in rows] == [1, 1]
 
-        cluster.stop("node-1")
-        cluster.start("node-1", timeout_s=PATIENCE_S)
-        new_cli.succeeds("post", "-w", "all", "upgraded")
+        with old_cli.started("tail", "--stream=tenant", "--address", cluster.node("node-1").address) as tail:
+            new_cli.succeeds("post", "--stream=tenant", "before the upgrade")
+            assert "before the upgrade" in read_lines(tail.stdout, 1)[0]
+            cluster.stop("node-1")
+            cluster.start("node-1", timeout_s=PATIENCE_S)
+            new_cli.succeeds("post", "--stream=tenant", "-w", "all", "upgraded")
+            assert "upgraded" in read_lines(tail.stdout, 1)[0]
         assert len(old_cli.objects("list", "user:anna", "--last", "1")) == 1
     assert verify_node(cluster, cluster.node("node-1")).ok
 

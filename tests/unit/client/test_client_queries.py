@@ -15,6 +15,7 @@ from replicad.client.cursor import Range
 from replicad.client.hints import PROBE_CALLS, explanation_of, further_hints
 from replicad.client.read import reading
 from replicad.client.read.cursors import Search
+from replicad.query.event import LINE_TIME, MAYBE_PROGRAM
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.v1 import log_pb2
@@ -225,10 +226,16 @@ def test_search_never_combines_releases(first: int, later: int, variant: str) ->
     assert (raised.value.variant, cursor.next_offset, cursor.is_done) == (variant, 1, False)
 
 
-def test_tail_continues_on_an_upgraded_node_but_not_on_an_older_one() -> None:
+def test_tail_continues_after_an_upgrade_and_a_downgrade() -> None:
     cursor = Search(Range(0, filter=Filter(query="a:b"), follow=True))
-    for offset, version in ((1, 2), (2, 3)):
+    for offset, version in ((1, 2), (2, 3), (3, 2)):
         cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(fields=["a"], query_version=version)))
-    with pytest.raises(Unavailable, match="match fields differently"):
-        cursor.take(tailed(next_offset=3, explanation=pb.Explanation(fields=["a"], query_version=2)))
-    assert cursor.next_offset == 2
+    assert cursor.next_offset == 3
+
+
+@pytest.mark.parametrize("name", [MAYBE_PROGRAM, LINE_TIME])
+def test_tail_does_not_advance_on_a_node_that_ignores_a_built_in_field(name: str) -> None:
+    cursor = Search(Range(0, filter=Filter(query=f"a:b OR {name}:*"), follow=True))
+    with pytest.raises(Unavailable, match=f"{name} requires release 0.8"):
+        cursor.take(tailed(next_offset=1, explanation=pb.Explanation(query_version=2)))
+    assert cursor.next_offset == 0
