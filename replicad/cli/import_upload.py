@@ -21,6 +21,7 @@ from replicad.cli.errors import Failure
 from replicad.cli.import_files import BadFile, LogFile, OnBytes
 from replicad.config.role import Role
 from replicad.errors import ExitCode
+from replicad.log.streams import Streams
 from replicad.net.backoff import backoff_s
 
 CHECK_S = 30.0
@@ -64,18 +65,21 @@ class Uploader:
         try:
             await self._request("POST", "/v1/batch", options, timeout_s=timeout_s)
         except UploadFailed as exc:
-            if exc.status and await self._is_denied(timeout_s):
-                raise Failure(str(exc), exit_code=ExitCode.DENIED, remedy="set AUTH_TOKEN to a writer's token") from exc
+            if exc.status and await self._is_denied(options.get("stream", ""), timeout_s):
+                remedy = "set AUTH_TOKEN to a token that may write to this stream"
+                raise Failure(str(exc), exit_code=ExitCode.DENIED, remedy=remedy) from exc
             exit_code = ExitCode.USAGE if exc.status in _BAD_FILE else ExitCode.TRY_AGAIN
             remedy = "" if exc.status else "check --gateway or REPLICAD_HTTP, and --ca or REPLICAD_CA"
             raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
 
-    async def _is_denied(self, timeout_s: float) -> bool:
-        """Return whether the token is invalid or lacks the writer role. A 0.7 gateway does not report roles."""
+    async def _is_denied(self, stream: str, timeout_s: float) -> bool:
+        """Return whether the token is invalid or may not write to ``stream``. A 0.7 gateway reports only its name."""
         try:
             principal = await self._request("GET", "/v1/principal", timeout_s=timeout_s)
         except UploadFailed as exc:
             return exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+        if stream and not Streams.of(principal.get("streams", ())).includes(stream):
+            return True
         return "roles" in principal and Role.WRITER not in principal["roles"]
 
     async def upload(

@@ -487,12 +487,13 @@ class Api:
         return await send(request, json_response(to_json(status_fields(responses, self.id_key))))
 
     async def _principal(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the name and roles of the token's principal."""
+        """Send the name, roles and streams of the token's principal."""
         token = requests.token_of(request)
         requests.no_query(request)
         async with self._limits.admitted(request, token, peer):
             principal = await self._cluster.principal(token, timeout_s=TIMEOUT_S)
-        return await send(request, json_response(to_json({"name": principal.name, "roles": list(principal.roles)})))
+        fields = {"name": principal.name, "roles": list(principal.roles), "streams": list(principal.streams)}
+        return await send(request, json_response(to_json(fields)))
 
     async def _serve_metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve the gateway's metrics.

@@ -675,14 +675,20 @@ paths:
   /v1/principal:
     get:
       operationId: principal
-      summary: Get the caller's name and roles
+      summary: Get the caller's name, roles and streams
       description: Available to every client role.
       responses:
         "200":
           description: The principal that the token belongs to.
           content:
             application/json:
-              schema: {type: object, required: [name, roles], properties: {name: {type: string}, roles: {type: array, items: {type: string}}}}
+              schema:
+                type: object
+                required: [name, roles]
+                properties:
+                  name: {type: string}
+                  roles: {type: array, items: {type: string}}
+                  streams: {type: array, items: {type: string}, description: Empty unless the token is limited to these streams.}
         default: {$ref: "#/components/responses/Problem"}
 
   /metrics:

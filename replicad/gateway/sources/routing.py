@@ -55,7 +55,7 @@ class Routing:
                 f" grant access to that stream or to {self.prefix}*"
             )
         elif default:
-            text = f"the token cannot access stream {default}; add it to the token or fix stream= in the URL"
+            text = f"the token cannot access stream {default}; add it to the token, or specify another stream"
         else:
             text = "the token has several streams; add stream=NAME to the URL, or use a token with one stream"
         raise Forbidden(text, variant=ErrorVariant.LIMITED)

@@ -304,7 +304,8 @@ async def test_endpoints_check_the_callers_token_and_role(http: HttpClient, clus
         assert [value.split()[0] for name, value in challenges if name.lower() == "www-authenticate"] == schemes
     for path in ("/livez", "/readyz", "/openapi.json"):
         assert (await http.get(path, token="")).status == 200
-    assert (await http.get("/v1/principal", token=reader)).json == {"name": "auditor", "roles": ["reader"]}
+    principal = {"name": "auditor", "roles": ["reader"], "streams": []}
+    assert (await http.get("/v1/principal", token=reader)).json == principal
     assert (await http.get("/v1/principal", token="")).status == 401
     status = (await http.get("/v1/status", token=reader)).json
     assert (status["node"], status["role"], status["master"]) == ("node-2", "worker", "node-1")

@@ -20,7 +20,7 @@ from replicad.client import Client
 from replicad.config.role import Role
 from replicad.errors import ExitCode
 from tests.support.commandline import CommandLine
-from tests.support.gateway import TOKEN, add_token, running_gateway
+from tests.support.gateway import TOKEN, add_token, running_gateway, set_streams
 from tests.support.nodes import PATIENT, running_cluster
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -34,6 +34,7 @@ class Stage(NamedTuple):
     client: Client
     reader_token: str
     slow_token: str
+    limited_token: str
 
     def payloads(self, stream: str) -> list[bytes]:
         return [record.payload for record in self.client.list(stream=stream, level="linearizable")]
@@ -44,12 +45,15 @@ def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     tokens = tmp_path_factory.mktemp("import") / "tokens.yaml"
     reader_token = add_token(tokens, "reader", Role.READER)
     slow_token = add_token(tokens, "slow", Role.WRITER, rate=3000)
+    limited_token = add_token(tokens, "limited", Role.WRITER)
+    set_streams(tokens, limited_token, "own")
     with (
         running_cluster(tokens.parent / "dev", settings={**PATIENT, "tokens_file": str(tokens)}) as cluster,
         running_gateway(tokens.parent, cluster.client_env()) as gateway,
         Client([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S) as client,
     ):
-        yield Stage(CommandLine.of(cluster).with_env(REPLICAD_HTTP=gateway.url), client, reader_token, slow_token)
+        cli = CommandLine.of(cluster).with_env(REPLICAD_HTTP=gateway.url)
+        yield Stage(cli, client, reader_token, slow_token, limited_token)
 
 
 def lines(day: str, count: int = 2) -> bytes:
@@ -164,6 +168,7 @@ def test_logs_that_are_still_rotated_cause_a_warning(stage: Stage, tmp_path: Pat
 def test_mistakes_in_the_setup_fail_at_once(stage: Stage) -> None:
     for token in (stage.reader_token, "wrong"):
         stage.cli.with_env(AUTH_TOKEN=token).fails(ExitCode.DENIED, "import", __file__)
+    stage.cli.with_env(AUTH_TOKEN=stage.limited_token).fails(ExitCode.DENIED, "import", "--stream=other", __file__)
     stage.cli.fails(ExitCode.TRY_AGAIN, "import", "--gateway", "http://127.0.0.1:1", __file__)
     stage.cli.fails(ExitCode.USAGE, "import", "--gateway", "http://192.0.2.1", __file__)
     stage.cli.fails(ExitCode.USAGE, "import", "--each", "Records", __file__)
