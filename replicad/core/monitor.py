@@ -461,7 +461,8 @@ class Monitor:
             yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(unreachable)}", remedy)
         if text := self._settings_problem():
             remedy = (
-                "copy the current config and tokens file to all nodes, then reload or restart them;"
+                "finish any upgrade in progress;"
+                " otherwise copy the current config and tokens file to all nodes, then reload or restart them;"
                 " with Ansible, run the deploy playbook"
             )
             yield Problem(Reason.SETTINGS_DIFFER.value, text, remedy)

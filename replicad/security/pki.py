@@ -480,7 +480,10 @@ def _locked(directory: Path) -> Iterator[None]:
 
 
 def _no_ca_error(directory: Path) -> OperatorError:
-    return OperatorError(f"{directory} contains no CA; create one with `replicad-cli pki init --dir {directory}`")
+    return OperatorError(
+        f"{directory} contains no CA; pass the directory of your cluster's CA with --dir, or for a new cluster,"
+        f" create one with `replicad-cli pki init --dir {directory}`"
+    )
 
 
 def _replace(path: Path, content: bytes, mode: int) -> None:

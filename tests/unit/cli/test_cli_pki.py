@@ -89,7 +89,7 @@ def test_renewal_can_be_limited_to_expiring_certificates(capsys: pytest.CaptureF
 @pytest.mark.parametrize(
     ("arguments", "code", "complaint"),
     [
-        (("show",), 3, "contains no CA; create one with `replicad-cli pki init --dir pki"),
+        (("show",), 3, "create one with `replicad-cli pki init --dir pki"),
         (("issue", "node", "n"), 2, "--host"),
         (("init", "--days", "0"), 2, "--days"),
         (("init", "--days", "36501"), 2, "36501 is not in the range 1<=x<=36500"),

@@ -243,7 +243,7 @@ def test_corrupt_or_missing_ca_is_reported_and_never_recreated(directory: Path, 
     with pytest.raises(OperatorError, match="is corrupt"):
         Authority.open(directory)
     (directory / "ca.key").unlink()
-    with pytest.raises(OperatorError, match="contains no CA; create one with `replicad-cli pki init"):
+    with pytest.raises(OperatorError, match="contains no CA; pass the directory of your cluster's CA with --dir"):
         Authority.open(directory)
     with pytest.raises(OperatorError, match=r"exists, but ca\.key is missing"):
         Authority.create(directory, name="x", days=1, now=now())
