@@ -43,10 +43,14 @@ SLOW = pytest.mark.slow
 )
 async def test_attack_causes_no_failed_post_or_election(name: str, node: str, limit: str, tmp_path: Path) -> None:
     with attacked_cluster(tmp_path) as site:
-        outcome = await site.attack(name, seconds=ATTACK_S, node=node, sources=SOURCES[:1])
-        assert not limit or f"event=limit_reached reason={limit}" in site.cluster.node(node).log_file.read_text()
-    assert (outcome.failures, outcome.elections) == ([], 0)
-    assert outcome.peak_mib < MEMORY_MIB
+        # An attacker that is slow or stalls may stay below the limit. Try again, provided that the node was unharmed.
+        for seconds in (ATTACK_S, 2 * ATTACK_S, 4 * ATTACK_S):
+            outcome = await site.attack(name, seconds=seconds, node=node, sources=SOURCES[:1])
+            assert (outcome.failures, outcome.elections) == ([], 0)
+            assert outcome.peak_mib < MEMORY_MIB
+            if not limit or f"event=limit_reached reason={limit}" in site.cluster.node(node).log_file.read_text():
+                return
+        pytest.fail(f"the attack has not reached the {limit} limit; the peak memory was {outcome.peak_mib} MiB")
 
 
 @SLOW
