@@ -50,7 +50,7 @@ async def test_attack_causes_no_failed_post_or_election(name: str, node: str, li
             assert outcome.peak_mib < MEMORY_MIB
             if not limit or f"event=limit_reached reason={limit}" in site.cluster.node(node).log_file.read_text():
                 return
-        pytest.fail(f"the attack has not reached the {limit} limit; the peak memory was {outcome.peak_mib} MiB")
+        pytest.fail(f"the attack has not reached the {limit} limit")
 
 
 @SLOW
