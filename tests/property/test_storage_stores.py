@@ -29,7 +29,7 @@ from replicad.storage.store import batch_at
 from replicad.storage.verify import verify_directory
 from tests.support import directories
 from tests.support.memory_store import MemoryStore, tile_in
-from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, duplicates_in, repair_ids
+from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, duplicates_in, repair_ids, scrub_until
 
 COUNTS = st.lists(st.sampled_from([1, 2, 3, 63, 64, 100, 255, 256, 257, 600]), min_size=1, max_size=4)
 MANY = st.integers(33, 70).map(lambda batches: [1] * batches)  # more than one statement's worth
@@ -167,7 +167,7 @@ class TwoStores(RuleBasedStateMachine):
                 assert self.sqlite.find_ids([record_id]) == self.memory.find_ids([record_id])
         self.repair_records()
         repair_ids(self.sqlite)
-        step = self.sqlite.scrub_step(self.trees[self.memory.begin], until=self.log.size, max_bytes=MAX_INT64)
+        step = scrub_until(self.sqlite, self.trees[self.memory.begin], until=self.log.size)
         assert (step.fault, duplicates_in(self.sqlite), step.tree.root()) == (None, [], self.log.tree.root())
 
     def repair_records(self) -> None:

@@ -14,11 +14,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.log.batch import Append
 from replicad.log.keyring import Keyring, TrustedKey
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.storage.sqlite.ids.schedule import Schedule
-from replicad.storage.store import Corruption, RepairableStore
+from replicad.storage.store import Corruption, RepairableStore, ScrubStep
 
 CLUSTER = "test"
 NODE = "node-1"
@@ -95,6 +96,14 @@ class LogMaker:
     def rewind(self, tree: Tree) -> None:
         """Continue from an earlier state of the log, as after a truncation."""
         self.tree = tree.copy()
+
+
+def scrub_until(store: RepairableStore, tree: Tree, *, until: int, max_bytes: int = MAX_INT64) -> ScrubStep:
+    """Scrub from ``tree.size`` up to ``until`` or the first fault, and return the last step."""
+    step = ScrubStep(tree, 0, None)
+    while step.fault is None and step.tree.size < until:  # a step checks only about RANGE_RECORDS records
+        step = store.scrub_step(step.tree, until=until, max_bytes=max_bytes)
+    return step
 
 
 def duplicates_in(store: RepairableStore) -> list[Corruption]:

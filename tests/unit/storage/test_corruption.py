@@ -26,7 +26,7 @@ from replicad.storage.sqlite.batches import checksum_of
 from replicad.storage.sqlite.tree import tile_row
 from replicad.storage.store import Gap, ScrubStep
 from replicad.storage.verify import verify_directory
-from tests.support.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, LogMaker, scrub_until
 from tests.support.stored_blocks import edit_record, execute, stored_block, stored_row, write_block
 
 BATCHES, RECORDS = 6, 50
@@ -193,10 +193,7 @@ def test_another_schema_version_is_rejected_with_the_remedy(data_dir: Path, vers
 
 def scrub_all(store: SqliteStore, *, step: int = 2000) -> ScrubStep:
     """Run a full scrub in steps, up to the first fault."""
-    look = ScrubStep(Tree(), 0, None)
-    while look.fault is None and look.tree.size < BATCHES * RECORDS:
-        look = store.scrub_step(look.tree, until=BATCHES * RECORDS, max_bytes=step)
-    return look
+    return scrub_until(store, Tree(), until=BATCHES * RECORDS, max_bytes=step)
 
 
 def verified_batches(log: LogMaker, store: SqliteStore, gap: Gap) -> list[Append]:
@@ -470,12 +467,8 @@ def test_the_tree_at_any_batch_is_restored_from_tiles(data_dir: Path) -> None:
             roots[log.tree.size] = log.tree.root()
         assert {size: store.tree_at(size).root() for size in roots} == roots
         for size in roots:  # and it can be grown
-            tree = store.tree_at(size)
-            while tree.size < log.tree.size:
-                step = store.scrub_step(tree, until=log.tree.size, max_bytes=EVERYTHING)
-                assert step.fault is None
-                tree = step.tree
-            assert tree.root() == log.tree.root()
+            step = scrub_until(store, store.tree_at(size), until=log.tree.size)
+            assert (step.fault, step.tree.root()) == (None, log.tree.root())
 
 
 def test_the_tree_after_a_missing_batch_is_restored_from_tiles(data_dir: Path) -> None:

@@ -26,7 +26,7 @@ from replicad.storage.restore import NewLog, restore
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Corruption, Gap
 from tests.support.erasure import KEY, OTHER_KEY, blank_record
-from tests.support.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, LogMaker, scrub_until
 from tests.support.stored_blocks import edit_record, execute, stored_bytes
 
 TIME_MS = 1000
@@ -62,7 +62,7 @@ class Log:
         self.store.replace(Gap(append.batch.first_offset, append.batch.end, 1, None), [append])
 
     def scrub(self) -> Corruption | None:
-        return self.store.scrub_step(Tree(), until=self.tree.size, max_bytes=1 << 30).fault
+        return scrub_until(self.store, Tree(), until=self.tree.size).fault
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from replicad.storage.sqlite.ids import entries, filters, schedule
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.store import MAX_KEY_OFFSETS, Gap, ScrubStep
 from replicad.storage.verify import verify_directory
-from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, duplicates_in, repair_ids
+from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, duplicates_in, repair_ids, scrub_until
 
 ROUND = SMALL_SCHEDULE.round_records
 GENERATION = SMALL_SCHEDULE.generation_records
@@ -61,7 +61,7 @@ class Log:
             return connection.execute(statement, values).fetchall()
 
     def scrub(self) -> ScrubStep:
-        return self.store.scrub_step(Tree(), until=self.maker.size, max_bytes=MAX_INT64)
+        return scrub_until(self.store, Tree(), until=self.maker.size)
 
     def fault(self) -> str:
         """Return the reason that verification fails, or "" if it passes."""

@@ -15,7 +15,7 @@ from replicad.log.tree import Tree
 from replicad.storage.sqlite import SqliteStore, times
 from replicad.storage.store import Gap
 from tests.support.memory_store import MemoryStore
-from tests.support.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, LogMaker, scrub_until
 
 
 def compare(store: SqliteStore, model: MemoryStore, rng: random.Random) -> None:
@@ -49,7 +49,7 @@ def test_corrupt_rows_are_rewritten_without_affecting_results(
                 store.truncate(appends[0].batch.end)
                 log.rewind(model.truncate(appends[0].batch.end))
         compare(store, model, rng)
-        assert store.scrub_step(Tree(), until=log.size, max_bytes=MAX_INT64).fault is None
+        assert scrub_until(store, Tree(), until=log.size).fault is None
 
         with closing(sqlite3.connect(tmp_path / "data" / "log.db", isolation_level=None)) as database:
             rows = database.execute("SELECT * FROM times").fetchall()

@@ -30,7 +30,7 @@ from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, node_key
 from tests.support.memory_store import MemoryStore
-from tests.support.storage_log import duplicates_in
+from tests.support.storage_log import duplicates_in, scrub_until
 from tests.support.stored_blocks import execute, stored_bytes
 
 LISTS = EpochLists(("n1", "n2", "n3"), (), (), "a" * 16)
@@ -147,7 +147,7 @@ def test_outdated_node_installs_log_base_and_verifies_with_retention_record(
         with closing(open_store(data)) as store:
             work(store)
             check_is_as_whole(store, log, begin)
-            step = store.scrub_step(base.tree(), until=log.size, max_bytes=MAX_INT64)
+            step = scrub_until(store, base.tree(), until=log.size)
             assert (step.fault, step.tree.size, store.gap_at(begin).start) == (None, log.size, begin)
         assert verified(data).fault is None
     made = back_up(data, backup := tmp_path / "log.backup", cluster=CLUSTER, keyring=keyring())
@@ -212,7 +212,7 @@ def test_lost_reserved_id_below_a_retention_record_is_found_and_repaired(
         change(data, statement.format(table) + " WHERE id = ?", record_id)
     assert verified(data).fault is not None
     with closing(open_store(data)) as store:
-        fault = store.scrub_step(store.tree_at(0), until=log.size, max_bytes=MAX_INT64).fault
+        fault = scrub_until(store, store.tree_at(0), until=log.size).fault
         assert fault is not None
         assert fault.append is not None
         store.replace(store.gap_at(fault.offset), [fault.append])
@@ -235,7 +235,7 @@ def test_a_node_that_keeps_both_records_of_an_id_verifies_and_is_repaired(tmp_pa
         catch_up(store, log)
         store.replace(store.gap_at(1), [log.appends[1]])
         assert store.find_ids(["m-000001"]) == {"m-000001": 6}
-        assert store.scrub_step(store.tree_at(0), until=log.size, max_bytes=MAX_INT64).fault is None
+        assert scrub_until(store, store.tree_at(0), until=log.size).fault is None
     assert verified(data).fault is None
 
 
