@@ -60,6 +60,7 @@ def test_foreign_environment_is_neither_replaced_nor_cleaned(project: Path, fore
 
 @pytest.mark.timeout(180)
 def test_environment_of_make_run_is_extended_in_place(project: Path) -> None:
+    pytest.importorskip("ensurepip", reason="the bundled runtime has no pip, so it cannot create an environment")
     venv = project / ".venv"
     assert run(project, "scripts/make_venv.sh", ".venv", "pip").returncode == 0
     touch(venv, ".ready-to-run", "in-use")
