@@ -163,6 +163,7 @@ test-containers: $(READY) dist  ## test the container image and compose.yaml; ne
 	$(PY) -m pytest -m packaging tests/packaging/test_containers.py $(ARGS)
 
 test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collection, lintian, arm64 and reproducibility; needs root
+	scripts/apt_install.sh prometheus
 	packaging/make-test-images.sh $(RELEASES)
 	$(PY) $(PYTEST) -m packaging tests/packaging --ignore-glob='$(HOST_TESTS)' --ignore=tests/packaging/test_containers.py $(ARGS)
 
