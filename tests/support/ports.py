@@ -1,31 +1,41 @@
 """Allocate ports for the nodes that this test process starts.
 
-Under ``pytest -n``, each process draws from a separate set of ports, because a stopped node's port would otherwise
-appear free to the other processes.
+The port of a node that is stopped, or has not started yet, appears to be free. Each process therefore remembers the
+ports that it has allocated, and under ``pytest -n`` it draws them from a separate range.
 """
 
 from __future__ import annotations
 
 import os
 import socket
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from replicad import dev
+from replicad.dev import layout
 from replicad.dev.layout import TEST_PORTS
 
 _PROCESS_INDEX = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-_PROCESS_COUNT = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+_PORTS_PER_PROCESS = len(TEST_PORTS) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+PORTS = TEST_PORTS[_PROCESS_INDEX * _PORTS_PER_PROCESS :][:_PORTS_PER_PROCESS]
+
+#: The ports that were returned last. Older ones are reused, so that a long run cannot exhaust the range.
+_allocated = deque[int](maxlen=len(PORTS) // 4)
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ``count`` free ports from the set assigned to this process."""
-    return dev.free_ports(count, among=TEST_PORTS[_PROCESS_INDEX::_PROCESS_COUNT])
+    """Return ``count`` free ports from the range assigned to this process."""
+    return [free_base_port(1) for _ in range(count)]
 
 
 def free_base_port(count: int) -> int:
     """Return the first of ``count`` consecutive ports that are free now, for ``replicad dev --base-port``."""
-    return dev.layout.free_base_port(count, among=TEST_PORTS[_PROCESS_INDEX::_PROCESS_COUNT])
+    while True:
+        first = layout.free_base_port(count, among=PORTS[:-count])
+        ports = range(first, first + count)
+        if not any(port in _allocated for port in ports):
+            _allocated.extend(ports)
+            return first
 
 
 @contextmanager
