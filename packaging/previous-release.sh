@@ -5,8 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Release 0.7.0. Change this when you start a new release.
-commit=fb4c61a0b2e633db3c6920ef74a4d052dcb69fff
+# Release 0.8.0. Change this when you start a new release.
+commit=eb4e47e4bb0ed819a07ccbb18b8b8dd19f2e545f
 
 has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
 

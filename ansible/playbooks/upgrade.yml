@@ -59,12 +59,6 @@
             name: replicad.cluster.replicad
             tasks_from: drain
 
-        - name: Remove the setting that release 0.7 rejects
-          ansible.builtin.replace:
-            path: "{{ _replicad_config_file }}"
-            regexp: ^revoked_tls_keys:.*\n([ -].*\n)*
-          when: replicad_upgrade_before.wanted is match('0[.]7[.]')
-
         - name: Install the packages
           ansible.builtin.import_role:
             name: replicad.cluster.replicad

@@ -22,7 +22,7 @@ EXAMPLES = r"""
 - name: Read the state of the packages
   replicad.cluster.installed:
     packages: [replicad, replicad-cli]
-    wanted: 0.8.0-1
+    wanted: 0.9.0-1
   register: here
 """
 RETURN = r"""

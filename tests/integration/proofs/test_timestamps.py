@@ -432,7 +432,6 @@ def test_master_of_previous_release_ignores_untrusted_tokens(authority: Authorit
         assert "timestamp_overdue" in [problem.reason for problem in after.problems]
         samples = samples_in(get(master.metrics_address, "/metrics")[1])
         assert round(samples["outside_timestamp_seconds"] * 1000) == before.timestamp_ms
-        # The remaining nodes send batches instead of blocks.
         CommandLine.of(cluster).succeeds("verify-period", f"--tsa-ca={authority.root_file}", *period)
 
 

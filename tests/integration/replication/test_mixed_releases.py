@@ -69,9 +69,6 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
 
         new_cli.succeeds("post", "-w", "all", "user=Anna")
         check_mixed_queries(cluster, new_cli, old_cli)
-        on_old_node = ("--address", cluster.node("node-1").address, "--timeout=1s")
-        for search in (("list", "NOT @maybe_program:sudo"), ("count", "--by=@maybe_program")):
-            assert "requires release 0.8" in new_cli.run(*search, *on_old_node).err
 
         for member in cluster.nodes:
             edit_config(member, limits={"payload": "2MiB"})

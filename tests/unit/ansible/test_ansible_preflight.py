@@ -409,12 +409,12 @@ def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
 
 def test_only_stopped_nodes_can_skip_a_release(cluster: Cluster) -> None:
     site = cluster.site(limit=["n1"])
-    site.reached["n1"].update(versions={"replicad": "0.7.0-1"}, unit="active")
+    site.reached["n1"].update(versions={"replicad": "0.8.0-1"}, unit="active")
     site.reached["n2"].update(versions={"replicad": "0.6.0-1"}, unit="active")
-    with pytest.raises(ValueError, match=r"requires replicad 0\.7 on n2.* stop n1, n2"):
+    with pytest.raises(ValueError, match=r"requires replicad 0\.8 on n2.* stop n1, n2"):
         preflight.preflight(site, "upgrade")
 
-    site.reached["n1"]["versions"] = {"replicad": "0.8.0-1"}  # from an interrupted run
+    site.reached["n1"]["versions"] = {"replicad": "0.9.0-1"}  # from an interrupted run
     site.reached["n2"]["unit"] = "inactive"
     preflight.preflight(site, "upgrade")
     with pytest.raises(ValueError, match=r"^n2 runs replicad 0\.6"):
