@@ -18,6 +18,7 @@ from replicad.client.sync import run_with_nodes
 from replicad.errors import CommandRejected, ExitCode, OffsetExpired, VerificationError
 from replicad.log.checkpoint import MAX_TEXT_BYTES
 from replicad.log.receipt import RecordProof, parse_receipt
+from replicad.log.record import parse_leaf
 from replicad.log.tree import Tree, leaf_hash
 from replicad.wire.evidence import Evidence, is_evidence
 
@@ -29,6 +30,7 @@ class ExportedProof:
     name: str
     roots: dict[int, bytes] = field(default_factory=dict)  # of its checkpoints, by size
     leaf_hashes: dict[int, bytes] = field(default_factory=dict)  # of its records, by offset
+    times_ms: dict[int, int] = field(default_factory=dict)  # the arrival times that they claim, by offset
     erased: set[int] = field(default_factory=set)  # the offsets of the entries without content
     is_evidence: bool = False
 
@@ -37,6 +39,7 @@ class ExportedProof:
         if self.roots.setdefault(checkpoint.size, checkpoint.root) != checkpoint.root:
             raise VerificationError("history", "the records come from different histories")
         self.leaf_hashes[proof.index] = leaf_hash(proof.leaf)
+        self.times_ms[proof.index] = parse_leaf(proof.leaf).time_ms
 
     def compare_leaves(self, hashes: Sequence[bytes], *, first_offset: int) -> None:
         for offset, actual in enumerate(hashes, first_offset):

@@ -20,7 +20,7 @@ from replicad.log.block import Block
 from replicad.log.erasure import Order
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import Records
-from replicad.log.tree import Tree, tree_from_edge
+from replicad.log.tree import tree_from_edge
 from replicad.progress import ReportProgress
 
 
@@ -45,25 +45,20 @@ class ArchiveSource:
         self._target = target
         self._archive = archive
         self.cluster = history.last.name.cluster
-        self.offsets = range(history.unbroken_from, history.size)
+        self.size = history.size
         self.commit_size = MAX_INT64
+        begin = history.unbroken_from
         self.parts = {
             file: _FilePart.of(file, range(file.name.first, stop))
             for file, stop, _ in history.links
-            if file.name.first in self.offsets
+            if file.name.first >= begin
         }
+        first = next(iter(self.parts.values()))
+        with target.open(first.name.path, first.version) as content:
+            self.tree = tree_from_edge(begin, parquet.FileReader(content, first.name).footer.edge)
 
-    def offsets_during(self, times: range) -> range:
-        parts = [part for part in self.parts.values() if _may_have_times(part.name, times)]
-        return range(parts[0].offsets.start, parts[-1].offsets.stop) if parts else range(0)
-
-    def tree_before(self, offset: int) -> Tree:
-        part = next(part for part in self.parts.values() if offset in part.offsets)
-        with self._target.open(part.name.path, part.version) as content:
-            return tree_from_edge(part.name.first, parquet.FileReader(content, part.name).footer.edge)
-
-    def readers(self, start: int) -> Iterator[Reader]:
-        return (partial(_read, self._target, part) for part in self.parts.values() if part.name.first >= start)
+    def readers(self) -> Iterator[Reader]:
+        return (partial(_read, self._target, part) for part in self.parts.values())
 
     def orders(self) -> Sequence[Order]:
         return [*self._archive.proofs.orders, *stored_orders(self._target, self.cluster, warn=lambda _: None)]

@@ -196,7 +196,8 @@ def _now_ms() -> int:
         """\
 JSON fields: period_proved, since, until, protected_ms, records,
   protected_records, longest_window_ms, deleted_below, max_gap_ms,
-  longest_interval_ms, first and end (offsets), origins, authorities,
+  longest_interval_ms, first and end (offsets), as_of (first, end, timestamp,
+  longest_gap_ms: how far the verdict holds), origins, authorities,
   ignored, unprotected and misdated (since, until, first, end, accepted),
   erasures (offsets, by, reason, signers, digest, approved), proofs,
   inconclusive, and matching (complete, query, query_version, release,
@@ -235,7 +236,7 @@ def command(session: Session, /, *, copy: Path | None, timeout_s: float, **argum
     """Check a period of the log against its outside timestamps.
 
     This detects a later rewrite, even by someone who holds all of the cluster's keys. It needs no policy and no saved
-    state, only --tsa-ca and --since.
+    state, only --tsa-ca and --since. It reads the whole log, because any record can claim a time in the period.
 
     COPY is a backup or a stopped node's data directory. Without it, the command reads from the cluster, which
     requires a reader token that is not limited to streams.

@@ -13,10 +13,8 @@ from typing import NamedTuple
 from replicad.client import consumers, proofs
 from replicad.client.sync import Client, run_with_nodes
 from replicad.errors import PeerError
-from replicad.log.batch import Append, Batch
-from replicad.log.block import EncodedBlock, block_of
-from replicad.log.body import decode_records
-from replicad.log.check import check_records
+from replicad.log.batch import Batch
+from replicad.log.block import EncodedBlock
 from replicad.log.checkpoint import Consistency
 from replicad.log.record import SALT_BYTES
 from replicad.v1 import log_pb2 as pb
@@ -53,30 +51,21 @@ def stored_batches(client: Client, from_offset: int, *, with_edge: bool = False)
 class StoredBlocks(NamedTuple):
     """Consecutive records with their salts."""
 
-    blocks: Sequence[EncodedBlock]  # never empty; a node of release 0.7 may start before the requested offset
+    blocks: Sequence[EncodedBlock]  # never empty
     edge: Sequence[bytes]  # as in StoredBatches
-    during: range | None  # the offsets that include all later records with the requested times, if the node says
 
 
-def stored_blocks(
-    client: Client, from_offset: int, *, with_edge: bool = False, times: range | None = None
-) -> StoredBlocks:
+def stored_blocks(client: Client, from_offset: int, *, with_edge: bool = False) -> StoredBlocks:
     """Like :func:`stored_batches`, but much cheaper for small batches, because the signatures are omitted."""
     request = internal.StoredRequest(from_offset=from_offset, with_edge=with_edge, as_blocks=True)
-    if times is not None:
-        request.times.CopyFrom(internal.Span(start=times.start, stop=times.stop))
     response = run_with_nodes(client, lambda nodes: nodes.call(rpcs.BATCHES, request))
     blocks = [EncodedBlock(block.first_offset, block.count, block.salts, block.content) for block in response.blocks]
-    for batch in map(decode_batch, response.batches):  # from release 0.7
-        records = decode_records(batch.body)
-        blocks.append(block_of(Append(batch, check_records(batch, records), (), records)).encode())
     is_consecutive = all(block.end == following.first_offset for block, following in pairwise(blocks))
-    if not (blocks and is_consecutive and blocks[0].first_offset <= from_offset < blocks[0].end):
+    if not (blocks and is_consecutive and blocks[0].first_offset == from_offset < blocks[0].end):
         raise PeerError("gap", f"the node did not send the records from offset {from_offset}")
     if any(len(block.salts) != SALT_BYTES * block.count for block in blocks):
         raise PeerError("malformed", "the node sent the wrong number of salts")
-    during = range(response.during.start, response.during.stop) if response.HasField("during") else None
-    return StoredBlocks(blocks, tuple(response.edge), during)
+    return StoredBlocks(blocks, tuple(response.edge))
 
 
 def consistency(client: Client, old_size: int) -> Consistency:

@@ -3,7 +3,7 @@
 A token proves that the records before it existed at its time. Whoever changes a record has to discard all later tokens,
 and cannot obtain new ones for the past. Node keys play no part, because that person holds them too.
 
-1. Every record between the enclosing tokens is hashed, and so is any other that claims a time in the period.
+1. Every record of the copy is hashed. The verdict holds up to the newest counted token.
 2. A token counts if it chains to a trusted root, names this cluster, covers the previous counted timestamp record, and
    is dated between that token and its own record's arrival. Others are ignored, which can only widen a gap.
 3. A counted token must match the Merkle root computed here.
@@ -20,6 +20,7 @@ and cannot obtain new ones for the past. Node keys play no part, because that pe
 
 from __future__ import annotations
 
+import shlex
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Sequence
@@ -30,16 +31,17 @@ from typing import Literal, NamedTuple
 from replicad.admin.exported import ExportedProof
 from replicad.admin.period.erasures import applied_orders
 from replicad.admin.period.options import PeriodOptions
-from replicad.admin.period.result import AppliedOrder, Misdated, PeriodReport, Window
+from replicad.admin.period.result import AppliedOrder, AsOf, Misdated, PeriodReport, Window
 from replicad.admin.period.summary import ArrivalRun, RangeSummary
 from replicad.errors import VerificationError, invariant
 from replicad.log.checkpoint import cluster_of
-from replicad.log.erasure import ErasureAudit, Order, Orders
+from replicad.log.erasure import ErasureAudit, Order
 from replicad.log.limits import MAX_INT64
 from replicad.log.timestamp import TimestampRecord, digest_of, parse_timestamp_record
 from replicad.log.tree import Tree
 from replicad.security.rfc3161 import Token, verify_token
 from replicad.text.human import count_text
+from replicad.text.json_text import time_text
 
 #: How far a timestamp record may follow the records that it covers, which takes seconds. This bounds the memory.
 MAX_PENDING_RECORDS = 400_000
@@ -79,9 +81,9 @@ class PeriodCheck:
         self._commit_size = commit_size
         self._report = PeriodReport(self.period)
         self._erasures = ErasureAudit()
-        self._early_tokens = 0  # counted ones that are at least max_gap_ms older than the period
         self._previous: _Timestamp | None = None
         self._last_reported: _Timestamp | None = None
+        self._later_gap_ms = 0
         self._period_end = 0  # the offset after the last record that plausibly arrived during the period
         self._uncovered: list[Misdated] = []  # by a token, so far
         # The tree lags behind the records, because the next token may be for any size since the previous one.
@@ -105,26 +107,9 @@ class PeriodCheck:
         return self._erasures.erased_records
 
     @property
-    def erasure_records(self) -> int:
-        return len(self._erasures.erasures)
-
-    @property
-    def starts_early_enough(self) -> bool:
-        """Whether no record before ``begin`` can have arrived during the period."""
-        return self._early_tokens >= 2  # the first has no predecessor that would expose a wrong date
-
-    def has_passed(self, size: int) -> bool:
-        """Return whether a token covers this many records, and no later one can have arrived during the period."""
-        last = self._previous
-        if last is None or last.size < size or self._needs_more_than(last) or self._uncovered:
-            return False
-        return last.time_ms >= self.period.until_ms + self.period.max_gap_ms
-
-    def has_orders(self, other_orders: Sequence[Order]) -> bool:
-        """Return whether the orders so far leave no erasure unexplained or unapproved. See :meth:`finish`."""
-        if self._erasures.uncovered(Orders(self._orders(other_orders))) is not None:
-            return False
-        return all(erasure.is_approved is not False for erasure in self._applied_orders(other_orders))
+    def has_passed_period(self) -> bool:
+        """Whether a token covers the end of the period, and all of its records so far."""
+        return self._previous is not None and not self._needs_more_than(self._previous)
 
     def add(self, summary: RangeSummary) -> None:
         first = self.size
@@ -168,6 +153,9 @@ class PeriodCheck:
             end_ms = period.until_ms if previous.time_ms < period.until_ms else self._options.now_ms()
             self._report_timestamp(previous)
             self._add_window(Window("end", previous.time_ms, end_ms, range(previous.size, self.size)))
+        if previous:
+            age_ms = self._options.now_ms() - previous.time_ms
+            report.as_of = AsOf(range(self.begin, previous.size), previous.time_ms, age_ms, self._later_gap_ms)
         for misdated in report.misdated:
             span_ms = misdated.span_ms
             misdated.is_accepted = span_ms is not None and self._options.accepts(*span_ms)
@@ -188,16 +176,34 @@ class PeriodCheck:
 
     def _doubt_about(self, proof: ExportedProof) -> str:
         """Return why a proof that nothing contradicts is not confirmed either, or ""."""
+        # A wrong clock can put a record between the enclosing tokens although it claims another time, or the reverse.
+        beyond = [offset for offset in proof.leaf_hashes if offset not in self._report.offsets]
+        if extra := [offset for offset in beyond if not self.period.contains(proof.times_ms[offset])]:
+            return self._extra_text(proof, extra)
         for offset in proof.leaf_hashes:
             if not self.begin <= offset < min(self.size, self._commit_size):
                 return f"offset {offset} is not in this copy; use an archive or a backup that contains it"
-            # With a clock that is slightly off, one of the period's records can lie outside the enclosing tokens.
-            is_covered = self._previous is not None and offset < self._previous.size
-            if offset not in self._report.offsets and not (is_covered and self._claims_period(offset)):
-                return f"offset {offset} is outside the period; widen the period"
+        covered_size = self._previous.size if self._previous else 0
+        if uncovered := [offset for offset in beyond if offset >= covered_size]:
+            return f"no timestamp covers offset {min(uncovered)}; use a newer copy"
         if withheld := proof.erased.difference(offset for offset, _ in self._erasures.erased()):
             return f"offset {min(withheld)} is marked as erased, but this copy has its content"
         return ""
+
+    def _extra_text(self, proof: ExportedProof, offsets: Sequence[int]) -> str:
+        """Explain why records outside the period are not accepted: root could have appended them just now."""
+        if not proof.is_evidence:
+            return f"offset {offsets[0]} is outside the period; verify a period that includes it"
+        selection = self._options.selection
+        query = shlex.quote(selection.filter.query) if selection else "QUERY"
+        streams = selection.filter.streams.patterns if selection else ()
+        options = [f"--stream {shlex.quote(stream)}" for stream in streams]
+        options.append(f"--since {time_text(self.period.since_ms)} --until {time_text(self.period.until_ms)}")
+        return (
+            f"it contains {count_text(len(offsets), 'record')} from outside the period, the first at offset "
+            f"{min(offsets)}; export only the period with `replicad-cli list {query} {' '.join(options)} "
+            "--output evidence`"
+        )
 
     def _claims_period(self, offset: int) -> bool:
         arrived = self._report.arrived
@@ -240,8 +246,6 @@ class PeriodCheck:
             if arrival.time_ms > token.time_ms + self.period.max_gap_ms:
                 self._add_misdated(arrival, "before", token.time_ms)
         timestamp = _Timestamp(token.time_ms, self._tree.size, offset, record.origin, token.authority)
-        if token.time_ms <= self.period.since_ms - self.period.max_gap_ms:
-            self._early_tokens += 1
         for misdated in self._uncovered:
             if misdated.offsets.stop <= timestamp.size:
                 misdated.covering_ms = token.time_ms
@@ -304,6 +308,8 @@ class PeriodCheck:
             if not is_accepted:
                 self._report.longest_interval_ms = max(self._report.longest_interval_ms, interval_ms)
         else:
+            if timestamp.time_ms - previous.time_ms > self.period.max_gap_ms:
+                self._later_gap_ms = max(self._later_gap_ms, timestamp.time_ms - previous.time_ms)
             return
         self._report_timestamp(timestamp)
 
@@ -357,13 +363,11 @@ class PeriodCheck:
             misdated.covering_ms = None
             self._uncovered.append(misdated)
 
-    def _orders(self, other_orders: Iterable[Order]) -> list[Order]:
-        return [*(erasure.order for erasure in self._erasures.erasures), *other_orders]
-
     def _applied_orders(self, other_orders: Iterable[Order]) -> list[AppliedOrder]:
         erased = {
             (offset, time_ms)
             for offset, time_ms in self._erasures.erased()
             if offset in self._report.offsets or self.period.contains(time_ms)
         }
-        return applied_orders(erased, self._orders(other_orders), cluster=self._cluster, options=self._options)
+        orders = [*(erasure.order for erasure in self._erasures.erasures), *other_orders]
+        return applied_orders(erased, orders, cluster=self._cluster, options=self._options)

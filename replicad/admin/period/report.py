@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from replicad import __version__
 from replicad.admin.console import Console
 from replicad.admin.period.erasures import order_digest
-from replicad.admin.period.result import AppliedOrder, Completeness, Misdated, PeriodReport, Window
+from replicad.admin.period.result import AppliedOrder, AsOf, Completeness, Misdated, PeriodReport, Window
 from replicad.errors import CommandRejected, ExitCode, VerificationError
 from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.json_text import time_text
@@ -157,6 +157,16 @@ def _verdict_lines(report: PeriodReport) -> Iterator[str]:
         interval = _duration(report.longest_interval_ms)
         exception = ", except for the erasures" if report.erasures else ""
         yield f"{history} was timestamped at least every {interval} and has not changed since{exception}"
+    if report.as_of:
+        yield from _as_of_lines(report.as_of)
+
+
+def _as_of_lines(as_of: AsOf) -> Iterator[str]:
+    newest = f"the newest timestamp, {_time(as_of.time_ms)} ({_duration(as_of.age_ms)} ago)"
+    yield f"this holds for {_offsets(as_of.offsets)}, up to {newest}; other records could claim to be in the period"
+    if as_of.gap_ms:
+        gap = _duration(as_of.gap_ms)
+        yield f"after the period, timestamps are missing for up to {gap}, so this copy may omit records from that time"
 
 
 def _fields(report: PeriodReport) -> dict[str, object]:
@@ -174,6 +184,7 @@ def _fields(report: PeriodReport) -> dict[str, object]:
         "max_gap_ms": report.period.max_gap_ms,
         "longest_interval_ms": report.longest_interval_ms,
         **_offset_fields(report.offsets),
+        "as_of": report.as_of and _as_of_fields(report.as_of),
         "origins": report.origins,
         "authorities": report.authorities,
         "ignored": report.ignored,
@@ -206,6 +217,10 @@ def _fields(report: PeriodReport) -> dict[str, object]:
         "matching": report.completeness and _completeness_fields(report.completeness, is_proved=report.is_proved),
         "inconclusive": report.inconclusive,
     }
+
+
+def _as_of_fields(as_of: AsOf) -> dict[str, object]:
+    return {**_offset_fields(as_of.offsets), "timestamp": time_text(as_of.time_ms), "longest_gap_ms": as_of.gap_ms}
 
 
 def _completeness_fields(result: Completeness, *, is_proved: bool) -> dict[str, object]:

@@ -45,6 +45,15 @@ class Misdated:
         return min(self.claimed_ms, self.preceding_ms), max(self.last_claimed_ms, self.covering_ms)
 
 
+class AsOf(NamedTuple):
+    """The part of the log for which a verdict holds. A record outside it can still claim a time in the period."""
+
+    offsets: range  # from the start of the copy to the last record that the newest token covers
+    time_ms: int  # of that token
+    age_ms: int  # by the auditor's clock
+    gap_ms: int  # the longest gap after the period, or 0; a copy that root cut short and continued has one
+
+
 class AppliedOrder(NamedTuple):
     """An erasure order, and the period's records whose content it removed."""
 
@@ -89,6 +98,7 @@ class PeriodReport:
     period: Period
     offsets: range = range(0)  # the records between the enclosing tokens
     arrived: list[range] = field(default_factory=list)  # the records that claim to have arrived during the period
+    as_of: AsOf | None = None  # None if no token counts
     deleted_below: int = 0  # the copy's start offset, if it has no token from before the period
     longest_interval_ms: int = 0  # between tokens, outside accepted windows
     origins: list[str] = field(default_factory=list)

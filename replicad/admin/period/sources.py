@@ -27,19 +27,16 @@ from replicad.log.block import Block, EncodedBlock, join_blocks
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Order
 from replicad.log.record import Records
-from replicad.log.tree import Tree, tree_from_edge
+from replicad.log.tree import tree_from_edge
 from replicad.progress import ReportProgress
 
 
 def check_cluster(client: Client, options: PeriodOptions, progress: ReportProgress) -> PeriodReport:
     """Raises VerificationError, CommandRejected or ServiceError."""
     try:
-        return verify_period(ClusterSource(client), options, progress)
+        return _check_retained(client, options, progress)
     except PeerError as exc:
         raise VerificationError("record", f"a node sent invalid records: {exc}") from exc
-    except OffsetExpired as exc:
-        text = "retention deleted records before they were read"
-        raise CommandRejected(text, exit_code=ExitCode.TRY_AGAIN, remedy="try again, or verify a backup") from exc
     except Forbidden as exc:
         remedy = "use a token with the reader role that is not limited to streams"
         raise CommandRejected("the token cannot read all records", exit_code=ExitCode.DENIED, remedy=remedy) from exc
@@ -49,48 +46,49 @@ def check_cluster(client: Client, options: PeriodOptions, progress: ReportProgre
         raise VerificationError("record", f"no node sent intact records before offset {exc.offset}") from exc
 
 
+def _check_retained(client: Client, options: PeriodOptions, progress: ReportProgress) -> PeriodReport:
+    """Read from the start offset, and start over from the new one whenever retention overtakes the read."""
+    begin = 0
+    while True:
+        try:
+            return verify_period(ClusterSource(client, begin), options, progress)
+        except OffsetExpired as exc:
+            if exc.offset is None or exc.offset <= begin:
+                raise PeerError("gap", f"it reports deleted records, but no start offset above {begin}") from exc
+            begin = exc.offset
+
+
 def check_copy(path: Path, options: PeriodOptions, progress: ReportProgress) -> PeriodReport:
     """Read a backup or a stopped node's data directory. Raises VerificationError or DataDirectoryError."""
-    from replicad.storage.excerpts import open_excerpts  # noqa: PLC0415 - needs the server extra
+    from replicad.storage.audited_copy import open_copy  # noqa: PLC0415 - needs the server extra
 
     if any(path.glob("log=*")):
         remedy = f"run `replicad-archive verify {path}` with the same options"
         raise CommandRejected(f"{path} is an archive", exit_code=ExitCode.USAGE, remedy=remedy)
-    with open_excerpts(path) as source:
+    with open_copy(path) as source:
         return verify_period(source, options, progress)
 
 
 class ClusterSource:
-    """The records that a cluster has committed so far."""
+    """The records from offset ``begin`` that a cluster has committed so far."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, begin: int) -> None:
         self._client = client
         checkpoint = client.checkpoint()
         self.cluster = cluster_of(checkpoint.origin)
+        self.size = checkpoint.size
         self.commit_size = checkpoint.size
         try:
-            stored_blocks(client, 0)
-            begin = 0
-        except OffsetExpired as exc:
-            begin = exc.offset or 0
-        self.offsets = range(begin, checkpoint.size)
-
-    def offsets_during(self, times: range) -> range:
-        offsets = stored_blocks(self._client, self.offsets.start, times=times).during
-        return self.offsets if offsets is None else offsets
-
-    def tree_before(self, offset: int) -> Tree:
-        stored = stored_blocks(self._client, offset, with_edge=True)
-        try:
-            return tree_from_edge(stored.blocks[0].first_offset, stored.edge)
+            self.tree = tree_from_edge(begin, stored_blocks(client, begin, with_edge=True).edge)
         except ValueError as exc:
             raise PeerError("malformed", str(exc)) from exc
 
-    def readers(self, start: int) -> Iterator[Reader]:
-        while start < self.offsets.stop:
-            stored = stored_blocks(self._client, start)
-            stop = min(stored.blocks[-1].end, self.offsets.stop)
-            yield partial(_decode, stored.blocks, range(start, stop))
+    def readers(self) -> Iterator[Reader]:
+        start = self.tree.size
+        while start < self.size:
+            blocks = stored_blocks(self._client, start).blocks
+            stop = min(blocks[-1].end, self.size)
+            yield partial(_decode, blocks, range(start, stop))
             start = stop
 
     def orders(self) -> Sequence[Order]:

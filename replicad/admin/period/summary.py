@@ -64,7 +64,7 @@ def summarize(block: Block, records: Records) -> RangeSummary:
 def read_summaries(read: Reader, selection: Selection | None) -> Iterator[list[RangeSummary]]:
     """Yield summaries in large groups, so that a worker can usually finish before its turn comes.
 
-    An empty group follows the last one. Raises ReplicadError.
+    Raises ReplicadError.
     """
     evaluation = None
     if selection:
@@ -86,7 +86,6 @@ def read_summaries(read: Reader, selection: Selection | None) -> Iterator[list[R
         raise VerificationError("record", f"a record is malformed: {exc}") from exc
     if group:
         yield group
-    yield []
 
 
 def _size_bytes(summary: RangeSummary) -> int:

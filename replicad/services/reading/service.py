@@ -146,13 +146,6 @@ class ReadingService(Service):
             )
         if request.with_edge:
             response.edge.extend(await self._edge(call, offsets.start))
-        if request.HasField("times"):
-            times = range(min(request.times.start, MAX_INT64), min(request.times.stop, MAX_INT64))
-            call.trace.set_filter(Filter(since_ms=times.start, until_ms=times.stop))
-            call.trace.searches(offsets)
-            look_up = partial(self._runtime.store.offsets_during, offsets, times=times)
-            during = await self._runtime.read(look_up, call.principal.name)
-            response.during.CopyFrom(pb.Span(start=during.start, stop=during.stop))
         call.trace.returned(part.record_count, part.offsets, only_system=part.only_system)
         return response.SerializeToString()
 

@@ -37,7 +37,6 @@ from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.orders import stored_orders
 from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
 from replicad.storage.sqlite.steps import Signatures, check_step
-from replicad.storage.sqlite.times import offsets_within
 from replicad.storage.sqlite.tree import LeafHashCache, read_tree, stored_row, tree_hashes
 from replicad.storage.store import Corruption
 from replicad.storage.tiles import partial_tiles
@@ -180,17 +179,13 @@ class Inspection:
         starts = {self.begin}
         with suppress(sqlite3.DatabaseError):  # reported with its offset by the part that cannot be read
             for offset in range(self.begin + width, self.state.size, width):
-                starts.add(self.batch_start(offset))
+                starts.add(self._batch_start(offset))
         return [range(start, stop) for start, stop in pairwise([*sorted(starts), MAX_INT64])]
 
-    def batch_start(self, offset: int) -> int:
+    def _batch_start(self, offset: int) -> int:
         """Return the first offset of the retained batch that contains this offset."""
         (start,) = self._connection.execute(_BATCH_CONTAINING, (offset,)).fetchone()
         return max(self.begin, start) if isinstance(start, int) else self.begin
-
-    def offsets_during(self, times: range) -> range:
-        """Look up arrival times in the time index, which is not verified."""
-        return offsets_within(self._connection, range(self.begin, self.state.size), times)
 
     def summary_at(self, offset: int) -> Verified:
         """Return an empty summary that starts at a batch, with the stored tree, which is not verified."""

@@ -163,36 +163,24 @@ class Block(_message.Message):
     def __init__(self, first_offset: _Optional[int] = ..., count: _Optional[int] = ..., content: _Optional[bytes] = ..., salts: _Optional[bytes] = ...) -> None: ...
 
 class StoredRequest(_message.Message):
-    __slots__ = ("from_offset", "with_edge", "as_blocks", "times")
+    __slots__ = ("from_offset", "with_edge", "as_blocks")
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     WITH_EDGE_FIELD_NUMBER: _ClassVar[int]
     AS_BLOCKS_FIELD_NUMBER: _ClassVar[int]
-    TIMES_FIELD_NUMBER: _ClassVar[int]
     from_offset: int
     with_edge: bool
     as_blocks: bool
-    times: Span
-    def __init__(self, from_offset: _Optional[int] = ..., with_edge: bool = ..., as_blocks: bool = ..., times: _Optional[_Union[Span, _Mapping]] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., with_edge: bool = ..., as_blocks: bool = ...) -> None: ...
 
 class StoredResponse(_message.Message):
-    __slots__ = ("batches", "edge", "blocks", "during")
+    __slots__ = ("batches", "edge", "blocks")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     EDGE_FIELD_NUMBER: _ClassVar[int]
     BLOCKS_FIELD_NUMBER: _ClassVar[int]
-    DURING_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedScalarFieldContainer[bytes]
     edge: _containers.RepeatedScalarFieldContainer[bytes]
     blocks: _containers.RepeatedCompositeFieldContainer[Block]
-    during: Span
-    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ..., during: _Optional[_Union[Span, _Mapping]] = ...) -> None: ...
-
-class Span(_message.Message):
-    __slots__ = ("start", "stop")
-    START_FIELD_NUMBER: _ClassVar[int]
-    STOP_FIELD_NUMBER: _ClassVar[int]
-    start: int
-    stop: int
-    def __init__(self, start: _Optional[int] = ..., stop: _Optional[int] = ...) -> None: ...
+    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ("knows_erasure",)

@@ -6,12 +6,14 @@ import json
 import os
 import shutil
 import sqlite3
+import time
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import tantivy
 
+from benchmarks.scale import dataset
 from replicad.dev import DevNode
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
@@ -20,7 +22,7 @@ from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import load_signer
 from replicad.services.search.index import splits
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite import SqliteStore, times
 from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.database import database_path
 from replicad.storage.sqlite.schema import CHECKPOINT_KEY, read_meta
@@ -88,3 +90,23 @@ def hide_from_index(data_dir: Path, offset: int) -> None:
         }
         manifest["size_bytes"] = 128 << 20  # a full split is never merged
         splits.seal(split, splits.Manifest(**manifest))
+
+
+def append_hidden_from_time_index(node: DevNode, payload: bytes, *, time_ms: int) -> int:
+    """Append a backdated record to a stopped node, make the time index deny its time, and return its offset."""
+    now_ms = time.time_ns() // 1_000_000
+    width = times.WIDTHS[0]
+    sealer = dataset.sealer_of(node.directory.parent)
+    with closing(dataset.open_store(node.directory.parent)) as store:
+        state = store.load()
+        offset = state.tree.size
+        for number in range(2 * width):  # enough to complete the index row
+            content = b"filler" if number else payload
+            part = Part(Messages([f"forged-{number}"], [content], [], len(content)), "root")
+            append = sealer.seal([part], tree=state.tree, epoch=state.last_epoch, time_ms=now_ms if number else time_ms)
+            store.append([append], commit_size=state.tree.size)
+    start = offset - offset % width
+    row = times._encode(0, times.Span(start, start + width, now_ms, now_ms))
+    with closing(sqlite3.connect(database_path(node.data_dir))) as database, database:
+        database.execute("UPDATE times SET data = ? WHERE rowid = ?", (row, start + width - 1))
+    return offset

@@ -18,6 +18,7 @@ import yaml
 
 pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
+from benchmarks.scale import audit as audit_benchmark
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
 from replicad.log.timestamp import TIME_HEADER, UNTRUSTED_PREFIX
@@ -26,7 +27,7 @@ from replicad.security import signing_key
 from replicad.security.rfc3161 import make_request
 from replicad.text.json_text import time_text
 from tests.faults.release import ROOT, previous_release
-from tests.integration.proofs.forging import hide_from_index, rewrite
+from tests.integration.proofs.forging import append_hidden_from_time_index, hide_from_index, rewrite
 from tests.support.archives import archive_program, client_of, restore_all_nodes
 from tests.support.authority import Authority, new_authority, running_authority
 from tests.support.clocks import DAY_S, LIBRARY, running_with_clocks
@@ -229,6 +230,27 @@ def test_a_record_that_root_has_removed_from_the_index_is_named(authority: Autho
         eventually_true(lambda: client.count(query="user:mara").total == 2, what="the forged index is in use")
         assert audit() == (17, [refunds[1]])
         assert audit("--scan") == (0, [])
+
+
+def test_a_forged_time_index_cannot_hide_a_backdated_record(tmp_path: Path) -> None:
+    since_ms = (round(time.time() * 1000) // audit_benchmark.DAY_MS - audit_benchmark.DAYS - 1) * audit_benchmark.DAY_MS
+    period = (f"--since={since_ms}", f"--until={since_ms + audit_benchmark.DAY_MS}")
+    verify = ("verify-period", "--tsa-ca=tsa.pem", "--max-gap=6h", *period)
+    with running_cluster(tmp_path / "cluster", nodes=1, settings={"limits": {"scrub_rate": 0}}) as cluster:
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        cluster.stop()
+        audit_benchmark.fill(cluster, tmp_path, records=2000, since_ms=since_ms)
+        data_dir = str(cluster.master.data_dir)
+        cli.succeeds(*verify, data_dir)
+        offset = append_hidden_from_time_index(cluster.master, b"refund", time_ms=since_ms + 1)
+
+        cluster.start()
+        ran = cli.run(*verify, "--output=json")
+        assert (ran.code, [misdated["first"] for misdated in ran.objects[0]["misdated"]]) == (17, [offset])
+        if not previous_release(tmp_path / "previous"):
+            assert cli.with_env(PYTHONPATH=str(tmp_path / "previous")).run(*verify).code == 17
+        cluster.stop()
+        assert "time index" in cli.run(*verify, data_dir).err
 
 
 def test_hostile_authority_causes_only_a_warning(authority: Authority, tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from replicad.log.receipt import RecordProof
 from replicad.log.record import TIMESTAMP_PREFIX, Messages
 from replicad.log.state import Membership
 from replicad.log.timestamp import TimestampRecord, digest_of
-from replicad.log.tree import inclusion_proof, leaf_hashes, subtree_root
+from replicad.log.tree import Hashes, inclusion_proof, leaf_hashes, subtree_root
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.evidence import closing_line, entry_line, header_line
 from replicad.wire.records import body_records
@@ -172,10 +172,14 @@ def verify_period(log: Log, tmp_path: Path, *options: str) -> int:
     return main(["verify-period", str(stored(log, tmp_path / "data")), *period_arguments(tmp_path), *options])
 
 
+def hashes_of(log: Log) -> Hashes:
+    leaves = leaf_hashes(leaf for append in log.appends for leaf in append.records.leaves)
+    return cache(lambda level, index: subtree_root(leaves[index << level : (index + 1) << level]))
+
+
 def write_evidence(log: Log, offsets: Iterable[int], file: Path) -> str:
     """Export any records from a log whose batches have one record each, and return the option that checks them."""
-    leaves = leaf_hashes(leaf for append in log.appends for leaf in append.records.leaves)
-    hashes = cache(lambda level, index: subtree_root(leaves[index << level : (index + 1) << level]))
+    hashes = hashes_of(log)
     checkpoint = Checkpoint(log.origin, log.size, log.tree.root())
     key = signer("n1")
     checkpoint = checkpoint.with_signatures([checkpoint.sign(key.verifier.public_key, key.sign)])

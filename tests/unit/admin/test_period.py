@@ -10,6 +10,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
+from typing import cast
 
 import grpc
 import pytest
@@ -17,22 +18,24 @@ from asn1crypto import cms
 from cryptography import x509
 
 from replicad.admin.exported import ExportedProof
-from replicad.admin.period import check, erasures, options, reading, result, summary
+from replicad.admin.period import check, erasures, options, result, sources, summary
 from replicad.admin.period.options import Period, PeriodOptions
 from replicad.admin.period.result import PeriodReport
 from replicad.admin.period.summary import summarize
 from replicad.archive.orders import store_orders
 from replicad.archive.target import Directory
 from replicad.cli.main import main
-from replicad.errors import Erased, VerificationError
+from replicad.client import Client
+from replicad.client.archiving import StoredBlocks
+from replicad.errors import Erased, OffsetExpired, VerificationError
 from replicad.log.block import block_of
-from replicad.log.checkpoint import origin_of
+from replicad.log.checkpoint import Checkpoint, origin_of
 from replicad.log.erasure import make_order
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.record import TIMESTAMP_PREFIX
-from replicad.log.tree import leaf_hashes
+from replicad.log.tree import edge_of, leaf_hashes
+from replicad.progress import ignore_progress
 from replicad.security.rfc3161 import Token, verify_token
-from replicad.storage import excerpts
 from replicad.storage.sqlite import SqliteStore, inspection
 from replicad.storage.sqlite.state import stored_state
 from replicad.wire import rpcs
@@ -52,6 +55,7 @@ from tests.unit.admin.period_logs import (
     at,
     erased,
     event,
+    hashes_of,
     honest,
     period_arguments,
     plant,
@@ -108,21 +112,23 @@ CASES: dict[str, tuple[int, Callable[[], Log]]] = {
 }
 
 
-def report_of(log: Log, *proofs: ExportedProof, commit_size: int = 1000) -> PeriodReport:
+def wanted(*proofs: ExportedProof) -> PeriodOptions:
     period = Period(at(SINCE), at(UNTIL), 900_000)
-    wanted = PeriodOptions(period=period, roots=TSA.chain[-1:], proofs=proofs, now_ms=lambda: at(END))
+    return PeriodOptions(period=period, roots=TSA.chain[-1:], proofs=proofs, now_ms=lambda: at(END))
+
+
+def report_of(log: Log, *proofs: ExportedProof, commit_size: int = 1000) -> PeriodReport:
     begin = log.base.begin if log.base else 0
     tree = Log(log.appends[:begin]).tree if begin else LogBuilder().tree
-    checker = check.PeriodCheck(wanted, CLUSTER, tree, commit_size=commit_size)
+    checker = check.PeriodCheck(wanted(*proofs), CLUSTER, tree, commit_size=commit_size)
     for append in log.appends[begin:]:
         checker.add(summarize(block_of(append), append.records))
     return checker.finish()
 
 
 @pytest.fixture(autouse=True)
-def _read_as_little_as_possible(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "FIRST_LOOKBACK", 1)
-    monkeypatch.setattr(excerpts, "EXCERPT_RECORDS", 1)
+def _read_in_small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inspection, "PART_RECORDS", 7)
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -202,7 +208,7 @@ OPTION_CASES: dict[str, tuple[int, Callable[[], Log], list[str]]] = {
     "claims after the gap": (17, lambda: with_clock_error(60), [gap(35, 105)]),
     "accepted late start": (0, lambda: Log().run(0, 29, tokens=False).run(30), [gap(SINCE, 30)]),
     "deletion up to the end of the gap": (17, lambda: outage().dropping(MIDDLE), [gap(SINCE, 70)]),
-    "first token that is read has a wrong date": (0, with_early_token_before_a_burst, []),
+    "last token before the period has a wrong date": (0, with_early_token_before_a_burst, []),
     "open end": (17, lambda: honest(VICTIM), [gap(0, END)]),
     "no token closes the start": (17, lambda: Log().run(0, tokens=False), [gap(0, END)]),
     "start between tokens": (0, lambda: honest(SINCE).run(SINCE + 1), []),
@@ -252,11 +258,8 @@ PLANTED_BUGS = {
         ("erasure", "report.erasures =", "_ ="),
         ("no token closes the start", "is_closed and self", "self"),
         ("deletion up to the end of the gap", "self.begin == 0 and ", ""),
-        ("first token that is read has a wrong date", "self._early_tokens >= 2", "self._early_tokens >= 1"),
         ("another log", "timestamp.origin not in self._options.origins", "False"),
         ("another cluster", "cluster not in map(cluster_of, options.origins)", "False"),
-        ("signature added later", "return all(erasure.is_approved is not False", "return True or (None"),
-        ("start between tokens", "self._early_tokens >= 2", "True"),
     ],
     options: [
         ("gap starts too late", "gap.since_ms <= since_ms and ", ""),
@@ -273,7 +276,6 @@ PLANTED_BUGS = {
         ("another unsigned order", "order_digest(order) in options.order_digests", "options.order_digests"),
         ("second order removed nothing", "erased if order in approved else unexplained", "erased"),
     ],
-    reading: [("backdated", "check.has_passed(wanted.stop)", "check.has_passed(0)")],
 }
 
 
@@ -330,34 +332,102 @@ def test_a_deleted_period_is_described_as_deleted(tmp_path: Path, capsys: pytest
     assert "no records" not in out
 
 
-def test_only_the_surroundings_of_the_period_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    log = Log(start=-500).run(-500, 600)
-    order = KEY.sign(log.blank("victim"), CLUSTER)
-    log.post(order.message(1), time_ms=at(600))
-    with closing(SqliteStore(stored(log, tmp_path / "data"), cluster=CLUSTER, node="n1")) as store:
-        store.store_orders([order])
-    hashed: list[bytes] = []
-
-    def counting(leaves: list[bytes]) -> list[bytes]:
-        hashed.extend(leaves)
-        return leaf_hashes(leaves)
-
-    monkeypatch.setattr(summary, "leaf_hashes", counting)
+def test_an_export_with_a_forked_checkpoint_is_rejected(tmp_path: Path) -> None:
+    log = Log().run(0, 300)
     victim = log.offset_of("victim")
-    assert verify_period(log, tmp_path, APPROVED, write_evidence(log, [victim + 1], tmp_path / "genuine")) == 0
-    assert len(hashed) < log.size / 5
-
-    # The records in this export are genuine, but its checkpoint is not.
-    fork = Log(log.appends[:-9]).post(event("invented"), time_ms=at(600))
-    assert verify_period(log, tmp_path, APPROVED, write_evidence(fork, [victim + 1], tmp_path / "forked")) == 10
+    assert verify_period(log, tmp_path, write_evidence(log, [victim], tmp_path / "genuine")) == 0
+    fork = Log(log.appends[:-9]).post(event("invented"), time_ms=at(300))
+    assert verify_period(log, tmp_path, write_evidence(fork, [victim], tmp_path / "forked")) == 10
 
 
-def test_a_forged_time_index_cannot_pass_off_a_backdated_record(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_the_verdict_says_where_the_copy_starts_and_ends(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def as_of(log: Log) -> tuple[str, dict[str, object]]:
+        shutil.rmtree(tmp_path / "data", ignore_errors=True)
+        assert verify_period(log, tmp_path) == verify_period(log, tmp_path, "--output=json") == 0
+        *lines, fields = capsys.readouterr().out.splitlines()
+        return "\n".join(lines), json.loads(fields)["as_of"]
+
+    log = honest().dropping(10)
+    text, fields = as_of(log)
+    assert fields == {"first": 5, "end": 46, "timestamp": "2024-03-01T01:50:00.000Z", "longest_gap_ms": 0}
+    assert "\nthis holds for offsets 5 to 45, up to the newest timestamp, 2024-03-01T01:50:00Z (" in text
+    assert "missing" not in text
+
+    # Root cuts the copy short, and obtains a new timestamp to make it look current.
+    text, fields = as_of(honest(UNTIL + 1).run(600, 600))
+    assert (fields["end"], fields["longest_gap_ms"]) == (39, (600 - UNTIL) * 60_000)
+    assert "after the period, timestamps are missing for up to 8h30m" in text
+
+
+def test_a_copy_must_reach_the_size_that_it_claims(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = honest().post(event("alibi"), time_ms=at(VICTIM))
+    monkeypatch.setattr(inspection.Inspection, "parts", lambda _: [range(log.size - 1)])
+    assert verify_period(log, tmp_path) == 10
+
+
+def test_an_export_of_more_than_the_period_is_not_proved(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    log = honest()
+    longer = Log(log.appends).run(END + 1, END + 9)
+    offsets = [longer.offset_of(name) for name in ("event-3", "victim", "event-103", "event-118")]
+    proof = write_evidence(longer, offsets, tmp_path / "export")
+    assert verify_period(log, tmp_path, proof, "--all-matching=pay 100", "--stream=billing.*") == 17
+    assert (
+        "it contains 3 records from outside the period, the first at offset 2; export only the period with "
+        "`replicad-cli list 'pay 100' --stream 'billing.*' --since 2024-03-01T00:20:00.000Z "
+        "--until 2024-03-01T01:30:00.000Z --output evidence`"
+    ) in capsys.readouterr().err
+
+
+class Node:
+    """Serves a log two records at a time. Retention moves the start offset once the reader has reached ``trigger``."""
+
+    def __init__(self, log: Log, *, trigger: int, begin: int) -> None:
+        self._log = log
+        self._trigger = trigger
+        self._next_begin = begin
+        self._begin = 0
+
+    def checkpoint(self) -> Checkpoint:
+        return Checkpoint(ORIGIN, self._log.size, self._log.tree.root())
+
+    def stored_blocks(self, from_offset: int, *, with_edge: bool = False) -> StoredBlocks:
+        if from_offset >= self._trigger:
+            self._begin = self._next_begin
+        if from_offset < self._begin or self._next_begin < 0:
+            raise OffsetExpired("deleted", offset=self._begin)
+        appends = self._log.appends
+        edge = edge_of(hashes_of(self._log), from_offset) if with_edge else ()
+        return StoredBlocks([block_of(append).encode() for append in appends[from_offset : from_offset + 2]], edge)
+
+
+@pytest.mark.parametrize(
+    ("trigger", "begin", "is_proved", "offsets"),
+    [
+        pytest.param(0, 5, True, range(5, 46), id="before the read"),
+        pytest.param(2, 5, True, range(5, 46), id="before the period"),
+        pytest.param(20, 25, False, range(25, 46), id="within the period"),
+        pytest.param(42, 45, True, range(40), id="after the period"),
+    ],
+)
+def test_retention_overtakes_the_read(
+    monkeypatch: pytest.MonkeyPatch, trigger: int, begin: int, is_proved: bool, offsets: range
 ) -> None:
-    log = Log().run(0, 300).post(event("alibi"), time_ms=at(VICTIM))
-    monkeypatch.setattr(excerpts.Excerpts, "offsets_during", lambda *_: range(30, 31))
-    assert verify_period(log, tmp_path, write_evidence(log, [log.size - 1], tmp_path / "alibi")) == 17
+    monkeypatch.setattr(sources, "stored_blocks", Node.stored_blocks)
+    report = sources.check_cluster(
+        cast("Client", Node(honest(), trigger=trigger, begin=begin)), wanted(), ignore_progress
+    )
+    assert report.as_of
+    assert (report.is_proved, report.as_of.offsets) == (is_proved, offsets)
+
+
+def test_a_node_cannot_skip_records_by_calling_them_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sources, "stored_blocks", Node.stored_blocks)
+    log = honest(MIDDLE).post(event("alibi"), time_ms=at(SINCE)).run(MIDDLE)
+    alibi = log.offset_of("alibi")
+    skipping = Node(log, trigger=alibi - 1, begin=alibi + 1)
+    assert not sources.check_cluster(cast("Client", skipping), wanted(), ignore_progress).is_proved
+    with pytest.raises(VerificationError, match="no start offset above 0"):
+        sources.check_cluster(cast("Client", Node(log, trigger=0, begin=-1)), wanted(), ignore_progress)
 
 
 def test_a_record_at_the_edge_of_the_period_can_be_exported(tmp_path: Path) -> None:
@@ -378,7 +448,7 @@ def test_summaries_are_handed_over_before_they_exhaust_the_memory(monkeypatch: p
     for number in range(3):
         log.post(event(f"{TIMESTAMP_PREFIX}{number}", bytes(1000)), time_ms=at(0))
     parts = [(block_of(append), append.records) for append in log.appends]
-    assert list(map(len, summary.read_summaries(lambda: parts, None))) == [2, 1, 1, 0]
+    assert list(map(len, summary.read_summaries(lambda: parts, None))) == [2, 1, 1]
 
 
 def test_bounded_memory_does_not_hide_a_misdated_record(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -394,7 +464,9 @@ def test_bounded_memory_does_not_hide_a_misdated_record(monkeypatch: pytest.Monk
 def test_exported_proofs_are_compared_with_the_history() -> None:
     def proof_from(log: Log, offset: int) -> ExportedProof:
         [leaf_hash] = leaf_hashes(log.appends[offset].records.leaves)
-        return ExportedProof("file", {log.size: log.tree.root()}, {offset: leaf_hash})
+        return ExportedProof(
+            "file", {log.size: log.tree.root()}, {offset: leaf_hash}, {offset: log.appends[offset].batch.time_ms}
+        )
 
     victim = honest(VICTIM).size
     assert report_of(honest(), proof_from(honest(MIDDLE), victim)).proofs == ["file"]

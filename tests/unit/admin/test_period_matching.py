@@ -18,7 +18,7 @@ from replicad.archive import command
 from replicad.cli.main import main
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.record import ENCRYPTION_HEADER, Messages, encode_headers
-from replicad.storage import excerpts
+from replicad.storage.sqlite import inspection
 from tests.support import query_model
 from tests.support.archives import write_file
 from tests.support.authority import new_authority
@@ -192,7 +192,7 @@ def test_workers_give_the_same_result(audit: Audit, monkeypatch: pytest.MonkeyPa
     expected = audit.run("user:anna", ANNAS[1:])
     monkeypatch.setattr(reading, "RECORDS_PER_WORKER", 10)
     monkeypatch.setattr(reading, "worker_count", lambda _: 2)
-    monkeypatch.setattr(excerpts, "EXCERPT_RECORDS", 5)
+    monkeypatch.setattr(inspection, "PART_RECORDS", 5)
     assert audit.run("user:anna", ANNAS[1:]) == expected
 
 
