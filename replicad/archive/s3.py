@@ -90,10 +90,8 @@ class S3Bucket:
 
     def directories(self) -> Sequence[str]:
         """Return the names of all log directories, including those whose files have all been deleted."""
-        with self._as_target_error(""):
-            paginator = self._s3.get_paginator("list_object_versions")
-            pages = paginator.paginate(Bucket=self._bucket, Prefix=f"{self._prefix}log=", Delimiter="/")
-            prefixes = {entry["Prefix"] for page in pages for entry in page.get("CommonPrefixes", ())}
+        pages = self._listing("log=", Delimiter="/")
+        prefixes = {entry["Prefix"] for page in pages for entry in page.get("CommonPrefixes", ())}
         return sorted(prefix.removeprefix(self._prefix).rstrip("/") for prefix in prefixes)
 
     def list(self, prefix: str) -> list[StoredFile]:
@@ -103,18 +101,16 @@ class S3Bucket:
         deletions: defaultdict[str, int] = defaultdict(int)
         current: dict[str, str] = {}
         stamps: dict[str, str] = {}
-        with self._as_target_error(prefix):
-            paginator = self._s3.get_paginator("list_object_versions")
-            for page in paginator.paginate(Bucket=self._bucket, Prefix=self._prefix + prefix):
-                for version in page.get("Versions", ()):  # S3 lists the newest first
-                    key = version["Key"]
-                    versions[key].insert(0, version["VersionId"])
-                    if version["IsLatest"]:
-                        etag = version["ETag"].strip('"')
-                        current[key] = version["VersionId"]
-                        stamps[key] = f"{version['Size']}-{etag}"
-                for marker in page.get("DeleteMarkers", ()):
-                    deletions[marker["Key"]] += 1
+        for page in self._listing(prefix):
+            for version in page.get("Versions", ()):  # S3 lists the newest first
+                key = version["Key"]
+                versions[key].insert(0, version["VersionId"])
+                if version["IsLatest"]:
+                    etag = version["ETag"].strip('"')
+                    current[key] = version["VersionId"]
+                    stamps[key] = f"{version['Size']}-{etag}"
+            for marker in page.get("DeleteMarkers", ()):
+                deletions[marker["Key"]] += 1
         return [
             StoredFile(
                 key.removeprefix(self._prefix), tuple(ids), current.get(key), deletions[key], stamps.get(key, "")
@@ -122,6 +118,18 @@ class S3Bucket:
             for key, ids in versions.items()
             if not key.endswith("/")  # skip folder placeholders created by web consoles
         ]
+
+    def _listing(self, prefix: str, **options: str) -> Iterator[dict[str, Any]]:
+        """Yield the pages of a listing. Raises TargetError unless the last page says that it is the last."""
+        page: dict[str, Any] = {}
+        with self._as_target_error(prefix):
+            paginator = self._s3.get_paginator("list_object_versions")
+            for page in paginator.paginate(Bucket=self._bucket, Prefix=self._prefix + prefix, **options):
+                yield page
+        # boto3 also stops at an empty response, and at a truncated page that does not say where to continue.
+        if page.get("IsTruncated") is not False:
+            remedy = "try again, and check the S3 server and any proxy in front of it"
+            raise TargetError(f"{self}/{prefix}: the listing ended before its last page; {remedy}")
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:

@@ -20,7 +20,7 @@ from tests.support.certificates import issue_node, new_ca
 
 class EmptyBucket(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        body = b"<ListVersionsResult/>"
+        body = b"<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>"
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
