@@ -19,7 +19,8 @@ from replicad.cli.output import Output
 from replicad.cli.proofs import cosigners_option, policy_option, proof_option
 from replicad.client import AsyncClient, Checkpoint, Status
 from replicad.errors import ExitCode
-from replicad.text.human import count_text, escape_text
+from replicad.log.policy import Cosigned
+from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.units import DAY_S
 
 _STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after the first response
@@ -125,7 +126,8 @@ def command(
     else:
         result = _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s))
         compare_proofs(result.checkpoint)
-        _show_audit(result, output, accepted_erasures=erased or 0)
+        cosigned = trusted.policy.verify(result.checkpoint)
+        _show_audit(result, cosigned, output, accepted_erasures=erased or 0)
 
 
 def _keep_from_environment() -> float | None:
@@ -198,7 +200,7 @@ def _audit(auditor: Auditor) -> AuditResult:
         raise verification_failure(alarm, remedy=remedy) from alarm
 
 
-def _show_audit(result: AuditResult, output: Output, *, accepted_erasures: int) -> None:
+def _show_audit(result: AuditResult, cosigned: Cosigned, output: Output, *, accepted_erasures: int) -> None:
     """Print the result. Raises Failure if records were deleted or erased without the user's consent."""
     observations = result.observations
     _check_erasures(observations.erasures, accepted=accepted_erasures)
@@ -217,7 +219,7 @@ def _show_audit(result: AuditResult, output: Output, *, accepted_erasures: int) 
         "old_size": result.old_size,
         "old_begin": result.old_begin,
     }
-    output.show_completed(_result_text(result), fields)
+    output.show_completed(_result_text(result, cosigned), fields)
 
 
 def _check_erasures(erasures: int, *, accepted: int) -> None:
@@ -238,16 +240,17 @@ def _check_erasures(erasures: int, *, accepted: int) -> None:
         )
 
 
-def _result_text(result: AuditResult) -> str:
+def _result_text(result: AuditResult, cosigned: Cosigned) -> str:
     records = count_text(result.checkpoint.size, "record")
     if result.old_size is None:
         text = f"saved the first checkpoint ({records}); nothing to compare yet"
     else:
         text = f"consistent: the log has {records} and extends the saved checkpoint of size {result.old_size}"
     begin = result.observations.begin
-    text += f"; start offset {begin}"
-    if result.observations.erasures:
-        text += f"; {count_text(result.observations.erasures, 'accepted erasure')}"
+    if cosigned.cosigners:  # nodes that repeat an old checkpoint pass every other check
+        text += f"; cosigned at {second_text(min(cosigned.cosigners.values()))}"
+    text += f"\nas reported by the nodes, without proof: start offset {begin}"
+    text += f"; {count_text(result.observations.erasures, 'accepted erasure')}"
     if result.old_begin is not None and result.old_begin < begin:
         text += f"\ndeleted: offsets {result.old_begin} to {begin - 1}; no early deletion detected"
     return text

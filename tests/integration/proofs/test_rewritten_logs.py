@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sqlite3
 from collections.abc import Iterator
@@ -124,7 +125,8 @@ def test_saved_checkpoint_detects_rewrite_using_all_keys_and_restore(tmp_path: P
         (tmp_path / "policy").write_text(cli.succeeds("policy").out)
         assert "nothing to compare yet" in cli.succeeds(*check, "state").out
         cli.succeeds("post", "-w", "all", "pay 100 EUR")
-        assert cli.succeeds(*check, "state").out.startswith("consistent: the log has 2 records")
+        verdict = cli.succeeds(*check, "state").out
+        assert re.match(r"consistent: the log has 2 records .*; cosigned at 20.*\nas reported by the nodes", verdict)
         saved = (tmp_path / "state").read_text()
         (tmp_path / "other").write_text(saved)
         cli.succeeds("backup", "--config", str(cluster.master.config_file), "--out", "backup")
