@@ -251,8 +251,8 @@ Examples:
     "keep_s",
     type=period,
     metavar="PERIOD",
-    help="Allow files to be missing before a verified file that is older than this, such as 7y. Choose a slightly "
-    "shorter period than the bucket's expiry rule.",
+    help="Allow files to be missing before a verified file that was archived longer ago than this, such as 7y. "
+    "Choose a slightly shorter period than the bucket's expiry rule.",
 )
 @spark_option
 @period_options

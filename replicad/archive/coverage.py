@@ -9,10 +9,12 @@ up from a neighbor before the period to a cosigned one after it, no record in be
     window            ^^^^^^^^^
     read         ^^^^^^^^^^^^^^^^^^^
 
-This assumes that time did not run backward outside those files. If the master's clock was set back, and the distant
-file with those records is deleted, only a search without a period notices.
+A neighbor's date is only what the master's clock said, so it counts once the cosigners of a checkpoint confirm it. That
+normally takes at most one more file, but files that were archived late, as a backlog, confirm nothing about each other.
+No record that really arrived during the period can then be missing. A distant record that merely claims to, because the
+clock was wrong, is found if its file exists; if that was deleted, only a search without a period notices.
 
-Three things make the search read further: a history that forks near the window, a policy that accepts only later
+Three other things make the search read further: a history that forks near the window, a policy that accepts only later
 checkpoints, and erased records, whose erasure records come later.
 """
 
@@ -38,6 +40,9 @@ from replicad.archive.verify import (
 from replicad.errors import CommandRejected, ExitCode, invariant
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Orders
+from replicad.log.limits import MAX_INT64
+
+_USUAL_NEIGHBORS = 3  # on each side; a search that needs more tells the user why it is slow
 
 
 class Coverage(NamedTuple):
@@ -83,7 +88,9 @@ class FileSelection:
         self._names = [name for name in self._all_names if name.first <= last.first]
         self._kept = {name: kept for name, kept in reader.options.kept.items() if cluster_of(kept.origin) == cluster}
         self._before = max([offsets.stop, *(kept.size for kept in self._kept.values())])
-        self._window = self._window_by_name()
+        self._period_window = self._window_by_name()
+        self._window = self._period_window
+        self._has_explained_backlog = False
 
     def _window_by_name(self) -> range:
         """Return the offsets at which the files in the window start. It extends to every saved checkpoint."""
@@ -105,9 +112,12 @@ class FileSelection:
         while True:
             archive = self._reader.read(self._with_window(following), self._cluster)
             history = self._choose_history(archive)
-            anchor = self._anchor(history, is_at_end=not later) if history else None
+            anchor = self._anchor(archive, history, is_at_end=not later) if history else None
             if history and anchor:
-                return self._finish(archive, history, anchor)
+                if self._starts_before_period(archive, history):
+                    return self._finish(archive, history, anchor)
+                self._widen_window(history.unbroken_from)
+                continue
             last = history.last if history else None
             if last and not later:
                 text = f"the records up to offset {last.end.size - 1} are not verified: {last.rejection}"
@@ -116,8 +126,44 @@ class FileSelection:
             if last and last.rejection and not has_explained:
                 self._warn(f"reading later files, because no --policy verifies {last.name.path}: {last.rejection}")
                 has_explained = True
+            if last and not last.rejection and len(following) >= _USUAL_NEIGHBORS:
+                self._explain_backlog()
             invariant(bool(later), "the last file of the chosen log was not read")
             following += _take(later, max(1, (len(following) + 1) // 2))
+
+    def _starts_before_period(self, archive: Archive, history: History) -> bool:
+        """Return whether no wanted record can precede the unbroken end of this history."""
+        first = history.unbroken_from
+        if first <= self._offsets.start:
+            return True
+        files = (link.file for link in history.links if link.file.name.first >= first)
+        return any(archive.proofs.predates(file, self._times.start) for file in files)
+
+    def _widen_window(self, first: int) -> None:
+        """Extend the window to the file that starts at this offset, and further if that was not enough before."""
+        invariant(first < self._window.start, "a gap before the window was not reported")
+        added = sum(self._window.start <= name.first < self._period_window.start for name in self._names)
+        if added >= _USUAL_NEIGHBORS:
+            self._explain_backlog()
+        candidates = [name.first for name in self._names if self._offsets.start < name.first <= first]
+        self._window = range(min(candidates[-(1 + added // 2) :]), self._window.stop)
+
+    def _explain_backlog(self) -> None:
+        if self._has_explained_backlog:
+            return
+        self._has_explained_backlog = True
+        start, stop = self._period_window.start, self._period_window.stop
+        end = min((name.first for name in self._names if name.first >= stop), default=None)
+        limits = f"--from {start}" + (f" --before {end}" if end else "")
+        self._warn(
+            "reading more files, because those around the period were archived too late to confirm their dates; "
+            f"to rely on the master's clock instead, pass {limits}"
+        )
+
+    def _size_after_period(self, archive: Archive, history: History) -> int:
+        """Return a size that the log is known to have reached only after the period, or MAX_INT64."""
+        cosignings = filter(None, (archive.proofs.cosigning(link.file) for link in history.links))
+        return min((size for size, time_ms, _ in cosignings if time_ms >= self._times.stop), default=MAX_INT64)
 
     def _with_window(self, following: list[FileName]) -> list[FileName]:
         """Return the window's files, ``following``, and the file before the window in each history that reaches it."""
@@ -175,25 +221,28 @@ class FileSelection:
     def _links_in_window(self, history: History) -> tuple[ChainLink, ...]:
         return tuple(link for link in history.links if link.file.name.first < self._window.stop)
 
-    def _anchor(self, history: History, *, is_at_end: bool) -> ArchiveFile | None:
+    def _anchor(self, archive: Archive, history: History, *, is_at_end: bool) -> ArchiveFile | None:
         """Return the last file whose checkpoint verifies all wanted records, and shows that none follows."""
         unbroken_from = history.unbroken_from
+        size_after_period = self._size_after_period(archive, history)
         for file, stop, _ in reversed(history.links):
             if file.name.first < unbroken_from:
                 break
             is_last = is_at_end and file is history.last
-            if file.cosigned and stop == file.end.size and (is_last or self._is_beyond(file)):
+            is_after_period = file.name.first >= self._window.stop and file.end.size >= size_after_period
+            is_beyond = is_after_period or file.end.size >= self._before
+            if file.cosigned and stop == file.end.size and (is_last or is_beyond):
                 return file
         return None
-
-    def _is_beyond(self, file: ArchiveFile) -> bool:
-        return file.name.first >= self._window.stop or file.end.size >= self._before
 
     def _finish(self, archive: Archive, history: History, anchor: ArchiveFile) -> Coverage:
         starts = range(history.unbroken_from, anchor.name.first + 1)
         history = History([link for link in history.links if link.file.name.first in starts])
         paths = {link.file.name.path for link in history.links}
-        ends_early = anchor.time_ms < self._times.stop and anchor.end.size < self._offsets.stop
+        is_after_period = anchor.time_ms >= self._times.stop and history.size >= self._size_after_period(
+            archive, history
+        )
+        ends_early = not is_after_period and history.size < self._offsets.stop
         for name, kept in self._kept.items():
             if kept.size > history.size:
                 text = f"the archive has {history.size} records, but {name} shows that the log had {kept.size}"

@@ -83,6 +83,17 @@ class ArchiveFile:
         return isinstance(self.rejection, OutdatedPolicyError)
 
 
+class Cosigning(NamedTuple):
+    """The time at which the log had ``size`` records, according to a majority of a checkpoint's cosigners.
+
+    A record's own time is a single reading of the master's clock, which is not enough to excuse a missing file.
+    """
+
+    size: int
+    not_before_ms: int
+    not_after_ms: int
+
+
 class PathVersions(NamedTuple):
     """An archive path and the result of reading each of its versions."""
 
@@ -186,6 +197,25 @@ class Proofs:
     def is_verified(self, file: ArchiveFile) -> bool:
         """Return whether the file's directory and all of its rows are verified."""
         return file.end in self.points and file.name.directory in self.directories
+
+    def cosigning(self, file: ArchiveFile) -> Cosigning | None:
+        """Return when the file's checkpoint was cosigned, if that is authenticated."""
+        checkpoint = file.consistency.checkpoint
+        if file.cosigned and file.cosigned.cosigners:
+            times_s = sorted(file.cosigned.cosigners.values())
+        elif self.has_verified_bytes(file):  # the keys have changed, but the log vouches for the whole file
+            times_s = sorted(checkpoint.cosignature_times_s)
+        else:
+            times_s = []
+        if not times_s:
+            return None
+        majority = len(times_s) // 2 + 1
+        return Cosigning(checkpoint.size, 1000 * times_s[-majority], 1000 * (times_s[majority - 1] + 1))
+
+    def predates(self, file: ArchiveFile, time_ms: int) -> bool:
+        """Return whether the file's records, and all earlier ones, were cosigned before this time."""
+        cosigning = self.cosigning(file)
+        return cosigning is not None and cosigning.not_after_ms <= time_ms
 
     def rank(self, file: ArchiveFile) -> _Rank:
         """Return a sort key for choosing among files that contain the same records.
@@ -322,9 +352,14 @@ class Archive:
 
     @property
     def newest_history(self) -> History:
-        """The history whose last record is the newest, preferring verified ones. There must be at least one."""
+        """The history that was archived last, preferring verified ones. There must be at least one."""
+
+        def archived_ms(history: History) -> tuple[int, int]:
+            cosigning = self.proofs.cosigning(history.last)
+            return cosigning.not_before_ms if cosigning else history.time_ms, history.time_ms
+
         verified = [history for history in self.histories if self.proofs.is_verified(history.last)]
-        return max(verified or self.histories, key=lambda history: history.time_ms)
+        return max(verified or self.histories, key=archived_ms)
 
     def _rank_as_last(self, file: ArchiveFile) -> tuple[bool, int, _Rank]:
         """Return a sort key for choosing a history's last file: prefer verified files, then higher end offsets."""

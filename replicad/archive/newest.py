@@ -83,9 +83,9 @@ def newest_file(reader: ArchiveReader, series: PolicySeries) -> ArchiveFile | No
         last = _verified_end(reader, names.get(directory, []))
         if last:
             break
-    # A history that ended before this one began is older. Its files may be in cold storage, so do not read them.
-    first_day = names[last.name.directory][0].day if last else ""
-    unknown = [other for other in names if other not in series.directories and names[other][-1].day >= first_day]
+    # A history that precedes this one is older. Its files may be in cold storage, so do not read them.
+    chosen = names[last.name.directory] if last else []
+    unknown = [other for other in names if other not in series.directories and not _precedes(names[other], chosen)]
     unverified = []
     for directory in unknown:
         # Only a promoted history can be verified. Of any other, the last file is enough to tell whether it is newer.
@@ -100,6 +100,14 @@ def newest_file(reader: ArchiveReader, series: PolicySeries) -> ArchiveFile | No
     if last is None:
         _require_set_up(reader)
     return last
+
+
+def _precedes(names: Sequence[FileName], later: Sequence[FileName]) -> bool:
+    """Return whether both the days and the offsets of one directory's files show that it precedes another."""
+    if not later:
+        return False
+    has_ended = max(name.day for name in names) < min(name.day for name in later)
+    return has_ended and names[0].first <= later[0].first
 
 
 def _read_tail(reader: ArchiveReader, names: Sequence[FileName], *, until_verified: bool) -> Archive:
@@ -140,7 +148,9 @@ def _require_older(reader: ArchiveReader, tail: Archive, last: ArchiveFile | Non
     directory = max(tail.entries).directory
     if last and tail.files:
         chosen = last.name.directory
-        has_ended = not tail.unusable and tail.files[-1].time_ms // 1000 <= _began_s(reader, chosen)
+        end = tail.files[-1]
+        ended_s = max([end.time_ms // 1000, *end.consistency.checkpoint.cosignature_times_s])  # either may be wrong
+        has_ended = not tail.unusable and ended_s <= _began_s(reader, chosen)
         if has_ended or _continues(reader, chosen, earlier=directory):
             return
     raise VerificationError(

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from replicad.archive import parquet
-from replicad.archive.layout import FileName, day_of, name_of
+from replicad.archive.layout import MARKERS, FileName, day_of, name_of
 from replicad.archive.model import Archive, ArchiveFile, PathVersions, try_verify_checkpoint
 from replicad.archive.orders import stored_orders
 from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target
@@ -26,6 +26,8 @@ from replicad.progress import Progress, ReportProgress, ignore_progress
 from replicad.text.human import count_text
 
 _SHOWN_ORDERS = 5
+#: Each position record counts the finished orders, but an erasure writes one more file before it counts as finished.
+_NEWEST_FILES = 2
 
 
 def verify(
@@ -124,8 +126,7 @@ class ArchiveReader:
 
     def marked_names(self, cluster: str) -> list[FileName]:
         """Return the files that are marked as containing erasure records, ignoring ``before_offset``."""
-        names = filter(None, map(name_of, sorted(self._listed)))
-        return [name for name in names if name.cluster == cluster and name.marker_path in self._listed]
+        return [name for name in self._names_of(cluster) if name.marker_path in self._listed]
 
     def order_book(self, cluster: str, warn: Callable[[str], None]) -> OrderBook:
         """Return the orders of all histories, ignoring ``before_offset``, and warn about those that are not trusted."""
@@ -136,11 +137,40 @@ class ArchiveReader:
             entry = self._entries[name]
             if not entry.files:
                 warn(f"the erasure orders in {name.path} cannot be read: {entry.error}")
-            orders += [erasure.order for file in entry.files for erasure in file.audit.erasures]
+        orders += [erasure.order for file in self._files_read(cluster) for erasure in file.audit.erasures]
         book = self.book_of(cluster, orders)
+        self.warn_if_orders_are_missing(cluster, book, warn)
         if untrusted := [order for order in book.orders if order not in book.trusted]:
             warn(unapplied_text(untrusted))
         return book
+
+    def warn_if_orders_are_missing(self, cluster: str, book: OrderBook, warn: Callable[[str], None]) -> None:
+        """Compare the book with the number of orders that the log itself reports in its newest files.
+
+        A listing without orders proves nothing, because a copy of the archive may lack that directory.
+        """
+        names = [name for name in self._names_of(cluster) if self._listed[name.path].current is not None]
+        if not names:
+            return
+        directory = max(names, key=lambda name: (name.day, name.first)).directory
+        newest = [name for name in names if name.directory == directory][-_NEWEST_FILES:]
+        self._read_files([name for name in newest if name not in self._entries], "counting erasure orders")
+        logged = max(map(_orders_logged, self._files_read(cluster)), default=0)
+        if logged > len(book.orders):
+            warn(
+                f"the log has {count_text(logged, 'erasure order')}, but {self.target}/{MARKERS} lacks "
+                f"{logged - len(book.orders)}, so the output may contain erased content; copy that directory from the "
+                "original archive, or run the archiver"
+            )
+        elif not any(self._entries[name].files for name in newest):
+            warn(f"erasure orders may be missing, because {newest[-1].path} cannot be read in order to count them")
+
+    def _names_of(self, cluster: str) -> list[FileName]:
+        """Return all of a cluster's files in order, ignoring ``before_offset``."""
+        return sorted(name for name in map(name_of, self._listed) if name and name.cluster == cluster)
+
+    def _files_read(self, cluster: str) -> list[ArchiveFile]:
+        return [file for name, entry in self._entries.items() if name.cluster == cluster for file in entry.files]
 
     def book_of(self, cluster: str, orders: Iterable[Order]) -> OrderBook:
         return OrderBook(ErasureKeys(cluster, self.options.erasure_keys), orders, legacy=self.options.legacy_orders)
@@ -220,6 +250,12 @@ class ArchiveReader:
     def _with_verdict(self, file: ArchiveFile) -> ArchiveFile:
         cosigned, rejection = try_verify_checkpoint(file.consistency.checkpoint, self.options.policies)
         return replace(file, cosigned=cosigned, rejection=rejection)
+
+
+def _orders_logged(file: ArchiveFile) -> int:
+    """Return a lower bound for the number of orders that had been committed by the end of this file."""
+    finished = [position.erasures_finished for _, position in file.positions]
+    return max([*finished, *(erasure.number for erasure in file.audit.erasures)], default=0)
 
 
 def unapplied_text(orders: Sequence[Order]) -> str:

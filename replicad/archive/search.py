@@ -110,6 +110,7 @@ class ArchiveSearch:
         offsets = self.offsets_of(coverage)
         erased = {offset for link in coverage.history.links for offset, _ in link.file.audit.erased()}
         full_book = book.adding(coverage.orders)
+        reader.warn_if_orders_are_missing(cluster, full_book, warn)
         ignored = [order for order in full_book.orders if order not in book.trusted]
         unfinished = [order for order in ignored if not erased.issuperset(Orders([order]).offsets_in(offsets))]
         if signed := full_book.signed.intersection(unfinished):

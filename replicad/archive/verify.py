@@ -41,7 +41,7 @@ class VerifyOptions:
     consumer: str = "archive"  # the consumer whose position records contain the manifest entries
     cluster: str = ""  # "" selects all clusters
     from_offset: int = 0  # records below this offset may be missing or in cold storage
-    expired_ms: int = 0  # files may also be missing before a verified one whose records are older than this
+    expired_ms: int = 0  # files may also be missing before a verified one that was archived before this
     before_offset: int | None = None  # files that start at or after this offset are ignored
 
     def includes(self, cluster: str) -> bool:
@@ -174,12 +174,16 @@ def is_needless(entry: PathVersions, archive: Archive, options: VerifyOptions) -
 def expired_files(archive: Archive, options: VerifyOptions) -> set[ArchiveFile]:
     """Return the files that ``--keep`` allows to be deleted, along with all records before them.
 
-    They must precede all newer files of their history, so that a clock that was once set back excuses nothing.
+    They must precede all newer files of their history, and a checkpoint must confirm their age, so that a clock that
+    was once set back excuses nothing. A later file's checkpoint will do, because a repaired file has a new one.
     """
     expired: set[ArchiveFile] = set()
     for history in archive.histories:
-        old = takewhile(lambda link: link.file.time_ms < options.expired_ms, history.links)
-        expired.update(link.file for link in old if archive.proofs.is_verified(link.file))
+        files = (link.file for link in history.links)
+        old = list(takewhile(lambda file: file.time_ms < options.expired_ms, files))
+        while old and not archive.proofs.predates(old[-1], options.expired_ms):
+            old.pop()
+        expired.update(filter(archive.proofs.is_verified, old))
     return expired
 
 
@@ -280,7 +284,7 @@ def gap_problems(archive: Archive, histories: Iterable[History], options: Verify
                     # The missing file may be the link to an earlier log's directory, whose records are still there.
                     end = max((file.end.size for file in archive.files if file.end.size < name.first), default=0)
                 text = f"the records from offset {end} to {name.first - 1} are missing before this file"
-                remedy = "a shorter --keep" if options.expired_ms else f"--from {name.first}"
+                remedy = f"--from {name.first}" + (" or a shorter --keep" if options.expired_ms else "")
                 yield ArchiveProblem("gap", name.path, f"{text}; if that is intended, pass {remedy}")
 
 

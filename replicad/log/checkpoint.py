@@ -81,6 +81,11 @@ class Checkpoint:
         signature_lines = "".join(signature.line for signature in self.signatures)
         return f"{self.text}\n{signature_lines}"
 
+    @property
+    def cosignature_times_s(self) -> list[int]:
+        """The Unix times that the cosignatures claim. They are not verified."""
+        return [signature.time_s for signature in self.signatures if signature.name != self.origin]
+
     def with_signatures(self, more: Iterable[Signature]) -> Checkpoint:
         """Return a copy with the given signatures appended."""
         return replace(self, signatures=(*self.signatures, *more))

@@ -171,8 +171,10 @@ def backup_problems(end: LogEnd, name: str, fleet_dir: str) -> list[str]:
 def _is_newer(end: LogEnd, *, than: LogEnd) -> bool:
     if not end.get("size") or not than.get("size"):
         return bool(end.get("size"))
-    if end["log_id"] != than["log_id"]:  # epochs order only the copies of one log
-        return end["newest_ms"] > than["newest_ms"]
+    if end["log_id"] != than["log_id"]:
+        # A restore skips many epochs, but only those of its source, and the last record may be misdated. If the two
+        # disagree, each copy counts as newer than the other, so that the operator has to choose.
+        return end["newest_ms"] > than["newest_ms"] or end["last_epoch"] > than["last_epoch"]
     return (end["last_epoch"], end["size"]) > (than["last_epoch"], than["size"])
 
 

@@ -170,6 +170,7 @@ def restore_plan(hosts: list[Any], archives: dict[str, Any], file: Path, *, from
         (end(11), "is newer"),
         (end(9, last_epoch=2), "is newer"),
         (end(1, log_id="later", newest_ms=1001), "is newer"),
+        (end(1, log_id="later, with a wrong clock", newest_ms=0, last_epoch=1_000_001), "is newer"),
         ({"problem": "no route"}, "cannot be checked"),
     ],
 )

@@ -26,6 +26,7 @@ from tests.unit.ansible.collection import plugin
 
 RESTORED = origin_of(CLUSTER, 2, "b" * 16)
 PROMOTED = origin_of(CLUSTER, 1, "c" * 16)
+YEAR_MS = 365 * 86_400_000
 
 
 class Site:
@@ -41,9 +42,9 @@ class Site:
         self.backup = self.log.fork()
         self.last_file = self.extend(self.log)
 
-    def extend(self, log: LogBuilder, origin: str = ORIGIN) -> Path:
+    def extend(self, log: LogBuilder, origin: str = ORIGIN, *, clock_error_ms: int = 0) -> Path:
         self._now_ms += 10_000
-        log.time_ms = self._now_ms
+        log.time_ms = self._now_ms + clock_error_ms
         log.add(3)
         return (
             self.root / write_file(self.root, log, log.size - 3, origin=origin, time_s=self._now_ms // 1000).name.path
@@ -154,6 +155,23 @@ def test_unknown_newer_history_stops_the_restore(site: Site, origin: str, genera
     site.branch(origin, generation=generation)
     code, error = site.newest(policy_for())
     assert (code, directory_of(origin) in error["message"]) == (10, True)
+
+
+@pytest.mark.parametrize("origin", [PROMOTED, RESTORED])
+def test_a_wrong_clock_cannot_hide_a_newer_history(site: Site, origin: str) -> None:
+    log = site.backup.fork(epoch=2)
+    site.extend(log, origin, clock_error_ms=-YEAR_MS)
+    code, result = site.newest(policy_for())
+    assert (code, result.get("root")) == ((0, log.tree.root().hex()) if origin == PROMOTED else (10, None))
+
+
+def test_a_wrong_clock_cannot_pass_off_an_abandoned_history_as_the_newest(site: Site) -> None:
+    site.extend(site.log, clock_error_ms=YEAR_MS)
+    Path("saved").write_text(checkpoint_of(site.log).note)
+    site.extend(site.backup.fork(epoch=2), RESTORED)
+    Path("restored").write_text(policy_for(RESTORED))
+    code, error = site.run("verify archive --policy=policy --policy=restored --checkpoint=saved")
+    assert (code, [problem["check"] for problem in error["problems"]]) == (10, ["history"])
 
 
 def test_retired_keys_are_reported_and_cannot_start_a_history(site: Site) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from functools import partial
 from pathlib import Path
@@ -18,9 +19,21 @@ from replicad.archive.layout import day_of, directory_of
 from replicad.archive.orders import store_orders
 from replicad.log.checkpoint import origin_of
 from replicad.log.erasure import make_order
+from replicad.log.keyring import NoKeyring
 from replicad.log.order_book import ErasureKeys, OrderBook
+from replicad.log.position import COMMIT, Position
+from replicad.storage.verify import verify_directory
 from replicad.wire.evidence import verify_evidence
-from tests.support.archives import ORIGIN, WatchedDirectory, blank, checkpoint_of, policy_for, rewrite, write_file
+from tests.support.archives import (
+    ORIGIN,
+    WatchedDirectory,
+    add_position,
+    blank,
+    checkpoint_of,
+    policy_for,
+    rewrite,
+    write_file,
+)
 from tests.support.builders import CLUSTER, LogBuilder, messages
 from tests.support.commandline import CommandResult
 from tests.support.erasure import KEY
@@ -37,6 +50,7 @@ def period(first_day: int, last_day: int) -> list[str]:
 
 
 MIDDLE = period(3, 5)
+NEWEST = [8, 9]  # of the ten files; they are read in order to count the erasure orders
 
 
 class Days:
@@ -50,23 +64,35 @@ class Days:
         self.policies = [policy_for()]
         self.files: list[Path] = []
         self.snapshots: list[LogBuilder] = []  # the log after each batch of add_day()
+        self.is_paused = False  # the archiver waits for catch_up()
+        self._ends: list[int] = []  # of the files that are not written yet
         self._archived = 0
         self._capsys = capsys
 
-    def add_day(self, day: int) -> None:
-        self.log.time_ms = START_MS + day * DAY_MS
+    def add_day(self, day: int, *, clock_error_days: int = 0) -> None:
+        self.log.time_ms = START_MS + (day + clock_error_days) * DAY_MS
         for user in (b"anna", b"bo"):
             self.post(b'{"user":"%b"}' % user)
             self.snapshots.append(self.log.fork(seed=len(self.snapshots) + 1))
-        self.archive()
+        self.archive(START_MS + day * DAY_MS + 1000)
 
     def post(self, *payloads: bytes) -> None:
         ids = [f"{self.origin[-16:]}-{self.log.size + index}" for index in range(len(payloads))]
         self.log.add_messages(messages(*ids, payloads=payloads))
 
-    def archive(self) -> None:
-        self.files.append(self.root / write_file(self.root, self.log, self._archived, origin=self.origin).name.path)
-        self._archived = self.log.size
+    def archive(self, time_ms: int = 0) -> None:
+        """Write the next file at this time, or else right after its last record."""
+        self._ends.append(self.log.size)
+        if not self.is_paused:
+            self.catch_up(time_ms or self.log.time_ms)
+
+    def catch_up(self, time_ms: int) -> None:
+        for end in self._ends:
+            entry = write_file(self.root, self.log, self._archived, end, origin=self.origin, time_s=time_ms // 1000)
+            self.files.append(self.root / entry.name.path)
+            self._archived = end
+        self._ends.clear()
+        self.is_paused = False
 
     def restore(self, snapshot: LogBuilder, origin: str = RESTORED) -> None:
         self.log = snapshot.fork(seed=len(self.files) + 100)
@@ -106,20 +132,25 @@ class Days:
 
 
 @pytest.fixture
-def days(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Days:
+def empty(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Days:
     archive = Days(tmp_path, capsys)
     monkeypatch.setattr(options, "Directory", lambda _: archive.target)
-    for day in range(10):
-        archive.add_day(day)
     return archive
 
 
-def test_one_day_opens_three_files_and_states_its_coverage(days: Days) -> None:
+@pytest.fixture
+def days(empty: Days) -> Days:
+    for day in range(10):
+        empty.add_day(day)
+    return empty
+
+
+def test_one_day_opens_its_neighbors_and_states_its_coverage(days: Days) -> None:
     ran = days.run("count", *period(4, 4))
     searched = ran.error["searched"]
-    assert (ran.objects[0]["total"], days.opened()) == (2, [3, 4, 5])
+    assert (ran.objects[0]["total"], days.opened()) == (2, [3, 4, 5, *NEWEST])
     assert (searched["from_offset"], searched["before_offset"], searched["files"]) == (6, 12, 3)
-    assert (days.annas("--from=7", "--before=12"), days.opened()) == ([8, 10], [3, 4, 5])
+    assert (days.annas("--from=7", "--before=12"), days.opened()) == ([8, 10], [3, 4, 5, *NEWEST])
     assert (days.annas(*period(4, 4), "--clock=event"), len(days.opened())) == ([8], 10)
 
 
@@ -176,14 +207,50 @@ def test_a_file_from_a_clock_that_was_set_back_is_found(days: Days) -> None:
     days.fails(10)
 
 
+@pytest.mark.parametrize("is_backlog", [False, True])
+@pytest.mark.parametrize(("error_days", "wrong_days"), [(-3000, 1), (-6, 3), (6, 3), (3000, 1)])
+def test_a_wrong_clock_cannot_hide_that_other_files_are_missing(
+    empty: Days, error_days: int, wrong_days: int, is_backlog: bool
+) -> None:
+    """The files from a wrong clock look like neighbors of the period, although they lie on its other side."""
+    days = empty
+    days.is_paused = is_backlog
+    wrong = range(7, 7 + wrong_days) if error_days < 0 else range(4 - wrong_days, 4)
+    for day in range(12):
+        days.add_day(day, clock_error_days=error_days if day in wrong else 0)
+    days.catch_up(START_MS + 20 * DAY_MS)
+    assert days.annas(*period(4, 6)) == [8, 10, 12]
+    for file in days.files[4:7]:
+        file.unlink()
+    days.fails(10, *period(4, 6))
+    for file in days.files[:4] if error_days < 0 else days.files[7:]:
+        file.unlink()
+    if error_days < 0:
+        days.fails(10, *period(4, 6))
+    else:
+        assert "archive_ends" in days.hints(*period(4, 6))
+
+
+def test_a_backlog_is_read_whole_unless_offsets_limit_the_search(empty: Days) -> None:
+    days = empty
+    for day in range(14):
+        days.is_paused = day >= 4
+        days.add_day(day)
+    days.catch_up(START_MS + 14 * DAY_MS)
+    ran = days.run("count", *period(7, 7))
+    assert (ran.objects[0]["total"], days.opened()) == (2, list(range(2, 14)))
+    [limits] = re.findall(r"pass (--from \d+ --before \d+)", ran.err)
+    assert (days.annas(*period(7, 7), *limits.split()), days.opened()) == ([14], [7, 12, 13])
+
+
 def test_without_the_old_policy_the_search_reads_on(days: Days) -> None:
     days.log.generation = 2
     for day in range(10, 20):
         days.add_day(day)
-    assert (days.annas(*MIDDLE), days.opened()[-1]) == ([6, 8, 10], 6)
+    assert (days.annas(*MIDDLE), days.opened()) == ([6, 8, 10], [*range(2, 7), 18, 19])
     days.fails(10)
     days.policies = [policy_for(generation=2)]
-    assert (days.annas(*MIDDLE), days.opened()[-1]) == ([6, 8, 10], 10)
+    assert (days.annas(*MIDDLE), days.opened()) == ([6, 8, 10], [*range(11), 18, 19])
     assert "reading later files" in days.run("count", *MIDDLE).err
 
 
@@ -204,8 +271,8 @@ def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days
     marker = days.root / f"_erasures/{days.path_of(days.files[10])}.marker"
     marker.parent.mkdir(parents=True)
     marker.touch()
-    assert (days.annas(*MIDDLE, key), days.opened()) == ([6, 10], [2, 3, 4, 5, 6])
-    assert (days.annas(*MIDDLE), days.opened()) == ([6, 10], [2, 3, 4, 5, 6, 10])
+    assert (days.annas(*MIDDLE, key), days.opened()) == ([6, 10], [2, 3, 4, 5, 6, 9, 10])
+    assert (days.annas(*MIDDLE), days.opened()) == ([6, 10], [2, 3, 4, 5, 6, 9, 10])
     assert "did not apply" not in days.run("list", *MIDDLE).err
     shutil.rmtree(days.root / "_erasures")
     assert (days.annas(*MIDDLE), days.opened()) == ([6, 10], list(range(2, 11)))
@@ -214,12 +281,47 @@ def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days
     assert days.annas("--from=6", key) == [6, 10, 12, 14, 16, 18]
 
 
+@pytest.mark.parametrize(("kept_orders", "later_days"), [(0, 0), (1, 3)])
+def test_lost_erasure_orders_are_reported(days: Days, tmp_path: Path, kept_orders: int, later_days: int) -> None:
+    """The copy has a file from before the erasures, and does not have all of their orders."""
+    key = f"--erasure-key={KEY.public}"
+    targets = [(offset, days.log.appends[offset].batch.time_ms) for offset in (7, 8)]
+    orders = [KEY.sign(make_order([target], by="admin", reason="case 17"), CLUSTER) for target in targets]
+    for number, order in enumerate(orders, start=1):
+        days.log.add_messages(order.message(number))
+    days.archive()
+    for day in range(10, 10 + later_days):
+        days.add_day(day)
+        days.log.add_messages(Position("archive", day, COMMIT, ORIGIN, 0, "", 1, erasures_finished=2).message())
+        days.archive()
+    days.log.add_messages(Position("archive", 99, COMMIT, ORIGIN, 0, "", 1).message())
+    days.archive()
+
+    def store(count: int) -> None:
+        store_orders(days.target, CLUSTER, OrderBook(ErasureKeys(CLUSTER, [KEY.public]), orders[:count]))
+
+    store(kept_orders)
+    commands = [("list", *MIDDLE, key), ("count", *MIDDLE), ("receipt", "--offset=8", key)]
+    for arguments in commands:
+        ran = days.run(*arguments)
+        assert (ran.code, "the log has 2 erasure orders" in ran.err) == (0, True), ran
+
+    # A restore reads the erasure records anyway, so it can obey them.
+    assert days.run("restore", key, f"--out={tmp_path}/backup").code == 0
+    assert verify_directory(tmp_path / "backup", cluster=CLUSTER, keyring=NoKeyring()).erased_records == 2
+
+    store(2)
+    assert not any("the log has" in days.run(*arguments).err for arguments in commands)
+    days.target.cold = set(map(days.path_of, days.files[-2:]))
+    assert "erasure orders may be missing" in days.run("list", *MIDDLE, key).err
+
+
 def test_a_history_must_be_chosen_only_where_they_differ(days: Days) -> None:
     days.restore(days.snapshots[14])  # in the middle of day 7
     for day in range(10, 20):
         days.add_day(day)
     assert days.run("count", *MIDDLE).objects[0]["total"] == 6
-    assert (days.annas(*period(17, 17)), days.opened()) == ([29], [16, 17, 18])
+    assert (days.annas(*period(17, 17)), days.opened()) == ([29], [16, 17, 18, 19])
     days.fails(2, *period(9, 9))
     del days.policies[0]
     days.files[8].write_bytes(b"abandoned, so it does not matter")
@@ -243,8 +345,13 @@ def test_a_period_before_a_fork_skips_the_files_in_between(days: Days) -> None:
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2, 31, 43, 58])
-def test_random_periods_of_forked_histories_are_exact_or_fail(days: Days, seed: int) -> None:
+def test_random_periods_of_forked_histories_are_exact_or_fail(empty: Days, seed: int) -> None:
     random = Random(seed)
+    days = empty
+    days.is_paused = bool(seed % 2)
+    for day in range(10):
+        days.add_day(day)
+    days.catch_up(START_MS + 10 * DAY_MS - 1000)
     histories = {directory_of(ORIGIN): days.log}
     for number in range(2, 5):
         days.restore(random.choice(days.snapshots[-9:]), origin_of(CLUSTER, number, str(number) * 16))
@@ -323,3 +430,31 @@ def test_keep_excuses_only_files_before_an_old_verified_one(days: Days, monkeypa
     days.files[9].unlink()
     assert days.run("verify", "--keep=6d").code == 10
     assert days.run("verify", "--keep=6m").code == 2
+
+
+@pytest.mark.parametrize("wrong_days", [1, 3])
+def test_keep_does_not_trust_the_masters_clock(days: Days, monkeypatch: pytest.MonkeyPatch, wrong_days: int) -> None:
+    for day in range(10, 15):
+        days.add_day(day, clock_error_days=-3000 if day < 10 + wrong_days else 0)
+    monkeypatch.setattr("time.time", lambda: (START_MS + 15 * DAY_MS) / 1000)
+    for file in days.files[:10]:
+        file.unlink()
+    assert days.run("verify", "--keep=7y").code == 10
+
+
+def test_keep_works_after_a_change_of_keys_and_a_repair(empty: Days, monkeypatch: pytest.MonkeyPatch) -> None:
+    days = empty
+    for day in range(10):
+        days.log.time_ms = START_MS + day * DAY_MS
+        days.log.generation = 1 if day < 6 else 2
+        days.post(b"{}")
+        first = days.log.size - 1 - bool(day)
+        archived_day = 9 if day == 1 else day
+        entry = write_file(days.root, days.log, first, time_s=(START_MS + archived_day * DAY_MS) // 1000)
+        days.files.append(days.root / entry.name.path)
+        days.log.time_ms += DAY_MS
+        add_position(days.log, entry)
+    days.policies = [policy_for(generation=2)]
+    monkeypatch.setattr("time.time", lambda: (START_MS + 10 * DAY_MS) / 1000)
+    days.files[0].unlink()
+    assert [days.run("verify", *keep).code for keep in ([], ["--keep=6d"])] == [10, 0]
