@@ -119,7 +119,7 @@ def test_the_weekly_check_accepts_expired_files_and_histories(tmp_path: Path) ->
     old = LogBuilder()  # from 2023
     old.add(2)
     old.add(2)
-    write_file(tmp_path / "archive", old, 2)
+    write_file(tmp_path / "archive", old, 2, time_s=old.time_ms // 1000)
     with running_cluster(tmp_path / "cluster", nodes=1) as cluster, client_of(cluster) as client:
         client.add_consumer("archive", "start")
         with pytest.raises(subprocess.CalledProcessError, match="status 10"):
