@@ -139,10 +139,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Posts from {{ $labels.principal }} are being rejected because they would soon fill a disk.
+          summary: Posts from {{ $labels.principal }} are being rejected because a disk is nearly full.
           description: >-
-            Run `replicad-cli list --author {{ $labels.principal }} --since 1h` to inspect them. Revoke the token or, if they
-            are legitimate, grow the file system.
+            `replicad-cli status` names the disk. Grow the file system or, if
+            `replicad-cli list --author {{ $labels.principal }} --since 1h` shows a flood, revoke the token.
 
       - alert: ReplicadDiskLow
         expr: |

@@ -403,7 +403,7 @@ class Master:
         """
         settings = self.settings
         voting = self._replication.voting
-        needed = max(settings.commit_quorum, settings.min_nodes, min(settings.default_nodes, settings.voters))
+        needed = settings.needed_voters
         if self._storing_voters < needed:
             return self._storing_voters - needed
         # A lagging worker still helps to commit, but adds no fault tolerance: after a failure, posts would have to wait

@@ -85,6 +85,11 @@ class CoreSettings:
         return commit_quorum(self.voters)
 
     @property
+    def needed_voters(self) -> int:
+        """The number of working voters without which a post with the default write concern fails or cannot commit."""
+        return max(self.commit_quorum, self.min_nodes, min(self.default_nodes, self.voters))
+
+    @property
     def priority(self) -> int:
         return self.priority_of(self.node)
 

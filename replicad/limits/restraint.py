@@ -4,13 +4,16 @@ An author's *usual volume* is that of the third busiest of its last seven active
 usual, even if it spans midnight, and an author is new for three days. Its *allowance* is TOLERANCE times that rate, and
 whatever it writes beyond the allowance adds to its *excess*, which fades over about a week.
 
-An author is restrained, which means limited to its allowance, while both of these hold for some node's disk:
+An author is restrained, which means limited to its allowance, while both of these hold for a disk that posts need:
 
 1. The disk is *under pressure*: less than a fifth of it is free, and the free space has recently halved. A disk that
    retention keeps steadily full is not under pressure, however much is written to it.
 2. The author's excess is greater than the free space, so the same again would fill the disk.
 
-A flood thus leaves the others a fifth of the disk or half of what was free, whichever is less.
+A flood thus leaves the others a fifth of that disk or half of what was free, whichever is less.
+
+Posts need the master's disk and those of enough other voters for the write concern. The voters that would restrain the
+least are chosen, so that a nearly full worker is never worse than a dead one. The remaining disks may fill up.
 
 Times are Unix times in seconds, because the state outlives the process.
 """
@@ -18,7 +21,7 @@ Times are Unix times in seconds, because the state outlives the process.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -76,10 +79,29 @@ class _Marks(NamedTuple):
     full: int
 
 
+class Quorum(NamedTuple):
+    """The disks that posts need."""
+
+    master: str
+    voters: int  # how many, including the master
+    failing: Collection[str] = ()  # workers that cannot store records now, and so are chosen last
+
+
+class _Limit(NamedTuple):
+    """The excess at which an author is restrained, and the node whose disk sets it."""
+
+    excess_bytes: float
+    node: str
+
+
+_NO_LIMIT = _Limit(math.inf, "")
+
+
 class Restraint:
     """Tracks the authors and the disks. Between measurements, it assumes that they fill by the charged bytes."""
 
-    def __init__(self) -> None:
+    def __init__(self, quorum: Quorum) -> None:
+        self.quorum = quorum  # the caller keeps it current
         self.written_bytes = 0  # by all authors
         self._accounts: dict[str, _Account] = {}
         self._peaks: dict[str, tuple[float, float]] = {}  # by node: the fading maximum of its free bytes, and its time
@@ -89,7 +111,7 @@ class Restraint:
     def measured(self, node: str, *, free_bytes: int, size_bytes: int, now: float) -> None:
         """Record a node's free space above its reserve.
 
-        Pass 0 if it is unknown or the disk is full. The node is then ignored, so that it cannot stop the majority.
+        Pass 0 if it is unknown or the disk is full. The node is then ignored, because there is no space to protect.
         """
         self._marks.pop(node, None)
         if free_bytes > 0:
@@ -107,7 +129,7 @@ class Restraint:
         account = self._accounts.get(author)
         if account is None:
             account = self._accounts[author] = _Account(now)
-        limit_bytes = self._excess_limit(0)
+        limit_bytes = self._limit(0).excess_bytes
         account.advance(now, min_allowance=0.0 if limit_bytes == math.inf else limit_bytes / TRICKLE_S)
         account.today_bytes += size_bytes
         account.excess_bytes += size_bytes
@@ -119,7 +141,7 @@ class Restraint:
 
     def must_wait(self, author: str, *, pending_bytes: int, now: float) -> bool:
         """Return whether to reject an author's new records. ``pending_bytes`` are accepted but not yet charged."""
-        limit_bytes = self._excess_limit(pending_bytes)
+        limit_bytes = self._limit(pending_bytes).excess_bytes
         if limit_bytes == math.inf:
             return False
         account = self._accounts.get(author) or _Account(now)
@@ -132,14 +154,33 @@ class Restraint:
         if account is None:
             return False
         margin_bytes = account.excess_bytes / 32
-        return 2 * account.excess_bytes > self._excess_limit(margin_bytes)
+        return 2 * account.excess_bytes > self._limit(margin_bytes).excess_bytes
 
-    def _excess_limit(self, pending_bytes: float) -> float:
+    def limiting_node(self, *, pending_bytes: int) -> str:
+        """Return the node whose disk restrains authors once ``pending_bytes`` are written, or "" if none does."""
+        return self._limit(pending_bytes).node
+
+    def free_bytes(self) -> float:
+        """Return how much can be written before posts run out of disks, or infinity if no disk was measured."""
+        full = {node: marks.full for node, marks in self._marks.items()}
+        return min((full[node] for node in self._needed(full)), default=math.inf) - self.written_bytes
+
+    def _needed(self, room: Mapping[str, float]) -> list[str]:
+        """Choose the nodes that posts need from those in ``room``, preferring the workers with the most."""
+        quorum = self.quorum
+        best_first = sorted(room, key=lambda node: (node != quorum.master, node in quorum.failing, -room[node]))
+        return best_first[: quorum.voters]
+
+    def _limit(self, pending_bytes: float) -> _Limit:
         written_bytes = self.written_bytes + pending_bytes
         if written_bytes < self._first_pressure:
-            return math.inf
-        full = min(marks.full for marks in self._marks.values() if written_bytes >= marks.pressure)
-        return max(MIN_EXCESS_BYTES, full - written_bytes)
+            return _NO_LIMIT
+        limits = {
+            node: marks.full - written_bytes if written_bytes >= marks.pressure else math.inf
+            for node, marks in self._marks.items()
+        }
+        node = min(self._needed(limits), key=limits.__getitem__)
+        return _NO_LIMIT if limits[node] == math.inf else _Limit(max(MIN_EXCESS_BYTES, limits[node]), node)
 
     def snapshot(self, authors: Collection[str]) -> dict[str, Any]:
         """Return the history of the disks and of these authors, in a form that JSON can represent."""

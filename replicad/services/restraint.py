@@ -24,7 +24,7 @@ from replicad.core.health import Problem, Reason
 from replicad.core.master import Master
 from replicad.errors import PeerError, RateLimited, ServiceError
 from replicad.files import checksummed_json, replace_with_checksummed_json
-from replicad.limits.restraint import LOW_BYTES, Restraint
+from replicad.limits.restraint import Quorum, Restraint
 from replicad.log.batch import Append
 from replicad.log.block import BLOCK_BYTES
 from replicad.log.record import ID_AT, ID_LENGTH_AT, SALT_BYTES
@@ -113,11 +113,12 @@ class RestraintService(Service):
         self._access = gate.access
         self._limit_log = gate.limit_log
         self._path = Path(node.config.data_dir) / USAGE_NAME
-        self._restraint = Restraint()
+        self._restraint = Restraint(self._quorum())
         self._bytes = Counter[str]()  # since startup, by author
         self._rejected_at: dict[str, float] = {}  # monotonic time, by principal
+        self._limiting_node = ""  # whose disk was the last to restrain a principal
         self._rejections = 0
-        self._free_bytes: dict[str, int] = {}  # by node, as last measured
+        self._free_bytes = 0  # on this node's disk, above the reserve
         self._size_bytes = 0  # of this node's disk
         self._marks: deque[int] = deque(maxlen=MAX_MARKS)  # the log size after each MARK_BYTES
         try:
@@ -139,6 +140,15 @@ class RestraintService(Service):
         # Readers append records too, by committing consumer positions.
         self._restrainable = (self._writers | principals.names_with(Role.READER)) - exempt
 
+    def _quorum(self) -> Quorum:
+        """Return the disks that posts need. A worker judges like the master, so that both keep the same history."""
+        machine = self._node.runtime.machine
+        settings = machine.settings
+        if not isinstance(machine, Master):
+            return Quorum(machine.master, settings.needed_voters)
+        failing = {name for name, worker in machine.workers.items() if not worker.is_storing}
+        return Quorum(settings.node, settings.needed_voters, failing)
+
     def _charge(self, append: Append) -> None:
         marks_before = self._restraint.written_bytes // MARK_BYTES
         for encoded, usage in usage_by_author(append).items():
@@ -152,11 +162,13 @@ class RestraintService(Service):
         """Return the error for the author's new records, if any. Call :meth:`rejected` if it is sent."""
         if author not in self._restrainable:
             return None
-        if not self._restraint.must_wait(author, pending_bytes=master.posts.backlog.bytes_of(author), now=time.time()):
+        pending_bytes = master.posts.backlog.bytes_of(author)
+        if not self._restraint.must_wait(author, pending_bytes=pending_bytes, now=time.time()):
             return None
+        self._limiting_node = self._restraint.limiting_node(pending_bytes=pending_bytes)
         return RateLimited(
-            f"{author} is restrained: disk space is low, and it has written far more than usual; "
-            "try again later, or ask an operator to add space or exempt it",
+            f"{author} is restrained: the disk of {self._limiting_node} is nearly full, and {author} is new or above "
+            "its usual volume; try again later, or ask an operator to add space or exempt it",
             retry_after_s=RETRY_S,
         )
 
@@ -176,9 +188,13 @@ class RestraintService(Service):
     def problems(self) -> Iterator[Problem]:
         if names := self._restrained():
             more = " and others" if len(names) > SHOWN_NAMES else ""
-            text = f"it is restraining {', '.join(names[:SHOWN_NAMES])}{more}, whose posts would soon fill a disk"
-            remedy = "revoke the token or, if the posts are legitimate, add space; see docs/operate/disk-space.md"
-            yield Problem(Reason.WRITER_RESTRAINED.value, text, remedy).with_values(principals=" ".join(names))
+            node = self._limiting_node
+            text = f"the disk of {node} is nearly full, so it is restraining {', '.join(names[:SHOWN_NAMES])}{more}"
+            remedy = (
+                f"add space on {node} or, if the posts are a flood, revoke the token; see docs/operate/disk-space.md"
+            )
+            problem = Problem(Reason.WRITER_RESTRAINED.value, text, remedy)
+            yield problem.with_values(principals=" ".join(names), disk=node)
 
     def metrics(self) -> Values:
         return {
@@ -187,23 +203,31 @@ class RestraintService(Service):
         }
 
     def add_status(self, status: StatusResponse) -> None:
-        status.disk_free_bytes = self._free_bytes.get(self._node.config.node, 0)
+        status.disk_free_bytes = self._free_bytes
         status.disk_size_bytes = self._size_bytes
 
     async def run(self) -> None:
         config = self._node.config
         peers = [node.name for node in config.nodes if node.voter and node.name != config.node]
-        await run_together(self._watch_own_disk(), self._keep_saved(), *map(self._watch_peer, peers))
+        await run_together(
+            self._watch_quorum(), self._watch_own_disk(), self._keep_saved(), *map(self._watch_peer, peers)
+        )
 
     async def close(self) -> None:
         await self._save()
+
+    async def _watch_quorum(self) -> None:
+        while True:
+            self._restraint.quorum = self._quorum()
+            await asyncio.sleep(POLL_S)
 
     async def _watch_own_disk(self) -> None:
         runtime = self._node.runtime
         while True:
             with suppress(OSError):  # the disk probe reports a failing disk
                 self._size_bytes = (await runtime.disk.read(partial(shutil.disk_usage, self._path.parent))).total
-            self._measured(self._node.config.node, free_bytes=runtime.store.spare_bytes, size_bytes=self._size_bytes)
+            self._free_bytes = runtime.store.spare_bytes
+            self._measured(self._node.config.node, free_bytes=self._free_bytes, size_bytes=self._size_bytes)
             await asyncio.sleep(POLL_S)
 
     async def _watch_peer(self, name: str) -> None:
@@ -225,7 +249,6 @@ class RestraintService(Service):
                 await asyncio.sleep(RETRY_S)
 
     def _measured(self, name: str, *, free_bytes: int, size_bytes: int) -> None:
-        self._free_bytes[name] = free_bytes
         self._restraint.measured(name, free_bytes=free_bytes, size_bytes=size_bytes, now=time.time())
 
     async def _wait_until_stale(self) -> None:
@@ -237,8 +260,7 @@ class RestraintService(Service):
             await asyncio.sleep(POLL_S)
             waited_s = time.monotonic() - started_at
             new_bytes = self._restraint.written_bytes - written_bytes
-            least_free_bytes = min(filter(None, self._free_bytes.values()), default=LOW_BYTES)
-            if new_bytes * REFRESH_PARTS >= least_free_bytes or (new_bytes and waited_s >= REFRESH_S):
+            if new_bytes and (waited_s >= REFRESH_S or new_bytes * REFRESH_PARTS >= self._restraint.free_bytes()):
                 return
             if self._rejections > rejections and waited_s >= RETRY_S:  # somebody is waiting for more space
                 return

@@ -79,7 +79,7 @@ async def test_only_the_flooding_writer_waits(tmp_path: Path, route: str) -> Non
     shop = add_token(file, "shop", Role.WRITER, Role.READER)
     set_streams(file, shop, "shop")
     with (
-        small_cluster(tmp_path, [1000, 1000, 200], {"tokens_file": str(file)}) as cluster,
+        small_cluster(tmp_path, [1000, 200, 200], {"tokens_file": str(file)}) as cluster,
         running_gateway(tmp_path, cluster.client_env()) as gateway,
     ):
         async with gateway.client() as http, AsyncClient(addresses(cluster), token=TOKEN) as admin:
@@ -119,6 +119,34 @@ async def test_only_the_flooding_writer_waits(tmp_path: Path, route: str) -> Non
             if attack is not None:
                 assert not attack.done(), "the gateway keeps retrying"
                 attack.cancel()
+
+
+@pytest.mark.slow
+async def test_a_nearly_full_worker_restrains_only_while_posts_need_it(tmp_path: Path) -> None:
+    file = tmp_path / "tokens.yaml"
+    host = add_token(file, "host", Role.WRITER)
+    with small_cluster(tmp_path, [2000, 2000, 200], {"tokens_file": str(file), "failover": "manual"}) as cluster:
+        cli = CommandLine.of(cluster)
+        async with RawLog(cluster.master.address, token=host) as log:
+
+            async def is_accepted() -> bool:
+                with suppress(RateLimited):
+                    return bool(await log.post(PAYLOAD, timeout_s=PATIENCE_S))
+                return False
+
+            for _ in range(180):  # more than is left on node-3
+                await log.post(PAYLOAD, w=3, timeout_s=PATIENCE_S)
+
+            await asyncio.to_thread(cluster.stop, "node-2")
+            await flood(cluster.master.address, host)
+            with pytest.raises(RateLimited, match="the disk of node-3 is nearly full"):
+                await log.post(PAYLOAD)
+            await asyncio.to_thread(cluster.start, "node-2")
+            await eventually(is_accepted, what="node-2 replaces node-3 in the majority")
+
+        eventually_true(lambda: cli.run("switchover", "--to", "node-3").code == 0, what="the switchover")
+        await flood(cluster.node("node-3").address, host)
+        assert "the disk of node-3 is nearly full, so it is restraining host" in cli.run("status").out
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from replicad.limits.restraint import DAY_S, Restraint
+from replicad.limits.restraint import DAY_S, Quorum, Restraint
 
 MB = 10**6
 GB = 10**9
@@ -19,7 +19,7 @@ class Site:
     """A 100 GB disk and a clock."""
 
     def __init__(self, *, free_bytes: int = 100 * GB, compression: int = 1) -> None:
-        self.restraint = Restraint()
+        self.restraint = Restraint(Quorum("a", voters=2))
         self.free_bytes = free_bytes
         self.compression = compression
         self.now = 20_000.0 * DAY_S
@@ -50,7 +50,7 @@ class Site:
 
     def restart(self) -> None:
         saved = json.dumps(self.restraint.snapshot({"shop", "host"}))
-        self.restraint = Restraint()
+        self.restraint = Restraint(self.restraint.quorum)
         self.restraint.restore(json.loads(saved))
 
 
@@ -120,7 +120,7 @@ def test_an_index_that_grows_and_shrinks_later_neither_frees_the_flooder_nor_sto
     assert set(site.rejected) == {"host"}
 
 
-def test_the_smallest_disk_decides_between_measurements_unless_it_is_full() -> None:
+def test_the_smallest_needed_disk_decides_between_measurements_unless_it_is_full() -> None:
     site = Site()
     site.restraint.measured("b", free_bytes=10 * GB, size_bytes=10 * GB, now=site.now)
     assert site.restraint.must_wait("host", pending_bytes=9 * GB, now=site.now)
@@ -129,8 +129,43 @@ def test_the_smallest_disk_decides_between_measurements_unless_it_is_full() -> N
     assert site.post("host", GB) == GB
 
 
+@pytest.mark.parametrize(
+    ("quorum", "free_gb", "limiting"),
+    [
+        pytest.param(Quorum("a", 2), [90, 90, 1], "", id="one worker is low"),
+        pytest.param(Quorum("a", 1), [90], "", id="single node"),
+        pytest.param(Quorum("a", 2), [90, 2, 1], "b", id="both workers are low"),
+        pytest.param(Quorum("a", 2), [90, 0, 1], "c", id="the roomy worker is down"),
+        pytest.param(Quorum("a", 2, failing={"b"}), [90, 90, 1], "c", id="the roomy worker is stalled"),
+        pytest.param(Quorum("a", 2, failing={"b", "c"}), [90, 2, 1], "b", id="a flood makes both workers lag"),
+        pytest.param(Quorum("a", 3), [90, 90, 1], "c", id="write concern all"),
+        pytest.param(Quorum("c", 2), [90, 90, 1], "c", id="the low worker has become the master"),
+        pytest.param(Quorum("a", 3), [90, 1, 90, 1, 90], "", id="two of five are low"),
+        pytest.param(Quorum("a", 3), [90, 1, 3, 2, 90], "c", id="three of five are low"),
+    ],
+)
+def test_only_the_disks_that_posts_need_restrain(quorum: Quorum, free_gb: list[int], limiting: str) -> None:
+    restraint = Restraint(quorum)
+    restraint.wrote("host", 5 * GB, now=0)
+    for node, gigabytes in zip("abcde", free_gb, strict=False):
+        restraint.measured(node, free_bytes=100 * GB, size_bytes=100 * GB, now=0)
+        restraint.measured(node, free_bytes=gigabytes * GB, size_bytes=100 * GB, now=0)
+    assert restraint.must_wait("host", pending_bytes=0, now=0) == bool(limiting)
+    assert restraint.limiting_node(pending_bytes=0) == limiting
+    assert restraint.free_bytes() == GB * (free_gb["abcde".index(limiting)] if limiting else 90)
+
+
+def test_a_large_disk_under_pressure_is_not_preferred_to_a_small_one_without() -> None:
+    site = Site(free_bytes=60 * GB, compression=1000)
+    site.restraint.wrote("shop", 500 * GB, now=site.now)
+    site.restraint.measured("b", free_bytes=60 * GB, size_bytes=100 * GB, now=site.now)
+    for free_bytes in (1000 * GB, 150 * GB):
+        site.restraint.measured("c", free_bytes=free_bytes, size_bytes=1000 * GB, now=site.now)
+    assert site.post("shop", GB) == GB
+
+
 def test_flood_does_not_silence_a_new_writer_that_has_imported_a_backlog() -> None:
-    restraint = Restraint()
+    restraint = Restraint(Quorum("node-1", voters=1))
     restraint.measured("node-1", free_bytes=100 << 30, size_bytes=100 << 30, now=0)
     restraint.wrote("importer", 30 << 30, now=0)
     restraint.wrote("flooder", 75 << 30, now=1)
