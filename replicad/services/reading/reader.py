@@ -18,6 +18,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
+from replicad.core.worker import Worker
 from replicad.errors import (
     BadRequest,
     CorruptionError,
@@ -70,6 +71,13 @@ class LogReader:
         written to disk, because there is no notification for that write. Raises Unavailable on timeout.
         """
         runtime = self._runtime
+        node = self._node.config.node
+        fault = runtime.monitor.observed.disk_of(node)
+        # The other nodes are ahead of such a worker, so waiting for it would be worse than finding it dead.
+        if fault and isinstance(runtime.machine, Worker) and await runtime.visible_size(level) < min_size:
+            raise Unavailable(
+                f"offset {min_size - 1} is not readable on {node}, whose disk is {fault}; try another node"
+            )
         wait_s = self._node.tuning.read_wait_s
         deadline = asyncio.get_running_loop().time() + wait_s
         has_records = min_size == 0 or await runtime.wait_for_size(level, min_size, wait_s)
@@ -78,7 +86,7 @@ class LogReader:
                 log = runtime.log
                 raise Unavailable(
                     f"timed out after {wait_s:g} s waiting for offset {min_size - 1} to become readable on "
-                    f"{self._node.config.node}: the node has {log.stored_size} records ({log.commit_size} committed, "
+                    f"{node}: the node has {log.stored_size} records ({log.commit_size} committed, "
                     f"{size} readable)"
                 )
             await asyncio.sleep(POLL_S)

@@ -187,6 +187,13 @@ async def test_a_worker_with_a_full_disk_lags_and_recovers(cluster: DevCluster, 
     assert lagging.size < (await master.status()).size
     page = await logs["node-2"].list()
     assert page.records == (await master.list(limit=len(page.records))).records
+
+    async def turns_readers_away() -> bool:
+        with pytest.raises(Unavailable) as caught:
+            await logs["node-2"].list(posted.offset, min_offset=posted.offset)
+        return "whose disk is full" in caught.value.message
+
+    await eventually(turns_readers_away, what="the worker stops waiting for records that it cannot store")
     full_lines = events(node).count("refused")
     assert full_lines < 20, "one line an event, and not one a moment"
 
