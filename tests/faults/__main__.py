@@ -1,8 +1,8 @@
 """Inject faults into a cluster of real nodes and check its guarantees (``make faults``).
 
 Each round (campaign.py) starts a cluster (cluster.py), runs clients against it (workload.py) and injects faults
-(nemesis.py, rollbacks.py, lasting.py). It then checks the nodes' logs against the responses that the clients received
-(history.py). Requires root. See docs/understand/guarantees.md.
+(nemesis.py, rollbacks.py, lasting.py, degraded.py). It then checks the nodes' logs against the responses that the
+clients received (history.py). Requires root. See docs/understand/guarantees.md.
 """
 
 from __future__ import annotations

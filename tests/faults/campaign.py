@@ -17,6 +17,7 @@ from replicad.security.keyring import keyring_of
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import verify_directory
 from tests.faults.cluster import FaultCluster
+from tests.faults.degraded import DEGRADED_FAULTS
 from tests.faults.history import History, Violation
 from tests.faults.judge import Judge, Tally
 from tests.faults.lasting import LASTING_FAULTS, impossible
@@ -30,7 +31,7 @@ FAULT_S = 400.0  # timeout for one fault, including recovery
 SETTLED_S = 180.0  # time allowed after the last fault for the nodes to converge and pass a scrub
 BURST_S = 0.3  # length of a burst of posts; the fault is injected halfway through
 UPGRADE = "rolling upgrade"
-FAULTS = SHORT_FAULTS | ROLLBACK_FAULTS | LASTING_FAULTS
+FAULTS = SHORT_FAULTS | ROLLBACK_FAULTS | LASTING_FAULTS | DEGRADED_FAULTS
 FIRST_DROP_S = 120.0  # with retention, a round that lasts this long must have deleted records
 SAYS_A_BUG = (" exception=", "InvariantError", "event=fork")
 

@@ -20,15 +20,18 @@ import yaml
 from replicad.client import AsyncClient
 from replicad.client.connection import Connections
 from replicad.client.tls import ClientTls, TlsFiles
+from replicad.config.role import Role
 from replicad.dev import layout
 from replicad.dev.layout import DevNode
 from replicad.security import pki
 from tests.faults.disks import Disk
 from tests.faults.network import Network
+from tests.support.gateway import add_token
 from tests.support.tuned_node import NODE_PROGRAM, set_tuning
 
 ROOT = Path(__file__).parents[2]
 DISK_MB = 2048  # the image is sparse, so only written blocks use space
+RESERVE_MIB = 16
 PORT, MUTUAL_PORT = 50052, 50053
 TOKEN = "fault-token-c0ffee"
 STOP_S = 15.0
@@ -38,7 +41,7 @@ FAKETIME = Path("/usr/lib") / f"{os.uname().machine}-linux-gnu/faketime/libfaket
 # Use short timeouts, so that a fault lasting a few seconds exceeds all of them.
 SETTINGS: dict[str, dict[str, object]] = {
     "timeouts": {"suspect": "1s", "unhealthy": "2s"},
-    "limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"},
+    "limits": {"disk_reserve": f"{RESERVE_MIB}MiB", "scrub_rate": "64MiB"},
 }
 #: Scales `keep: 1d` down to 30 s, which is still longer than a client keeps retrying a post.
 RETENTION_TUNING = {
@@ -97,7 +100,10 @@ class FaultCluster:
         """Create keys, certificates and config files, assigning each node its own IP address."""
         ports = range(20_001, 20_001 + len(self.names))
         mutual_ports = range(21_001, 21_001 + len(self.names))
-        settings = SETTINGS | ({"retention": {"keep": "1d"}} if self.has_retention else {})
+        tokens_file = self.directory / "tokens.yaml"
+        settings: dict[str, object] = {**SETTINGS, "tokens_file": str(tokens_file)}
+        if self.has_retention:
+            settings["retention"] = {"keep": "1d"}
         layout.create(
             self.directory,
             ports=ports,
@@ -107,6 +113,7 @@ class FaultCluster:
             mark=False,
             with_id_key=False,  # lets a gateway run without --id-key
         )
+        add_token(tokens_file, "idle", Role.WRITER)  # the only writer would be exempt from the disk limit
         now = datetime.now(UTC)
         authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)
         for name in self.names:

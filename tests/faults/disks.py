@@ -62,10 +62,10 @@ class Disk:
     def free_bytes(self) -> int:
         return shutil.disk_usage(self._directory).free
 
-    def fill(self) -> None:
-        """Fill the disk."""
-        with self._ballast.open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, max(1, self.free_bytes - (64 << 10)))
+    def fill(self, *, left_bytes: int = 64 << 10) -> None:
+        """Fill the disk until at most ``left_bytes`` are free."""
+        with self._ballast.open("ab") as file:
+            os.posix_fallocate(file.fileno(), file.tell(), max(1, self.free_bytes - left_bytes))
 
     def use_inodes(self) -> None:
         """Create empty files until the file system runs out of inodes."""

@@ -223,5 +223,6 @@ LASTING_FAULTS: dict[str, Fault] = {
 
 def impossible() -> set[str]:
     """Return the names of all faults that require a tool that is not installed."""
-    without_strace = set() if shutil.which("strace") else {"fsync fails (EIO)", "fsync is slow", "master syncs slowly"}
+    need_strace = {"fsync fails (EIO)", "fsync is slow", "master syncs slowly", "worker syncs slowly"}
+    without_strace = set() if shutil.which("strace") else need_strace
     return without_strace | (set() if FAKETIME.exists() else {"clock jumps", "clock differs"})
