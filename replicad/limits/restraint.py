@@ -2,7 +2,8 @@
 
 An author's *usual volume* is that of the third busiest of its last seven active days. A flood therefore does not become
 usual, even if it spans midnight, and an author is new for three days. Its *allowance* is TOLERANCE times that rate, and
-whatever it writes beyond the allowance adds to its *excess*, which fades over about a week.
+whatever it writes beyond the allowance adds to its *excess*, which fades over about a week. An author that
+writes less than usual saves up the difference as a negative excess, so a nightly job or a backlog is not a flood.
 
 An author is restrained, which means limited to its allowance, while both of these hold for a disk that posts need:
 
@@ -30,7 +31,7 @@ HISTORY_DAYS = 7
 USUAL_RANK = 3
 TOLERANCE = 3
 FADE_S = 7 * DAY_S  # the time constant for forgetting an excess, and a disk's former free space
-BURST_S = 3600  # how much unused allowance an author can save up
+BURST_S = 3600  # how much unused allowance a restrained author can spend at once
 #: Even a new author may write at a rate that would fill the disk in this time. Otherwise, another author's flood would
 #: silence an honest one that has recently imported a backlog.
 TRICKLE_S = 60 * DAY_S
@@ -52,13 +53,19 @@ class _Account:
     daily_bytes: list[int] = field(default_factory=list)  # oldest first
     allowance: float = 0.0  # bytes per second
 
+    @property
+    def usual_rate(self) -> float:
+        return self.allowance / TOLERANCE
+
     def advance(self, now: float, *, min_allowance: float = 0.0) -> None:
         if now // DAY_S > self.updated_at // DAY_S:
             self._end_day()
         elapsed_s = max(0.0, now - self.updated_at)
         self.updated_at = now
-        allowed_bytes = self.allowance * elapsed_s
-        self.excess_bytes = max(0.0, self.excess_bytes * math.exp(-elapsed_s / FADE_S) - allowed_bytes)
+        excess_bytes = self.excess_bytes * math.exp(-elapsed_s / FADE_S)
+        # Savings grow only at the usual rate. Otherwise, every steady author would have enough for a flood.
+        saved_bytes = min(max(0.0, -excess_bytes) + self.usual_rate * elapsed_s, self.usual_rate * FADE_S)
+        self.excess_bytes = max(-saved_bytes, excess_bytes - self.allowance * elapsed_s)
         allowance = max(self.allowance, min_allowance)
         self.credit_bytes = min(self.credit_bytes + allowance * elapsed_s, allowance * BURST_S)
 
@@ -67,7 +74,10 @@ class _Account:
         if self.today_bytes and not self.is_flooding_today:
             self.daily_bytes = [*self.daily_bytes, self.today_bytes][-HISTORY_DAYS:]
         if len(self.daily_bytes) >= USUAL_RANK:
-            self.allowance = TOLERANCE * sorted(self.daily_bytes)[-USUAL_RANK] / DAY_S
+            usual_bytes = sorted(self.daily_bytes)[-USUAL_RANK]
+            if not self.allowance:  # all that the new author wrote was excess, but this much has proved to be usual
+                self.excess_bytes = max(0.0, self.excess_bytes - USUAL_RANK * usual_bytes)
+            self.allowance = TOLERANCE * usual_bytes / DAY_S
         self.today_bytes = 0
         self.is_flooding_today = False
 

@@ -110,6 +110,49 @@ def test_a_new_writers_backlog_drains_if_it_fits_comfortably(free_bytes: int, ba
     assert Site(free_bytes=free_bytes).post("host", backlog_bytes) == backlog_bytes
 
 
+def test_a_nightly_job_may_use_most_of_what_retention_frees_each_day() -> None:
+    site = Site()
+    for _ in range(20):
+        assert site.post("job", 24 * GB) == 24 * GB
+        is_retention_due = site.free_bytes < 24 * GB
+        site.run(1, expired=24 * GB if is_retention_due else 0)
+    assert 24 * GB < site.free_bytes < 30 * GB
+
+
+@pytest.mark.parametrize("tokens", [1, 50])
+def test_a_fleets_backlog_fits_wherever_its_usual_posts_would_have(tokens: int) -> None:
+    site = Site()
+    daily_bytes = {f"host-{number}": 10 * GB // tokens for number in range(tokens)}
+    site.run(6, expired=0, flooder="", **daily_bytes)
+    site.run(3.5)
+    for author, size_bytes in daily_bytes.items():
+        site.post(author, size_bytes * 7 // 2)
+    assert not site.rejected
+    assert site.free_bytes < 6 * GB
+
+
+def test_a_shared_token_may_gain_hosts_while_space_is_low() -> None:
+    site = Site()
+    site.run(8.5, fleet=10 * GB)
+    site.run(7, fleet=25 * GB, expired=25 * GB)
+    assert not site.rejected
+
+
+def test_a_large_steady_writer_saves_nothing_for_a_flood() -> None:
+    site = Site(free_bytes=30 * GB)
+    site.run(30, shop=10 * GB, expired=10 * GB)
+    site.post("shop")
+    assert site.free_bytes > 14 * GB
+
+
+def test_an_import_that_does_not_fit_waits_only_until_space_is_added() -> None:
+    site = Site()
+    imported_bytes = site.post("importer", 120 * GB)
+    assert imported_bytes == 80 * GB
+    site.free_bytes += 50 * GB
+    assert site.post("importer", 40 * GB) == 40 * GB
+
+
 def test_an_index_that_grows_and_shrinks_later_neither_frees_the_flooder_nor_stops_the_others() -> None:
     site = Site()
     site.post("host")
