@@ -187,13 +187,6 @@ async def test_a_worker_with_a_full_disk_lags_and_recovers(cluster: DevCluster, 
     assert lagging.size < (await master.status()).size
     page = await logs["node-2"].list()
     assert page.records == (await master.list(limit=len(page.records))).records
-
-    async def turns_readers_away() -> bool:
-        with pytest.raises(Unavailable) as caught:
-            await logs["node-2"].list(posted.offset, min_offset=posted.offset)
-        return "whose disk is full" in caught.value.message
-
-    await eventually(turns_readers_away, what="the worker stops waiting for records that it cannot store")
     full_lines = events(node).count("refused")
     assert full_lines < 20, "one line an event, and not one a moment"
 
@@ -204,6 +197,24 @@ async def test_a_worker_with_a_full_disk_lags_and_recovers(cluster: DevCluster, 
     assert len((await logs["node-2"].list()).records) == level.size
     for message_id, offset in ledger.offsets.items():
         assert (await logs["node-2"].outcome(message_id)).offset == offset
+
+
+@pytest.mark.parametrize("reserve", ["4MiB"])
+async def test_a_worker_with_a_full_disk_does_not_keep_readers_waiting(cluster: DevCluster, logs: Logs) -> None:
+    node = cluster.node("node-2")
+    fill(node)
+
+    async def turns_readers_away() -> bool:
+        posted = await logs["node-1"].post(b"not for the full one", w=2)
+        try:
+            await logs["node-2"].list(posted.offset, min_offset=posted.offset)
+        except Unavailable as error:
+            return "whose disk is full" in error.message
+        return False
+
+    await eventually(turns_readers_away, what="the worker stops waiting for records that it cannot store")
+    make_room(node)
+    await wait_in_sync(logs)
 
 
 async def test_readers_do_not_see_a_commit_size_that_a_full_disk_did_not_store(cluster: DevCluster, logs: Logs) -> None:
