@@ -73,13 +73,16 @@ class _Account:
         # Skipping idle days preserves the usual volume across outages and clock jumps.
         if self.today_bytes and not self.is_flooding_today:
             self.daily_bytes = [*self.daily_bytes, self.today_bytes][-HISTORY_DAYS:]
+        self.update_allowance()
+        self.today_bytes = 0
+        self.is_flooding_today = False
+
+    def update_allowance(self) -> None:
         if len(self.daily_bytes) >= USUAL_RANK:
             usual_bytes = sorted(self.daily_bytes)[-USUAL_RANK]
             if not self.allowance:  # all that the new author wrote was excess, but this much has proved to be usual
                 self.excess_bytes = max(0.0, self.excess_bytes - USUAL_RANK * usual_bytes)
             self.allowance = TOLERANCE * usual_bytes / DAY_S
-        self.today_bytes = 0
-        self.is_flooding_today = False
 
 
 class _Marks(NamedTuple):
@@ -148,6 +151,14 @@ class Restraint:
             account.credit_bytes = max(0.0, account.credit_bytes)
         if self.is_flooding(author):
             account.is_flooding_today = True
+
+    def learn(self, author: str, bytes_by_day: Mapping[int, int], *, now: float) -> None:
+        """Give an author the history that this node did not see. The keys are days since 1970."""
+        account = self._accounts.setdefault(author, _Account(now))
+        account.daily_bytes = [bytes_by_day[day] for day in sorted(bytes_by_day)][-HISTORY_DAYS:]
+        account.update_allowance()
+        # Its backlog may reach back to the start of the last known day.
+        account.excess_bytes -= account.usual_rate * min(now - max(bytes_by_day) * DAY_S, FADE_S)
 
     def must_wait(self, author: str, *, pending_bytes: int, now: float) -> bool:
         """Return whether to reject an author's new records. ``pending_bytes`` are accepted but not yet charged."""

@@ -1,15 +1,17 @@
 """Keep one principal from filling the disks. :mod:`replicad.limits.restraint` makes the decision.
 
 Every node charges the authors of the batches that it appends, and saves the totals. A new master therefore knows the
-same history as the old one, and duplicates and rejected posts cost nothing.
+same history as the old one, and duplicates and rejected posts cost nothing. A node that has a log but no
+totals, as after a restore, estimates them from the log.
 """
 
 from __future__ import annotations
 
 import asyncio
+import random
 import shutil
 import time
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -22,9 +24,9 @@ import zstandard
 from replicad.config.role import Role
 from replicad.core.health import Problem, Reason
 from replicad.core.master import Master
-from replicad.errors import PeerError, RateLimited, ServiceError
+from replicad.errors import OffsetExpired, PeerError, RateLimited, ServiceError, StorageError
 from replicad.files import checksummed_json, replace_with_checksummed_json
-from replicad.limits.restraint import Quorum, Restraint
+from replicad.limits.restraint import DAY_S, HISTORY_DAYS, Quorum, Restraint
 from replicad.log.batch import Append
 from replicad.log.block import BLOCK_BYTES
 from replicad.log.record import ID_AT, ID_LENGTH_AT, SALT_BYTES
@@ -33,6 +35,7 @@ from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext
 from replicad.services.service import Service, run_together
 from replicad.storage.draft import USAGE_NAME
+from replicad.storage.store import Readable
 from replicad.transport.gate import Gate
 from replicad.wire.v1.log_pb2 import StatusResponse
 
@@ -46,6 +49,7 @@ MARK_BYTES = 1 << 20  # the precision with which a lag in records is converted t
 MAX_MARKS = 4096
 INDEX_FACTOR = 8  # the size of the log and the search index, relative to the compressed payloads
 MIN_DISCOUNTED_BYTES = 4096
+SAMPLES_PER_DAY = 256  # enough to find the large writers, and the others are too small to be restrained
 
 
 class Usage(NamedTuple):
@@ -91,6 +95,29 @@ def compression_discount(payloads: Sequence[bytes]) -> int:
     return discount_bytes
 
 
+def sampled_history(log: Readable, *, size: int, today: int, rng: random.Random) -> dict[str, Counter[int]]:
+    """Estimate each author's bytes on the last active days before ``today``, from the first ``size`` records.
+
+    Days are counted since 1970. Reads from disk, and raises StorageError or OffsetExpired.
+    """
+    history = defaultdict[str, Counter[int]](Counter)
+    end = size
+    for _ in range(HISTORY_DAYS + 2):  # today does not count, and the day before it may be incomplete
+        if end <= log.begin or (last := log.find_batch(end - 1)) is None:
+            break
+        day = last.time_ms // 1000 // DAY_S
+        first = log.find_batch(log.begin, since_ms=day * DAY_S * 1000, until_ms=(day + 1) * DAY_S * 1000) or last
+        offsets = range(first.first_offset, end)
+        end = offsets.start
+        if day >= today:
+            continue
+        sample = sorted(rng.sample(offsets, min(len(offsets), SAMPLES_PER_DAY)))
+        for record in log.records(sample):
+            size_bytes = len(record.leaf) + len(record.salt) + len(record.headers) + len(record.payload)
+            history[record.author][day] += size_bytes * len(offsets) // len(sample)
+    return history
+
+
 class RestraintService(Service):
     """Supplies :class:`Restraint` with the appended batches and the voters' free space, and reports its decisions."""
 
@@ -121,12 +148,14 @@ class RestraintService(Service):
         self._free_bytes = 0  # on this node's disk, above the reserve
         self._size_bytes = 0  # of this node's disk
         self._marks: deque[int] = deque(maxlen=MAX_MARKS)  # the log size after each MARK_BYTES
+        self._unseen_size = node.runtime.log.stored_size  # the number of records that the history does not cover
         try:
             self._restraint.restore(checksummed_json(self._path))
+            self._unseen_size = 0
         except FileNotFoundError:
             pass
         except (OSError, ValueError, KeyError, TypeError) as exc:
-            node.logger.warning("usage_file_error", f"cannot read {self._path}: {exc}; all writers count as new")
+            node.logger.warning("usage_file_error", f"cannot read {self._path}: {exc}; estimating it from the log")
         self._read_config()
         node.live.on_replaced(self._read_config)
         node.runtime.on_append(self._charge)
@@ -216,6 +245,24 @@ class RestraintService(Service):
     async def close(self) -> None:
         await self._save()
 
+    async def _learn_history(self) -> None:
+        runtime = self._node.runtime
+        while self._unseen_size and self._restrainable:
+            today = int(time.time() // DAY_S)
+            rng = random.SystemRandom()
+            try:
+                history = await runtime.disk.read(
+                    partial(sampled_history, runtime.store, size=self._unseen_size, today=today, rng=rng)
+                )
+            except OffsetExpired:
+                continue  # retention has moved the start offset
+            except (StorageError, ValueError) as exc:
+                self._node.logger.warning("usage_file_error", f"cannot read the log: {exc}; all writers count as new")
+                return
+            for author, bytes_by_day in history.items():
+                self._restraint.learn(author, bytes_by_day, now=time.time())
+            return
+
     async def _watch_quorum(self) -> None:
         while True:
             self._restraint.quorum = self._quorum()
@@ -266,6 +313,7 @@ class RestraintService(Service):
                 return
 
     async def _keep_saved(self) -> None:
+        await self._learn_history()
         while True:
             await self._wait_until_stale()
             await self._save()

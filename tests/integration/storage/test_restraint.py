@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import os
+import shutil
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
@@ -20,6 +21,7 @@ from replicad.dev.layout import CLUSTER
 from replicad.errors import Applied, RateLimited, StorageFull, Unauthorized
 from replicad.storage.bootstrap import mark_new_cluster
 from tests.support.authority import running_authority
+from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, erase_records, reconfigure
 from tests.support.gateway import add_token, running_gateway, set_streams
@@ -185,6 +187,41 @@ async def test_restraint_survives_restart_and_switchover_and_ends_with_revocatio
                 return (await log.status()).disk_free_bytes > before_bytes + 0.8 * flooded_bytes
 
             await eventually(has_headroom, what="the space is available again")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(LIBRARY is None, reason="needs faketime")
+async def test_a_restored_node_knows_its_usual_writers(tmp_path: Path) -> None:
+    file = tmp_path / "tokens.yaml"
+    usual = add_token(file, "usual", Role.WRITER)
+    new = add_token(file, "new", Role.WRITER)
+    with running_with_clocks(tmp_path / "c", {"tokens_file": str(file)}, nodes=1, start=False) as clocks:
+        cluster, node = clocks.cluster, clocks.cluster.master
+        cli = CommandLine.of(cluster)
+
+        async def post_a_day(token: str) -> None:
+            async with RawLog(node.address, token=token) as log:
+                for _ in range(32):
+                    await log.post(PAYLOAD, timeout_s=PATIENCE_S)
+
+        for days in (-3, -2, -1):
+            clocks.days = days
+            clocks.write()
+            await asyncio.to_thread(cluster.start)
+            await post_a_day(usual)
+            await asyncio.to_thread(cluster.stop)
+        clocks.days = 0
+        clocks.write()
+        backup, config = str(tmp_path / "backup"), str(node.config_file)
+        assert cli.run("backup", "--config", config, "--out", backup).code == 0
+        shutil.rmtree(node.data_dir)
+        with small_disk(node.data_dir, 300 * MIB):
+            assert cli.run("restore", backup, "--config", config, "--yes", "--unproved").code == 0
+            await asyncio.to_thread(cluster.start)
+            fill(node, left=RESERVE_BYTES + 48 * MIB)
+            await flood(node.address, new)
+            await post_a_day(usual)  # two thirds of what is left
+            await asyncio.to_thread(cluster.stop)
 
 
 @pytest.mark.slow

@@ -138,6 +138,19 @@ def test_a_shared_token_may_gain_hosts_while_space_is_low() -> None:
     assert not site.rejected
 
 
+@pytest.mark.parametrize("has_learned", [True, False])
+def test_a_restored_cluster_needs_its_history_to_accept_the_usual_volume(has_learned: bool) -> None:
+    site = Site()
+    site.post("shop", 1)
+    site.free_bytes = 15 * GB  # the node has copied the log and rebuilt the search index
+    today = int(site.now // DAY_S)
+    if has_learned:
+        site.restraint.learn("shop", dict.fromkeys(range(today - 7, today), 10 * GB), now=site.now)
+    site.post("shop", 10 * GB)  # the backlog
+    site.run(3, shop=10 * GB, expired=10 * GB)
+    assert bool(site.rejected) != has_learned
+
+
 def test_a_large_steady_writer_saves_nothing_for_a_flood() -> None:
     site = Site(free_bytes=30 * GB)
     site.run(30, shop=10 * GB, expired=10 * GB)
