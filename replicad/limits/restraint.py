@@ -186,6 +186,18 @@ class Restraint:
         full = {node: marks.full for node, marks in self._marks.items()}
         return min((full[node] for node in self._needed(full)), default=math.inf) - self.written_bytes
 
+    def can_replace_master(self, successor: str) -> bool:
+        """Return whether a quorum led by ``successor`` would be free of pressure even when the master's disk is full.
+
+        This margin keeps nodes with similar disks from passing the role around.
+        """
+        quorum = self.quorum
+        master = self._marks.get(quorum.master)
+        if master is None:
+            return False
+        roomy = {node for node, marks in self._marks.items() if marks.pressure > master.full} - set(quorum.failing)
+        return successor in roomy and len(roomy) >= quorum.voters
+
     def _needed(self, room: Mapping[str, float]) -> list[str]:
         """Choose the nodes that posts need from those in ``room``, preferring the workers with the most."""
         quorum = self.quorum

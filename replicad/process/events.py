@@ -61,7 +61,7 @@ EVENTS: dict[str, EventKind] = {
     ),
     "automatic_switchover": EventKind(
         "6797587766e648f9a05a9dd8c52c04b6",
-        "The master is starting a switchover because it is shutting down or its disk is full.",
+        "The master is starting a switchover because it is shutting down or its disk is full or nearly full.",
     ),
     "giving_way": EventKind(
         "0d46d1a10a594b70bb0ee10351222d05",

@@ -239,7 +239,11 @@ class RestraintService(Service):
         config = self._node.config
         peers = [node.name for node in config.nodes if node.voter and node.name != config.node]
         await run_together(
-            self._watch_quorum(), self._watch_own_disk(), self._keep_saved(), *map(self._watch_peer, peers)
+            self._watch_quorum(),
+            self._watch_own_disk(),
+            self._hand_over_if_nearly_full(),
+            self._keep_saved(),
+            *map(self._watch_peer, peers),
         )
 
     async def close(self) -> None:
@@ -267,6 +271,23 @@ class RestraintService(Service):
         while True:
             self._restraint.quorum = self._quorum()
             await asyncio.sleep(POLL_S)
+
+    async def _hand_over_if_nearly_full(self) -> None:
+        """Hand over if only this master's disk restrains writers. It would otherwise never fill up and do so itself."""
+        while True:
+            rejections = self._rejections
+            await asyncio.sleep(RETRY_S)
+            master = self._node.acting_master
+            if master is None or self._rejections == rejections:
+                continue
+            successor = master.successor
+            if not self._restraint.can_replace_master(successor):
+                continue
+            text = f"switching over to {successor} because this node's disk is nearly full"
+            self._node.logger.warning("automatic_switchover", text, peer=successor)
+            with suppress(ServiceError):  # the master logs a failure
+                await self._node.runtime.switchover(successor, master.settings.failover_s)
+            await asyncio.sleep(master.settings.step_down_interval_s)
 
     async def _watch_own_disk(self) -> None:
         runtime = self._node.runtime

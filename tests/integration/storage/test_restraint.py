@@ -152,6 +152,18 @@ async def test_a_nearly_full_worker_restrains_only_while_posts_need_it(tmp_path:
 
 
 @pytest.mark.slow
+async def test_a_nearly_full_master_hands_over_instead_of_restraining_forever(tmp_path: Path) -> None:
+    file = tmp_path / "tokens.yaml"
+    host = add_token(file, "host", Role.WRITER, Role.READER)
+    with small_cluster(tmp_path, [200, 2000, 2000], {"tokens_file": str(file), "failover": "automatic"}) as cluster:
+        await flood(cluster.master.address, host)
+        async with AsyncClient(addresses(cluster), token=host, timeout_s=PATIENCE_S) as client:
+            for _ in range(20):
+                await client.post(PAYLOAD)
+            assert (await client.status()).master != "node-1"
+
+
+@pytest.mark.slow
 async def test_restraint_survives_restart_and_switchover_and_ends_with_revocation_and_erasure(tmp_path: Path) -> None:
     file = tmp_path / "tokens.yaml"
     host = add_token(file, "host", Role.WRITER)

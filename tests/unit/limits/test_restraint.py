@@ -185,6 +185,16 @@ def test_the_smallest_needed_disk_decides_between_measurements_unless_it_is_full
     assert site.post("host", GB) == GB
 
 
+def after_decline(quorum: Quorum, free_gb: list[int]) -> Restraint:
+    """Return the state after "host" has written 5 GB, and the empty disks of nodes "a" to "e" have suddenly filled."""
+    restraint = Restraint(quorum)
+    restraint.wrote("host", 5 * GB, now=0)
+    for node, gigabytes in zip("abcde", free_gb, strict=False):
+        restraint.measured(node, free_bytes=100 * GB, size_bytes=100 * GB, now=0)
+        restraint.measured(node, free_bytes=gigabytes * GB, size_bytes=100 * GB, now=0)
+    return restraint
+
+
 @pytest.mark.parametrize(
     ("quorum", "free_gb", "limiting"),
     [
@@ -201,14 +211,27 @@ def test_the_smallest_needed_disk_decides_between_measurements_unless_it_is_full
     ],
 )
 def test_only_the_disks_that_posts_need_restrain(quorum: Quorum, free_gb: list[int], limiting: str) -> None:
-    restraint = Restraint(quorum)
-    restraint.wrote("host", 5 * GB, now=0)
-    for node, gigabytes in zip("abcde", free_gb, strict=False):
-        restraint.measured(node, free_bytes=100 * GB, size_bytes=100 * GB, now=0)
-        restraint.measured(node, free_bytes=gigabytes * GB, size_bytes=100 * GB, now=0)
+    restraint = after_decline(quorum, free_gb)
     assert restraint.must_wait("host", pending_bytes=0, now=0) == bool(limiting)
     assert restraint.limiting_node(pending_bytes=0) == limiting
     assert restraint.free_bytes() == GB * (free_gb["abcde".index(limiting)] if limiting else 90)
+
+
+@pytest.mark.parametrize(
+    ("quorum", "free_gb", "can_replace"),
+    [
+        pytest.param(Quorum("a", 2), [1, 90, 90], True, id="only the master is low"),
+        pytest.param(Quorum("a", 2), [19, 21, 21], False, id="similar disks"),
+        pytest.param(Quorum("a", 2), [1, 90, 2], False, id="a worker is low too"),
+        pytest.param(Quorum("a", 2, failing={"c"}), [1, 90, 90], False, id="a worker is stalled"),
+        pytest.param(Quorum("a", 3), [1, 90, 90], False, id="write concern all"),
+        pytest.param(Quorum("a", 3), [1, 2, 90, 90, 90], False, id="the successor is low"),
+    ],
+)
+def test_the_master_is_replaced_only_if_that_ends_the_restraint(
+    quorum: Quorum, free_gb: list[int], can_replace: bool
+) -> None:
+    assert after_decline(quorum, free_gb).can_replace_master("b") == can_replace
 
 
 def test_a_large_disk_under_pressure_is_not_preferred_to_a_small_one_without() -> None:
