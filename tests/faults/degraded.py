@@ -23,6 +23,19 @@ SPARE_MIB = 24  # above the reserve; the write-ahead log can claim 16 MiB of it
 BULK_RECORDS, BULK_BYTES = 32, 1_000_000  # in total more than SPARE_MIB, so the same again would fill the disk
 
 
+async def _disk_problems(nemesis: Nemesis, name: str) -> set[str]:
+    reasons = {problem.reason for problem in (await nemesis.status(name)).problems}
+    return reasons & {"disk_slow", "disk_stalled", "disk_full"}
+
+
+async def _wait_for_healthy_disks(nemesis: Nemesis) -> None:
+    """Wait until the previous fault is no longer reported, because it could still change the master."""
+    for name in nemesis.cluster.names:
+        while await _disk_problems(nemesis, name):  # noqa: ASYNC110 - another process
+            await asyncio.sleep(PAUSE_S)
+    await nemesis.recovered()
+
+
 async def _expect_service(
     nemesis: Nemesis, worker: str, *, seconds: float, also: Callable[[], Awaitable[None]]
 ) -> None:
@@ -51,6 +64,7 @@ async def _expect_service(
 
 async def worker_nearly_full(nemesis: Nemesis) -> str:
     """Leave a worker less space than the clients have just used, as another program's files might."""
+    await _wait_for_healthy_disks(nemesis)
     name = nemesis.workers()[0]
     disk = nemesis.cluster.disks[name]
     for _ in range(BULK_RECORDS):
@@ -62,23 +76,21 @@ async def worker_nearly_full(nemesis: Nemesis) -> str:
     try:
         # The master may need REFRESH_S to notice.
         await _expect_service(nemesis, name, seconds=REFRESH_S + 2 * PROMPT_S, also=fill)
+        if "disk_full" in await _disk_problems(nemesis, name):
+            raise Violation(f"{name} reports a full disk with {SPARE_MIB} MiB to spare")
     finally:
         await nemesis.call(disk.make_room)
-    if "disk_full" in nemesis.judge.reasons:
-        raise Violation(f"{name} reported a full disk with {SPARE_MIB} MiB to spare")
     return name
 
 
 async def worker_syncs_slowly(nemesis: Nemesis) -> str:
     """Delay a worker's syncs. Once that is reported, a reader that needs a new record must not wait for the worker."""
+    await _wait_for_healthy_disks(nemesis)
     name, *others = nemesis.workers()
     delay_s = nemesis.rng.uniform(*SYNC_S)
 
-    def is_reported() -> bool:
-        return not nemesis.judge.reasons.isdisjoint({"disk_slow", "disk_stalled"})
-
     async def read() -> None:
-        if not is_reported():
+        if not await _disk_problems(nemesis, name):
             return
         offset = nemesis.workload.history.committed - 1
         try:
@@ -93,8 +105,8 @@ async def worker_syncs_slowly(nemesis: Nemesis) -> str:
 
     with syncs_changed(nemesis.cluster, name, f"delay_enter={int(delay_s * 1e6)}"):
         await _expect_service(nemesis, name, seconds=LASTING_S, also=read)
-    if not is_reported():
-        raise Violation(f"the verdict has the reasons {sorted(nemesis.judge.reasons)}, but not the slow disk")
+        if not await _disk_problems(nemesis, name):
+            raise Violation(f"{name} does not report its slow disk")
     return f"{name} by {delay_s:.1f} s"
 
 
