@@ -141,7 +141,7 @@ groups:
         annotations:
           summary: Posts from {{ $labels.principal }} are being rejected because a disk is nearly full.
           description: >-
-            `replicad-cli status` names the disk. Grow the file system or, if
+            Run `replicad-cli status` to find the disk. Grow the file system or, if
             `replicad-cli list --author {{ $labels.principal }} --since 1h` shows a flood, revoke the token.
 
       - alert: ReplicadDiskLow
