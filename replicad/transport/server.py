@@ -143,6 +143,9 @@ def _options(live: LiveConfig) -> list[tuple[str, Any]]:
         # No compression: a tiny unauthenticated request could otherwise inflate to the full message limit.
         ("grpc.compression_enabled_algorithms_bitset", 1),
         ("grpc.max_concurrent_streams", CONNECTION_CALLS),
+        # Otherwise gRPC also counts finished RPCs that Python has not yet released, and silently refuses a client that
+        # stays within the limit. accept.py bounds the RPCs that a client cancels.
+        ("grpc.http.overload_protection", 0),
         ("grpc.max_allowed_incoming_connections", max_connections(config.limits.sockets)),
         ("grpc.server.max_pending_requests", PENDING_CALLS),
         ("grpc.server.max_pending_requests_hard_limit", PENDING_CALLS),
