@@ -202,7 +202,8 @@ class Gate:
             started_at = time.monotonic()
             try:
                 yield
-            except (BadRequest, Forbidden, RateLimited, TooLarge):
+            except (BadRequest, Forbidden, TooLarge):
+                # Not RateLimited: closing the connection would hide that error, and the CPU limit covers its cost.
                 connection.strike()
                 raise
             except asyncio.CancelledError:
