@@ -112,6 +112,7 @@ class Sockets:
             if is_urgent or now - checked_at >= CHECK_INTERVAL_S:
                 with suppress(OSError):  # out of file descriptors, which net.listening reports
                     await self._scan()
+                _repeat_shutdowns(self._sockets.values())
                 await self._measure(elapsed_s=now - checked_at)
                 self._limit_memory(is_scarce=memory_bytes > self._scarce_memory_bytes)
                 self._close_floods()
@@ -276,6 +277,17 @@ def _borrow_socket(descriptor: int, inode: int) -> Iterator[socket.socket]:
         yield borrowed
     finally:
         borrowed.detach()
+
+
+def _repeat_shutdowns(sockets: Iterable[_Socket]) -> None:
+    """Shut down again any socket that gRPC has failed to close.
+
+    gRPC polls edge-triggered, and stops reading once the kernel reports no more data. It therefore misses a shutdown
+    that coincides with the last data, and would keep the connection's requests in memory until its next ping.
+    """
+    for known in sockets:
+        if known.is_shut_down:
+            _shut_down(known)
 
 
 def _shut_down(known: _Socket) -> None:
