@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
 from typing import Any
 
@@ -11,9 +13,13 @@ from replicad.config.role import Role
 from replicad.errors import Forbidden
 from replicad.limits.quota import Quota, Share
 from replicad.transport.access import Access, Caller, Context
-from replicad.transport.connections import Connection
+from replicad.transport.connections import FRAME_BYTES, WINDOW_BYTES, Connection
+from replicad.transport.limit_log import LimitLog
+from replicad.transport.post_memory import PostMemory, Reservation
 from replicad.transport.trace import Trace, Traces
 from replicad.wire.rpcs import Rpc
+
+SLOWED_S = 1.0  # longer waits for memory are reported
 
 
 class Call:
@@ -30,8 +36,11 @@ class Call:
 
     __slots__ = (
         "_access",
+        "_expected_bytes",
+        "_limit_log",
         "_quota",
         "_request_bytes",
+        "_reservation",
         "_share",
         "caller",
         "connection",
@@ -51,6 +60,8 @@ class Call:
         connection: Connection,
         access: Access,
         quota: Quota,
+        post_memory: PostMemory,
+        limit_log: LimitLog,
         traces: Traces,
     ) -> None:
         self.rpc = rpc
@@ -59,22 +70,64 @@ class Call:
         self.context = context
         self.connection = connection
         self.request = b""
-        self._request_bytes = 0  # of the latest request, which counts as unfinished until the next read
+        self._request_bytes = 0  # of the latest request, which is charged to the connection until the next read
         self.trace = Trace(traces, caller, context, method=rpc.name, is_read=rpc.is_read)
         self._access = access
         self._quota = quota
         self._share: Share | None = None
+        self._limit_log = limit_log
+        self._reservation = Reservation(post_memory, self.principal.name) if rpc.is_post else None
+        self._expected_bytes = FRAME_BYTES  # a stream's next request is assumed to be as large as its last
 
-    async def read(self) -> bytes | None:
-        """Return the next request in the client's stream, or None at the end of the stream."""
-        self._release_request()
-        request = await self.context.read()
+    async def read(self, *, expected_bytes: int = 0, timeout_s: float | None = None) -> bytes | None:
+        """Return the next request in the client's stream, or None at the end of the stream.
+
+        A post first waits for memory (:mod:`~replicad.transport.post_memory`).
+
+        Args:
+            expected_bytes: The memory to reserve for a post. By default, the size of the previous request.
+            timeout_s: How long the client may take once the node has started to read. Raises TimeoutError.
+        """
+        self.release_request()
+        reservation = self._reservation
+        if reservation is None:
+            return await self._receive(timeout_s)
+
+        await self._reserve(reservation, expected_bytes or self._expected_bytes)
+        with reservation.lapsing(self._arrived_bytes):
+            request = await self._receive(timeout_s)
+        self._expected_bytes = self._request_bytes
+        reservation.resize(self._request_bytes)
+        self.connection.post_read(self._request_bytes)
+        return request
+
+    async def _reserve(self, reservation: Reservation, size_bytes: int) -> None:
+        if size_bytes <= WINDOW_BYTES:  # waiting would save no memory, because gRPC buffers this much anyway
+            return
+        started_at = time.monotonic()
+        await reservation.acquire(size_bytes)
+        if time.monotonic() - started_at >= SLOWED_S:
+            name = self.principal.name
+            text = f"throttling posts from {name}: they arrive faster than this node can handle them"
+            self._limit_log.reached("backlog", text, principal=name)
+
+    def _arrived_bytes(self) -> int:
+        """Return the bytes received for this RPC, or 0 if they could belong to another RPC on its connection."""
+        return self.connection.received_bytes if self.connection.calls.total() == 1 else 0
+
+    async def _receive(self, timeout_s: float | None) -> bytes | None:
+        async with asyncio.timeout(timeout_s):
+            request = await self.context.read()
         if request is aio.EOF:
             return None
         self._request_bytes = len(request)
         return bytes(request)
 
-    def _release_request(self) -> None:
+    def release_request(self) -> None:
+        """Stop charging for the latest request. The next read does this too."""
+        if self._reservation is not None:
+            self._reservation.resize(0)
+            self.connection.post_handled(self._request_bytes)
         self.connection.released(self._request_bytes)
         self._request_bytes = 0
 
@@ -103,7 +156,9 @@ class Call:
 
     def close(self) -> None:
         """Release the finished RPC's resources."""
-        self._release_request()
+        self.release_request()
+        if self._reservation is not None:
+            self._reservation.close()
         if self._share is not None:
             self._share.close()
 

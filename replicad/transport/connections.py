@@ -7,7 +7,8 @@ connections with many strikes are closed, and its new connections are admitted g
 other connections are not affected, because many clients may share an address.
 
 **Memory.** gRPC does not report how much of an unfinished request it has buffered. We estimate this as the bytes that
-the kernel has received on the socket, minus the requests that handlers have finished with.
+the kernel has received on the socket, minus the requests that handlers have finished with. A complete post of ordinary
+size is waiting for the node, not for its sender, so it counts only once the node is short of memory.
 
 A connection that has carried several principals belongs to a gateway or proxy, so it is *shared* and gets no strikes.
 
@@ -36,6 +37,10 @@ ABANDONED_STRIKES = 0.25  # an honest client may cancel all of its 1024 RPCs at 
 DROPPED_STRIKES = 0.2  # for an RPC that is still queued when its connection is closed, which is cheap to drop
 PROBATION_S = 30.0
 FORGET_S = 5.0  # RPCs can still be queued after their connection has closed
+
+#: What a client may send on an RPC before its handler reads. gRPC's default starts at 4 MiB and grows.
+WINDOW_BYTES = 128 << 10
+FRAME_BYTES = 1 << 20  # how far gRPC extends the window for a read, and therefore the size of our clients' frames
 
 # Generous allowances for bytes that are not part of any request, which would otherwise accumulate in the estimate.
 CALL_OVERHEAD_BYTES = 2048  # headers
@@ -90,10 +95,12 @@ class Connection:
     is_closed: bool = False  # we have decided to close it
     calls: Counter[str] = field(default_factory=Counter)  # open authenticated RPCs, by principal
     strikes: float = 0.0  # since its address was last quiet
-    #: The best estimate of the bytes of unfinished requests. A patient attacker can hide bytes in the allowances.
+    #: The best estimate of the bytes of buffered requests. A patient attacker can hide bytes in the allowances.
     likely_bytes: float = 0.0
     #: The estimate without allowances. It cannot be fooled, but it grows slowly on an honest connection too.
     possible_bytes: float = 0.0
+    waiting_bytes: int = 0  # of complete posts that handlers still hold, up to FRAME_BYTES each
+    received_bytes: int = 0  # in total, as of the latest measurement
     inode: int = 0  # of its socket; 0 until that has been found
     missing_s: float = 0.0  # time since its socket or an RPC was last seen
 
@@ -118,6 +125,12 @@ class Connection:
         if not self.calls[principal]:
             del self.calls[principal]
 
+    def post_read(self, size_bytes: int) -> None:
+        self.waiting_bytes += min(size_bytes, FRAME_BYTES)
+
+    def post_handled(self, size_bytes: int) -> None:
+        self.waiting_bytes -= min(size_bytes, FRAME_BYTES)
+
     def released(self, size_bytes: int) -> None:
         """Record that a handler has finished with a request."""
         self.likely_bytes -= size_bytes
@@ -130,6 +143,7 @@ class Connection:
 
     def received(self, size_bytes: int, *, elapsed_s: float, call_bytes: int) -> None:
         """Add the bytes that arrived in the last ``elapsed_s``. One open RPC can hold at most ``call_bytes``."""
+        self.received_bytes += size_bytes
         decay = 0.5 ** (elapsed_s / HALF_LIFE_S)
         capacity = self.calls.total() * call_bytes
         if self.likely_bytes > capacity:
@@ -138,6 +152,11 @@ class Connection:
             self.possible_bytes *= decay
         self.likely_bytes = max(0.0, self.likely_bytes + size_bytes - IDLE_BYTES_PER_S * elapsed_s)
         self.possible_bytes = max(0.0, self.possible_bytes + size_bytes)
+
+    @property
+    def unfinished_bytes(self) -> float:
+        """The likely bytes, without the posts that are waiting for the node."""
+        return max(0.0, self.likely_bytes - self.waiting_bytes)
 
     @property
     def owner(self) -> str:

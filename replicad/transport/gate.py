@@ -39,6 +39,7 @@ from replicad.transport.call_limits import CallLimits, is_admin_call
 from replicad.transport.connections import ABANDONED_STRIKES, Connections
 from replicad.transport.limit_log import LimitLog
 from replicad.transport.open_streams import OpenStream, OpenStreams
+from replicad.transport.post_memory import COUNTED_BYTES, PostMemory
 from replicad.transport.tls import NodeTls
 from replicad.transport.trace import Trace, Traces
 from replicad.wire.errors import (
@@ -57,8 +58,6 @@ T = TypeVar("T")
 QUERY_BYTES = 512 << 10
 #: Per-principal limit on the stored size of records read but not yet sent. They are four times larger in memory.
 PRINCIPAL_READ_BYTES = 64 << 20
-#: Per-principal limit on the size of unary posts in progress. Flow control holds back the rest at their senders.
-PRINCIPAL_POST_BYTES = 64 << 20
 #: Reference cycles in exceptions and forwarded RPCs keep requests alive, and Python's collector ignores their size.
 COLLECT_AFTER_BYTES = 64 << 20
 ABANDONED_S = 1.0  # an RPC that its client cancels sooner counts as part of a flood
@@ -80,7 +79,7 @@ class Gate:
         self.limits = CallLimits(live, scheduler, self.limit_log)
         self.connections = Connections()
         self._uncollected_bytes = 0
-        self._post_quota = Quota(PRINCIPAL_POST_BYTES)
+        self.post_memory = PostMemory()
         self._read_quota = Quota(PRINCIPAL_READ_BYTES)
         tuning = live.tuning
         self._guard = Guard(
@@ -148,8 +147,6 @@ class Gate:
             try:
                 call = await self._accept(rpc, context)
                 with call.trace, self._serving(call):
-                    if rpc.is_post:
-                        return await self._serve_post(call, handler)
                     call.request = await self._read_request(call)
                     return await self._in_time_slice(handler(call), call)
             except Exception as error:
@@ -178,15 +175,6 @@ class Gate:
                 await _abort(context, self._failure(rpc, error))
 
         return serve
-
-    async def _serve_post(self, call: Call, handler: UnaryHandler) -> bytes:
-        """Read a unary post once its principal has memory to spare, and handle it. Raises ServiceError."""
-        estimate_bytes = min(self._live.config.limits.payload_bytes, PRINCIPAL_POST_BYTES // 4)
-        with closing(self._post_quota.share(call.principal.name)) as share:
-            await share.acquire(estimate_bytes)
-            call.request = await self._read_request(call)
-            share.adjust(len(call.request) - estimate_bytes)
-            return await handler(call)
 
     @contextmanager
     def _serving(self, call: Call) -> Iterator[None]:
@@ -225,7 +213,15 @@ class Gate:
             caller = await self.authenticate(context, rpc.roles, method=rpc.name)
         connection = self.connections.of(context.peer())
         call = Call(
-            rpc, caller, context, connection=connection, access=self.access, quota=self._read_quota, traces=self.traces
+            rpc,
+            caller,
+            context,
+            connection=connection,
+            access=self.access,
+            quota=self._read_quota,
+            post_memory=self.post_memory,
+            limit_log=self.limit_log,
+            traces=self.traces,
         )
         if caller.principal.streams.is_limited and rpc not in FOR_LIMITED:
             why = "this request requires access to all records; use a token that is not stream-limited"
@@ -238,9 +234,9 @@ class Gate:
         """Read an RPC's single request. Raises ServiceError."""
         rpc = call.rpc
         wait_s = ANONYMOUS_REQUEST_S if rpc.needs_no_token else self._live.tuning.request_s
+        expected_bytes = min(self._live.config.limits.payload_bytes, COUNTED_BYTES)
         try:
-            async with asyncio.timeout(wait_s):
-                request = await call.read()
+            request = await call.read(expected_bytes=expected_bytes, timeout_s=wait_s)
         except TimeoutError as exc:
             raise BadRequest(f"the client did not send its request within {wait_s:g} s") from exc
         if request is None:

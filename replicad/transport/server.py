@@ -21,6 +21,7 @@ from replicad.net.listening import max_connections
 from replicad.transport.accept import new_server
 from replicad.transport.call import Call, Methods, StreamHandler, UnaryHandler
 from replicad.transport.call_limits import CONNECTION_CALLS
+from replicad.transport.connections import WINDOW_BYTES
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import Gate, means_client_left
 from replicad.transport.tls import NodeTls
@@ -34,9 +35,6 @@ KEEPALIVE_S = 20.0  # idle time before a ping, so that a dead client is detected
 KEEPALIVE_TIMEOUT_S = 10.0  # the connection is closed if the ping is not acknowledged in time
 STOP_CALLS_S = 0.5  # grace period for final responses; tail and replication streams never finish on their own
 
-#: What a client may send on an RPC before its handler reads. gRPC's default starts at 4 MiB and grows. Once a handler
-#: is reading a message, gRPC extends the window by up to 1 MiB.
-WINDOW_BYTES = 128 << 10
 _FIXED_WINDOW = (
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", WINDOW_BYTES),

@@ -48,6 +48,7 @@ CLOSE_PAUSE_S = 0.02
 BUFFERED_BYTES = 256 << 20
 BUFFERED_MESSAGES = 4  # the limit is raised to fit this many messages of the maximum size
 HOLD_BYTES = 48 << 10  # more than a ClientHello, but too little to make the kernel enlarge the receive buffer
+BLOCK_ADVICE = "stop that client or block its address"
 
 _BYTES_RECEIVED = struct.Struct("=128xQ")  # tcpi_bytes_received in Linux's struct tcp_info
 
@@ -107,7 +108,10 @@ class Sockets:
             stepped_at = now
             memory_bytes = rss_bytes()
             is_urgent = (
-                self._connections.has_probation or self._is_holding or memory_bytes > checked_bytes + GROWTH_BYTES
+                self._connections.has_probation
+                or self._is_holding
+                or memory_bytes > checked_bytes + GROWTH_BYTES
+                or self._gate.post_memory.is_contended  # reservations lapse unless we see their bytes arrive
             )
             if is_urgent or now - checked_at >= CHECK_INTERVAL_S:
                 with suppress(OSError):  # out of file descriptors, which net.listening reports
@@ -173,13 +177,17 @@ class Sockets:
         """Evict the clients with the most bytes of unfinished requests, if all clients together exceed the limit."""
         limit_bytes = max(BUFFERED_BYTES, BUFFERED_MESSAGES * self._message_bytes)
         sockets = {known.connection: known for known in self._open_sockets() if not known.connection.is_from_node}
-        evicted = largest_buffers({connection: connection.likely_bytes for connection in sockets}, limit_bytes)
+        evicted = largest_buffers({connection: connection.unfinished_bytes for connection in sockets}, limit_bytes)
         is_last_resort = is_scarce and not evicted
         if is_last_resort:
             evicted = largest_buffers({connection: connection.possible_bytes for connection in sockets}, limit_bytes)
         why = f"unfinished requests exceed {limit_bytes >> 20} MiB"
+        advice = BLOCK_ADVICE
+        if is_last_resort:  # the requests may be complete and honest
+            why = f"the node is short of memory, and buffered requests may exceed {limit_bytes >> 20} MiB"
+            advice = "if this load is expected, give the node more memory"
         for connection in evicted:
-            self._report("memory", connection, f"{why}, and it has sent the most")
+            self._report("memory", connection, f"{why}, and it has sent the most; {advice}")
             if connection.is_shared and not is_last_resort:
                 fault = RateLimited(f"{why}; send fewer large requests at a time", retry_after_s=1.0)
                 self._gate.open_streams.end_on(connection, principal=connection.owner, fault=fault)
@@ -191,12 +199,16 @@ class Sockets:
     def _close_floods(self) -> None:
         for known in self._open_sockets():
             if known.connection.is_closed:
-                self._report("flood", known.connection, "it keeps sending requests that are rejected or canceled")
+                self._report(
+                    "flood",
+                    known.connection,
+                    f"it keeps sending requests that are rejected or canceled; {BLOCK_ADVICE}",
+                )
                 _shut_down(known)
 
     def _report(self, limit: Limit, connection: Connection, why: str) -> None:
         host = connection.address.host
-        text = f"disconnecting {connection.owner or 'a client'} at {host}: {why}; stop that client or block its address"
+        text = f"disconnecting {connection.owner or 'a client'} at {host}: {why}"
         self._gate.limit_log.reached(limit, text, principal=connection.owner, peer=host)
 
     def _admit(self) -> None:

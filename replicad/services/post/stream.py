@@ -84,13 +84,14 @@ class PostStream:
         try:
             while (request := await self._call.read()) is not None:
                 self._has_heard = True
-                await self._results.wait_until_read()
                 await self._intake.wait_for_room(self._results)
                 with self._time_slice:
                     ticket = self._submit(request)
                 del request  # free the memory: the next frame may come much later
                 if ticket is not None:
                     await self._wait_for_offsets(ticket)
+                self._call.release_request()
+                await self._results.wait_until_read()  # before reading, so that no frame waits for a stalled client
         except ServiceError as error:
             self._fault = error
         finally:
