@@ -16,6 +16,7 @@ import logging
 import math
 import socket
 import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import cast
@@ -41,6 +42,7 @@ DISCONNECT_GRACE_S = 1.0  # how long a request outlives its connection; some cli
 REJECTIONS_PER_S = 80
 REJECTIONS_BURST = 400  # the web UI alone has 50 files
 REJECTION_WAIT_S = 10.0  # a connection that would have to wait longer is closed after its response
+SLOWED_S = 1.0  # longer delays are logged
 ORDINARY_ERRORS = (404, 409, 410)  # results of valid requests
 ACCEPT_RETRY_S = 0.1
 WATCH_S = 1.0  # deadline polling interval; cheaper than a timer per request
@@ -103,11 +105,16 @@ async def slow_down_flood(request: web.BaseRequest, response: web.StreamResponse
     connection = cast(_HttpConnection, request.protocol)
     if connection.token_hash and (response.status < BadRequest.code or response.status in ORDINARY_ERRORS):
         return
+    address = host_of(connection.client)
+    started_at = time.monotonic()
     try:
         async with connection.while_connected(), asyncio.timeout(REJECTION_WAIT_S):
-            await connection.pacer.wait(connection.token_hash or host_of(connection.client))
+            await connection.pacer.wait(connection.token_hash or address)
     except RequestTimeout:
         response.force_close()
+    if time.monotonic() - started_at >= SLOWED_S:
+        text = f"delaying responses to {address}: too many of its requests fail or are unauthenticated"
+        _log.warning("limit_reached", text, reason="flood", peer=address)
 
 
 class _Owners:

@@ -42,6 +42,8 @@ LOGIN_REQUIRED = (
 K = TypeVar("K")
 V = TypeVar("V")
 
+_log = get_logger("replicad.gateway")
+
 
 class _Queue:
     """Requests from one address that are waiting for token verification."""
@@ -66,8 +68,7 @@ class Logins:
     def __init__(self, cluster: ClusterClient, tuning: GatewayTuning) -> None:
         self._cluster = cluster
         self._tuning = tuning
-        log = get_logger("replicad.gateway")
-        self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=log)
+        self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=_log)
         # LRU set of (token hash, address) pairs.
         self._verified: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._principals: OrderedDict[str, _CachedPrincipal] = OrderedDict()  # by the token's hash
@@ -129,9 +130,8 @@ class Logins:
         """Acquire a token verification slot for this peer. Raises RateLimited."""
         slots = ADDRESS_CHECKS if is_guessable else ADDRESS_GENERATED_CHECKS
         queue = self._queues.setdefault((host_of(peer), is_guessable), _Queue(slots))
-        rejection = RateLimited("too many new or invalid tokens are awaiting verification; try again", retry_after_s=1)
         if queue.length >= REQUESTS:
-            raise rejection
+            raise _queue_is_full(peer)
         with ExitStack() as held_slots:
             queue.length += 1
             try:
@@ -142,7 +142,7 @@ class Logins:
                     await common_slots.acquire()
                     held_slots.callback(common_slots.release)
             except TimeoutError:
-                raise rejection from None
+                raise _queue_is_full(peer) from None
             finally:
                 queue.length -= 1
             try:
@@ -150,6 +150,13 @@ class Logins:
             except Unauthorized:
                 asyncio.get_running_loop().call_later(FAILED_CHECK_S, held_slots.pop_all().close)
                 raise
+
+
+def _queue_is_full(peer: str) -> RateLimited:
+    """Log that a token was not verified, and return the error to raise."""
+    text = "too many new or invalid tokens are awaiting verification; try again"
+    _log.warning("limit_reached", text, reason="logins", peer=host_of(peer))
+    return RateLimited(text, retry_after_s=1)
 
 
 def require_role(principal: PrincipalResponse, role: Role) -> None:

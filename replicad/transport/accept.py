@@ -86,10 +86,12 @@ class _Acceptor:
         *,
         is_running: Callable[[], bool],
         should_serve: Callable[[str], bool],
+        on_overflow: Callable[[str], None],
     ) -> None:
         self._request_call = request_call
         self._is_running = is_running
         self._should_serve = should_serve
+        self._on_overflow = on_overflow
         self._queue = FairQueue()
         self._changed = asyncio.Event()
         self._error: Exception | None = None  # why accepting has stopped
@@ -110,6 +112,7 @@ class _Acceptor:
         peer = cygrpc._ServicerContext(rpc, None, None, None).peer()
         if not self._queue.put(peer, rpc):
             self._should_serve(peer)  # only to count it as rejected
+            self._on_overflow(peer)
         self._changed.set()
 
     async def next_call(self) -> object:
@@ -131,13 +134,16 @@ class _Acceptor:
         raise self._error
 
 
-def new_server(options: list[tuple[str, Any]], should_serve: Callable[[str], bool]) -> aio.Server:
+def new_server(
+    options: list[tuple[str, Any]], *, should_serve: Callable[[str], bool], on_overflow: Callable[[str], None]
+) -> aio.Server:
     """Return a gRPC server, or a stock server with a warning if grpcio's internals have changed.
 
     Args:
         options: The channel arguments.
         should_serve: Called with the peer of every new RPC, even if its method is unknown. If it returns False, the RPC
             is canceled. A stock server never calls it.
+        on_overflow: Called with the peer of every RPC that is canceled because the queue is full.
     """
     if not _is_supported():
         _log.warning(
@@ -154,7 +160,12 @@ def new_server(options: list[tuple[str, Any]], should_serve: Callable[[str], boo
 
         def _request_call(self) -> Awaitable[object]:
             if self._acceptor is None:
-                self._acceptor = _Acceptor(super()._request_call, is_running=self.is_running, should_serve=should_serve)
+                self._acceptor = _Acceptor(
+                    super()._request_call,
+                    is_running=self.is_running,
+                    should_serve=should_serve,
+                    on_overflow=on_overflow,
+                )
             return self._acceptor.next_call()
 
     cygrpc.AioServer = BatchingServer  # aio.server() has no parameter for the class

@@ -99,6 +99,12 @@ class Gate:
         """Authentication failures since startup, by reason."""
         return self._guard.rejected
 
+    def report_overflow(self, peer: str) -> None:
+        """Report that accept.py has canceled an RPC because its queue is full."""
+        host = host_of(peer)
+        text = f"canceled a request from {host}: thousands of its requests are waiting to start; send fewer at a time"
+        self.limit_log.reached("calls", text, peer=host)
+
     async def authenticate(self, context: Context, roles: tuple[Role, ...], *, method: str) -> Caller:
         """Authenticate the caller and check that it has one of ``roles``. Raises ServiceError.
 

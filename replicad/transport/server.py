@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable
+from functools import partial
 from typing import Any, cast
 
 import grpc
@@ -55,11 +56,11 @@ class Server:
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
 
-        should_serve = gate.connections.should_serve
-        self._server = new_server([*_options(live), *_FIXED_WINDOW], should_serve)
+        gated_server = partial(new_server, should_serve=gate.connections.should_serve, on_overflow=gate.report_overflow)
+        self._server = gated_server([*_options(live), *_FIXED_WINDOW])
         # The mutual TLS port has a server of its own, so that other nodes do not queue behind a flood of clients, and
         # so that gRPC can size their windows for the link.
-        self._mutual_server = new_server(_options(live), should_serve) if tls else self._server
+        self._mutual_server = gated_server(_options(live)) if tls else self._server
         self._servers = {self._server, self._mutual_server}
         by_service: dict[str, dict[str, Any]] = {}
         for rpc, handler in methods.items():

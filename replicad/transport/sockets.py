@@ -224,6 +224,9 @@ class Sockets:
                 known.started_at = time.monotonic()
                 with suppress(OSError), _borrow_socket(known.descriptor, known.inode) as borrowed:
                     borrowed.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
+            if len(waiting) > admissions:
+                text = f"delaying or closing new connections from {address.host}: a client there has reached a limit"
+                self._gate.limit_log.reached("connections", text, peer=address.host)
             queue_length = int((1 - SHARE) * self.limit) // len(held)  # waiting connections must not fill the port
             for known in waiting[admissions + queue_length :]:
                 _shut_down(known)
@@ -234,6 +237,9 @@ class Sockets:
             await asyncio.sleep(CHECK_INTERVAL_S)
             by_port = [[known for known in self._open_sockets() if known.port == port] for port in self._ports]
             self.count = max(map(len, by_port))
+            if self.count >= self.limit:  # gRPC does not report the connections that it refuses
+                text = f"refusing new connections: a port has all {self.limit} that limits.sockets allows"
+                self._gate.limit_log.reached("sockets", text)
             for sockets in by_port:
                 if len(sockets) > SHARE * self.limit:
                     await self._make_room(sockets)

@@ -148,6 +148,7 @@ async def test_flood_of_anonymous_requests_is_paced_but_its_neighbors_are_not(ga
         assert (await neighbor.post()).status == 201
         assert {response.status for response in await asyncio.gather(*flood)} == {200}
         assert time.monotonic() - started_at > 3.9
+    assert "event=limit_reached reason=flood peer=127.0.0.21" in gateway.log_file.read_text()
 
 
 async def test_padding_in_a_compressed_body_is_throttled_and_loses_no_event(gateway: Gateway) -> None:

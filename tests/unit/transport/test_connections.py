@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
-from grpc import aio
+from grpc import StatusCode, aio
 
 from replicad.transport import accept
 from replicad.transport.accept import QUEUED_CALLS, FairQueue
@@ -133,7 +135,7 @@ async def test_server_uses_the_private_api_or_warns_and_works_without_it(
 
     if not is_supported:
         monkeypatch.setattr(accept, "_PRIVATE_NAMES", ("AioServer.renamed",))
-    server = accept.new_server([], should_serve)
+    server = accept.new_server([], should_serve=should_serve, on_overflow=pytest.fail)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     async with aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
@@ -143,3 +145,17 @@ async def test_server_uses_the_private_api_or_warns_and_works_without_it(
     await server.stop(None)
     assert peers == (["ipv4:127.0.0.1"] if is_supported else [])
     assert ("is not supported" in caplog.text) != is_supported
+
+
+async def test_every_rpc_that_overflows_the_queue_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(accept, "QUEUED_CALLS", 0)
+    monkeypatch.setattr(accept, "STARTS", 1)
+    overflows: list[str] = []
+    server = accept.new_server([], should_serve=lambda _: True, on_overflow=overflows.append)
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    async with aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
+        unknown: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/no/method")
+        codes = await asyncio.gather(*[unknown(b"").code() for _ in range(200)])
+    await server.stop(None)
+    assert 0 < len(overflows) == len(codes) - codes.count(StatusCode.UNIMPLEMENTED)
