@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from subprocess import PIPE
 
 import aiohttp
 from grpc import aio
@@ -29,11 +30,13 @@ from tests.support.nodes import TOKEN, running_cluster
 from tests.support.programs import ROOT
 from tests.support.rawlog import PUBLIC, RawLog, new_id
 from tests.support.small_disk import small_disk
+from tests.support.waiting import PATIENCE_S
 
 STREAM = "hosts"
 ROLES = {"writer": Role.WRITER, "reader": Role.READER, "honest": Role.WRITER, "counts": Role.READER}
 SOURCES = ("127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5")
 TIMEOUT_S = 10.0  # the library's default
+MEMORY_MIB = 600  # the unit's limit is 1024 on a 2 GiB host
 PAUSE_S = 0.2  # between one honest client's posts
 
 
@@ -65,9 +68,19 @@ class AttackedCluster:
         return Target(port, str(self.cluster.layout.ca_file), self.tokens.get(principal, ""), source)
 
     async def attack(
-        self, name: str, *, seconds: float, node: str = "node-1", sources: Sequence[str] = SOURCES
+        self,
+        name: str,
+        *,
+        seconds: float,
+        until: Callable[[], bool] = lambda: True,
+        node: str = "node-1",
+        sources: Sequence[str] = SOURCES,
     ) -> Outcome:
-        """Run an attack on ``node`` or the gateway, while honest clients post by every route."""
+        """Run an attack on ``node`` or the gateway, while honest clients post by every route.
+
+        The attack lasts for ``seconds``, and then until ``until()`` is true, because the time that it needs to reach a
+        limit depends on the machine's load. It gives up after PATIENCE_S more, or once a node exceeds MEMORY_MIB.
+        """
         attack = ATTACKS[name]
         targets = [self.target(node, attack.principal, source) for source in sources]
         if attack.is_http:
@@ -83,8 +96,10 @@ class AttackedCluster:
             }
             for post in routes.values():
                 await post()
-            command = (sys.executable, "-m", Target.__module__, name, json.dumps(targets), str(seconds))
-            attacker = await asyncio.create_subprocess_exec(*command, cwd=ROOT)
+            command = (sys.executable, "-m", Target.__module__, name, json.dumps(targets), str(seconds + PATIENCE_S))
+            attacker = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdin=PIPE, stdout=PIPE)
+            assert attacker.stdout is not None
+            await attacker.stdout.readline()  # it has started
             attacked_at = time.monotonic()
 
             async def keep_posting(route: str) -> None:
@@ -98,7 +113,17 @@ class AttackedCluster:
                     outcome.latencies_s[started_at - attacked_at] = time.monotonic() - started_at
                     await asyncio.sleep(PAUSE_S)
 
-            await asyncio.gather(*map(keep_posting, routes))
+            async def stop_attacker() -> None:
+                await asyncio.sleep(seconds)
+                while attacker.returncode is None and not until():
+                    if max(map(peak_mib, self.cluster.running().values())) >= MEMORY_MIB:
+                        break
+                    await asyncio.sleep(PAUSE_S)
+                assert attacker.stdin is not None
+                attacker.stdin.close()
+                await attacker.wait()
+
+            await asyncio.gather(stop_attacker(), *map(keep_posting, routes))
             assert attacker.returncode == 0
             outcome.elections = (await admin.status()).epoch - epoch
         pids = self.cluster.running().values()

@@ -1,6 +1,7 @@
 """Clients that try to deny service to a test cluster on loopback.
 
-Each runs in its own process, reconnects whenever it is disconnected, and exits after a fixed time.
+Each runs in its own process, reconnects whenever it is disconnected, and exits when its standard input is closed
+or after a fixed time.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ import gzip
 import http.client
 import json
 import os
+import select
 import socket
 import ssl
 import struct
 import sys
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
@@ -239,7 +240,8 @@ def main(name: str, targets_json: str, seconds: str) -> None:
     ]
     for thread in threads:
         thread.start()
-    time.sleep(float(seconds))
+    print("started", flush=True)
+    select.select([sys.stdin], [], [], float(seconds))
     os._exit(0 if all(thread.is_alive() for thread in threads) else 1)
 
 

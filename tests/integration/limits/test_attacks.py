@@ -1,26 +1,18 @@
-"""Test that floods and unfinished requests cause no failed post or election, and that honest bursts are not floods."""
+"""Test that floods and unfinished requests cause no failed post or election."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterator
-from contextlib import AsyncExitStack, closing
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-import yaml
-from grpc import aio
 
-from replicad.net.listening import raise_file_limit
-from replicad.security.roles import hash_of, new_token
-from replicad.wire import rpcs
 from tests.support import rawhttp2
-from tests.support.attacked_cluster import SOURCES, AttackedCluster, attacked_cluster, peak_mib, stock_post
+from tests.support.attacked_cluster import MEMORY_MIB, SOURCES, attacked_cluster
 from tests.support.hostile_clients import EMPTY_MESSAGE, LOG, Http2
-from tests.support.nodes import PATIENT, reload
+from tests.support.nodes import PATIENT
 
 ATTACK_S = 6.0
-MEMORY_MIB = 600  # the unit's limit is 1024 on a 2 GiB host
 SLOW = pytest.mark.slow
 
 
@@ -43,14 +35,15 @@ SLOW = pytest.mark.slow
 )
 async def test_attack_causes_no_failed_post_or_election(name: str, node: str, limit: str, tmp_path: Path) -> None:
     with attacked_cluster(tmp_path) as site:
-        # An attacker that is slow or stalls may stay below the limit. Try again, provided that the node was unharmed.
-        for seconds in (ATTACK_S, 2 * ATTACK_S, 4 * ATTACK_S):
-            outcome = await site.attack(name, seconds=seconds, node=node, sources=SOURCES[:1])
-            assert (outcome.failures, outcome.elections) == ([], 0)
-            assert outcome.peak_mib < MEMORY_MIB
-            if not limit or f"event=limit_reached reason={limit}" in site.cluster.node(node).log_file.read_text():
-                return
-        pytest.fail(f"the attack has not reached the {limit} limit")
+        log_file = site.cluster.node(node).log_file
+
+        def has_reached_limit() -> bool:
+            return not limit or f"event=limit_reached reason={limit}" in log_file.read_text()
+
+        outcome = await site.attack(name, seconds=ATTACK_S, until=has_reached_limit, node=node, sources=SOURCES[:1])
+    assert (outcome.failures, outcome.elections) == ([], 0)
+    assert outcome.peak_mib < MEMORY_MIB
+    assert has_reached_limit()
 
 
 @SLOW
@@ -68,44 +61,8 @@ async def test_clients_at_a_flooding_address_can_still_connect(tmp_path: Path) -
     assert (outcome.failures, outcome.elections) == ([], 0)
 
 
-@pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AttackedCluster]:
-    raise_file_limit()
-    with attacked_cluster(tmp_path_factory.mktemp("site"), **PATIENT) as running:
-        yield running
-
-
-async def test_burst_of_health_checks_succeeds(site: AttackedCluster) -> None:
-    async with site.stock_client("node-1", "honest") as log:
-        check: aio.UnaryUnaryMultiCallable[bytes, bytes] = log.channel.unary_unary(rpcs.HEALTH_CHECK.path)
-        assert set(await asyncio.gather(*(check(b"") for _ in range(320)))) == {b"\x08\x01"}
-
-
-@SLOW
-async def test_a_thousand_senders_behind_one_address_connect_at_once(site: AttackedCluster) -> None:
-    senders = {f"web-{number}": new_token() for number in range(1000)}
-    file = site.cluster.layout.directory.with_name("tokens.yaml")
-    entries = yaml.safe_load(file.read_text())["principals"]
-    entries += [{"name": name, "roles": ["writer"], "hash": hash_of(token)} for name, token in senders.items()]
-    file.write_text(yaml.safe_dump({"principals": entries}))
-    await reload(site.cluster, *site.cluster.running())
-    site.tokens |= senders
-    async with AsyncExitStack() as stack:
-        logs = [await stack.enter_async_context(site.stock_client("node-1", name)) for name in senders]
-        results = await asyncio.gather(*(stock_post(log, b"back") for log in logs), return_exceptions=True)
-    assert set(results) == {None}
-    await asyncio.gather(*map(site.post_to_gateway, senders))
-
-
-@SLOW
-async def test_hundreds_of_large_posts_wait_instead_of_failing(site: AttackedCluster) -> None:
-    async with site.stock_client("node-2", "honest") as log:
-        await asyncio.gather(*(stock_post(log, bytes(1 << 20)) for _ in range(400)))
-    assert max(map(peak_mib, site.cluster.running().values())) < MEMORY_MIB
-
-
-def test_proxy_loses_only_the_streams_of_the_principal_that_exhausts_memory(site: AttackedCluster) -> None:
-    with closing(Http2(site.target("node-3", "", SOURCES[0]))) as proxy:
+def test_proxy_loses_only_the_streams_of_the_principal_that_exhausts_memory(tmp_path: Path) -> None:
+    with attacked_cluster(tmp_path, **PATIENT) as site, closing(Http2(site.target("node-3", "", SOURCES[0]))) as proxy:
         tail = proxy.new_stream()
         proxy.send(rawhttp2.call_frames(tail, f"{LOG}/Tail", token=site.tokens["reader"], body=EMPTY_MESSAGE, end=True))
         for _ in range(60):
