@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -16,6 +17,8 @@ import yaml
 from grpc import aio
 
 from replicad.client import AsyncClient
+from replicad.errors import RateLimited
+from replicad.gateway.tuning import REQUESTS
 from replicad.net.listening import raise_file_limit
 from replicad.security.roles import hash_of, new_token
 from replicad.transport.call_limits import CONNECTION_CALLS
@@ -206,3 +209,18 @@ async def test_fleet_with_a_backlog_uploads_to_the_gateway(site: AttackedCluster
 
     assert Counter(await asyncio.gather(*map(upload, names * (FLEET // tokens)))) == {200: FLEET}
     assert limits_reached(site, names) <= THROTTLES
+
+
+@SLOW
+async def test_more_senders_than_the_gateway_serves_at_once_succeed_by_retrying(site: AttackedCluster) -> None:
+    [name] = await new_writers(site)
+    async with site.gateway.client() as http:
+
+        async def send() -> int:
+            post = partial(http.call, "POST", "/v1/batch", token=site.tokens[name], json={"id": new_id()})
+            while (response := await post()).status == RateLimited.code:
+                await asyncio.sleep(int(response.headers["Retry-After"]))
+            return response.status
+
+        async with asyncio.timeout(BACKLOG_S):
+            assert set(await asyncio.gather(*(send() for _ in range(3 * REQUESTS // 2)))) == {200}
