@@ -99,6 +99,8 @@ class Call:
         self._expected_bytes = self._request_bytes
         reservation.resize(self._request_bytes)
         self.connection.post_read(self._request_bytes)
+        if reservation.is_closed:  # the RPC ended during the read, so nothing else would release the request
+            self.release_request()
         return request
 
     async def _reserve(self, reservation: Reservation, size_bytes: int) -> None:

@@ -88,11 +88,11 @@ class Reservation:
         self.size_bytes = 0
         self.granted = asyncio.Event()
         self._memory = memory
-        self._is_closed = False
+        self.is_closed = False
 
     async def acquire(self, size_bytes: int) -> None:
         """Wait for this RPC's turn, and reserve ``size_bytes``."""
-        if not self._is_closed:
+        if not self.is_closed:
             self.granted.clear()
             self._memory.enqueue(self, size_bytes)
             await self.granted.wait()
@@ -122,7 +122,7 @@ class Reservation:
 
     def resize(self, size_bytes: int) -> None:
         """Change the size without waiting."""
-        if not self._is_closed:
+        if not self.is_closed:
             self._memory.charge(self, size_bytes)
             self._memory.grant_waiting()
 
@@ -130,5 +130,5 @@ class Reservation:
         """Release the memory. Later calls have no effect, because a stream's reading task can outlive its RPC."""
         self._memory.withdraw(self)
         self.resize(0)
-        self._is_closed = True
+        self.is_closed = True
         self.granted.set()
