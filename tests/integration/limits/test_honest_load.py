@@ -218,8 +218,10 @@ async def test_more_senders_than_the_gateway_serves_at_once_succeed_by_retrying(
 
         async def send() -> int:
             post = partial(http.call, "POST", "/v1/batch", token=site.tokens[name], json={"id": new_id()})
-            while (response := await post()).status == RateLimited.code:
+            response = await post()
+            while response.status == RateLimited.code:
                 await asyncio.sleep(int(response.headers["Retry-After"]))
+                response = await post()
             return response.status
 
         async with asyncio.timeout(BACKLOG_S):
