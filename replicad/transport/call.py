@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
 from typing import Any
@@ -20,6 +21,7 @@ from replicad.transport.trace import Trace, Traces
 from replicad.wire.rpcs import Rpc
 
 SLOWED_S = 1.0  # longer waits for memory are reported
+QUIET_S = 1.0
 
 
 class Call:
@@ -31,6 +33,7 @@ class Call:
         request: The encoded request. Empty for client-streaming RPCs, which use :meth:`read` instead.
         context: The gRPC servicer context.
         connection: The connection on which the RPC arrived.
+        give_way: Set by a handler that can end an idle stream. Called while the principal has no connections to spare.
         trace: The audit trace, to which read handlers report the filter and the records in each response.
     """
 
@@ -39,12 +42,14 @@ class Call:
         "_expected_bytes",
         "_limit_log",
         "_quota",
+        "_reading_since",
         "_request_bytes",
         "_reservation",
         "_share",
         "caller",
         "connection",
         "context",
+        "give_way",
         "principal",
         "request",
         "rpc",
@@ -77,6 +82,8 @@ class Call:
         self._share: Share | None = None
         self._limit_log = limit_log
         self._reservation = Reservation(post_memory, self.principal.name) if rpc.is_post else None
+        self._reading_since = math.inf  # in monotonic time
+        self.give_way: Callable[[], None] | None = None
         self._expected_bytes = FRAME_BYTES  # a stream's next request is assumed to be as large as its last
 
     async def read(self, *, expected_bytes: int = 0, timeout_s: float | None = None) -> bytes | None:
@@ -118,12 +125,19 @@ class Call:
         return self.connection.received_bytes if self.connection.calls.total() == 1 else 0
 
     async def _receive(self, timeout_s: float | None) -> bytes | None:
+        self._reading_since = time.monotonic()
         async with asyncio.timeout(timeout_s):
             request = await self.context.read()
+        self._reading_since = math.inf
         if request is aio.EOF:
             return None
         self._request_bytes = len(request)
         return bytes(request)
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether the node has been ready for the next request for QUIET_S, and no large one is on its way."""
+        return time.monotonic() - self._reading_since >= QUIET_S and self.connection.likely_bytes < WINDOW_BYTES
 
     def release_request(self) -> None:
         """Stop charging for the latest request. The next read does this too."""

@@ -59,6 +59,10 @@ class CallLimits:
         """The number of client connections with active RPCs."""
         return len(self._client_calls_by_peer)
 
+    def has_room(self, principal: str) -> bool:
+        """Return whether the principal may use another connection."""
+        return self._connections.has_room(principal, self._live.config.limits.connections)
+
     def counting(self, call: Call) -> AbstractContextManager[None]:
         """Return a context manager that counts the RPC as active. Raises RateLimited if a limit has been reached."""
         peer = call.context.peer()
@@ -89,7 +93,7 @@ class CallLimits:
                 f"{principal} is at its limit of {limits.principal_calls} active requests (limits.principal_calls)",
             )
         is_new_connection = peer not in self._client_calls_by_peer
-        if is_new_connection and not self._connections.has_room(principal, limits.connections):
+        if is_new_connection and not self.has_room(principal):
             text = (
                 f"{principal} has used up its share of active connections: it has {self._connections.of(principal)} "
                 f"of the {self._connections.total} in use, and limits.connections is {limits.connections}"

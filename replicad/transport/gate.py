@@ -89,7 +89,7 @@ class Gate:
             longest_s=tuning.auth_delay_s,
             log=logger,
         )
-        self.open_streams = OpenStreams(self.access.recheck, stalled_s=tuning.stalled_client_s)
+        self.open_streams = OpenStreams(self.access.recheck, self.limits.has_room, stalled_s=tuning.stalled_client_s)
 
         live.on_replaced(self.open_streams.check)  # a reload may have revoked a token
         scheduler.on_long_wait = self.limit_log.report_slowdown

@@ -1,7 +1,8 @@
 """Close a gRPC stream if its caller is no longer authorized or has stopped reading.
 
 The gate authenticates an RPC only when it starts, but a stream can stay open for days. Without further checks, a stream
-would keep working after its token was revoked, and a stalled client could tie up the node's memory.
+would keep working after its token was revoked, and a stalled client could tie up the node's memory. Likewise, a fleet's
+idle post streams could use up its share of the connections, and lock out the rest of that fleet.
 
 To avoid per-stream overhead, a single timer checks all streams once per second.
 """
@@ -43,14 +44,18 @@ class OpenStream:
 class OpenStreams:
     """The open streams of all authenticated callers."""
 
-    def __init__(self, recheck: Callable[[Caller, tuple[Role, ...]], None], *, stalled_s: float) -> None:
+    def __init__(
+        self, recheck: Callable[[Caller, tuple[Role, ...]], None], has_room: Callable[[str], bool], *, stalled_s: float
+    ) -> None:
         """Create an empty set of streams.
 
         Args:
             recheck: Raises ServiceError if the caller no longer has any of the roles.
+            has_room: Returns whether a principal may use another connection.
             stalled_s: How long a client may go without reading before it is disconnected.
         """
         self._recheck = recheck
+        self._has_room = has_room
         self._stalled_s = stalled_s
         self._streams: set[OpenStream] = set()
         self._timer: asyncio.TimerHandle | None = None  # runs only while there are streams
@@ -103,6 +108,8 @@ class OpenStreams:
                 stream.end(error)
             if call.rpc.is_for_nodes:  # replication has separate timeouts
                 continue
+            if call.give_way and not self._has_room(call.principal.name):
+                call.give_way()
             if stream.writing_since is not None and now - stream.writing_since > self._stalled_s:
                 stream.is_stalled = True
                 stream.end(Unavailable(f"the client has read nothing for {self._stalled_s:g} s"))

@@ -57,6 +57,7 @@ class PostStream:
         """Yield the encoded results. If the stream fails, yield the results of all earlier frames before raising."""
         reader = asyncio.create_task(self._read_frames())
         self._check_idle_later(reader)
+        self._call.give_way = partial(self._give_way, reader)
         try:
             while results := await self._results.take():
                 if self._results.sending_weight <= SMALL_WEIGHT:
@@ -72,6 +73,7 @@ class PostStream:
             await reader  # propagate any unexpected error
         finally:
             reader.cancel()
+            self._call.give_way = None
             if self._idle_timer is not None:
                 self._idle_timer.cancel()
             self._results.close()
@@ -116,6 +118,12 @@ class PostStream:
     async def _wait_for_offsets(self, ticket: int) -> None:
         """Wait while the master looks up the frame's IDs on disk, so that the next frame cannot overtake it."""
         await self._node.runtime.wait_for_posts(lambda posts: not posts.ids.is_held(ticket))
+
+    def _give_way(self, reader: asyncio.Task[None]) -> None:
+        """Close the stream if it is idle at the moment, so that another client can have its connection slot."""
+        if self._call.is_quiet and not (self._results.is_busy or reader.done()):
+            self._fault = Unavailable("this stream was idle while limits.connections was reached; open a new one")
+            reader.cancel()
 
     def _check_idle_later(self, reader: asyncio.Task[None]) -> None:
         interval_s = self._node.config.timeouts.idle_stream_s

@@ -35,7 +35,7 @@ from tests.support.attacked_cluster import (
     peak_mib,
     stock_post,
 )
-from tests.support.nodes import PATIENT, reload
+from tests.support.nodes import PATIENT, edit_config, reload
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted_async
 
@@ -148,6 +148,31 @@ async def test_a_thousand_senders_behind_one_address_connect_at_once(site: Attac
         results = await asyncio.gather(*(stock_post(log, b"back") for log in logs), return_exceptions=True)
     assert set(results) == {None}
     await asyncio.gather(*map(site.post_to_gateway, names))
+
+
+@pytest.mark.parametrize(
+    ("limit", "hosts", "tokens"), [(16, 24, 1), (16, 24, 24), pytest.param(1024, 900, 1, marks=SLOW)]
+)
+async def test_fleet_beyond_the_connection_limit_takes_turns(
+    site: AttackedCluster, limit: int, hosts: int, tokens: int
+) -> None:
+    """Each library client keeps its post stream open."""
+    master = site.cluster.master
+    original = master.config_file.read_text()
+    edit_config(master, limits=yaml.safe_load(original).get("limits", {}) | {"connections": limit})
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(reload, site.cluster, master.name)
+        stack.callback(master.config_file.write_text, original)
+        clients = []
+        names = await new_writers(site, tokens)
+        for name in names * (hosts // tokens):
+            client = AsyncClient(
+                [master.address], token=site.tokens[name], ca=site.cluster.layout.ca_file, timeout_s=BACKLOG_S / 4
+            )
+            clients.append(await stack.enter_async_context(client))
+        for _ in range(2):
+            await asyncio.gather(*(client.post("login") for client in clients))
+    assert "connections" in limits_reached(site, names)
 
 
 @SLOW
