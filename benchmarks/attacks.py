@@ -18,8 +18,8 @@ from pathlib import Path
 
 from benchmarks.command import DEFAULT_DIR
 from benchmarks.rig import signals_interrupt
-from tests.support.attacked_cluster import STREAM, AttackedCluster, Outcome, attacked_cluster
-from tests.support.hostile_clients import ATTACKS
+from tests.support.attacked_cluster import AttackedCluster, Outcome, attacked_cluster
+from tests.support.hostile_clients import ATTACKS, STREAM
 from tests.support.prometheus import POLL_INTERVAL_S, SECURITY_RULES, Prometheus, running_prometheus
 from tests.support.results import all_posted_async
 from tests.third_party.recipes.test_security_alerts import FAILED, count_jobs

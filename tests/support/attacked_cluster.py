@@ -25,14 +25,13 @@ from replicad.transport.listeners import host_and_port
 from replicad.v1.log_pb2 import PostRequest
 from tests.support.certificates import TlsIdentity
 from tests.support.gateway import Gateway, add_token, running_gateway, set_streams
-from tests.support.hostile_clients import ATTACKS, Target
+from tests.support.hostile_clients import ATTACKS, STREAM, Target
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.programs import ROOT
 from tests.support.rawlog import PUBLIC, RawLog, new_id
 from tests.support.small_disk import small_disk
 from tests.support.waiting import PATIENCE_S
 
-STREAM = "hosts"
 ROLES = {"writer": Role.WRITER, "reader": Role.READER, "honest": Role.WRITER, "counts": Role.READER}
 SOURCES = ("127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5")
 TIMEOUT_S = 10.0  # the library's default

@@ -29,6 +29,7 @@ from tests.support import rawhttp2
 from tests.support.rawhttp2 import ACK, DATA, END_STREAM, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame
 
 LOOPBACK = "127.0.0.1"
+STREAM = "hosts"  # the only one to which the attacker's token can post
 LOG = "/replicad.v1.Log"
 CALLS = 1000  # per connection
 MESSAGE_BYTES = 10 << 20
@@ -138,7 +139,7 @@ def canceled_posts(target: Target) -> None:
         while True:
             streams = [link.new_stream() for _ in range(CALLS // 4)]
             for stream in streams:
-                request = pb.PostRequest(id=os.urandom(8).hex()).SerializeToString()
+                request = pb.PostRequest(id=f"{STREAM}:{os.urandom(8).hex()}").SerializeToString()
                 body = struct.pack(">xI", len(request)) + request
                 link.send(rawhttp2.call_frames(stream, path=f"{LOG}/Post", token=target.token, body=body, end=True))
             while link.ended.isdisjoint(streams):
