@@ -46,6 +46,9 @@ class Conversion:
             reader = ArchiveReader(self.target, self.options, progress.show)
             archive, history = history_to_restore(reader, log=self._directory(reader), unproved=self.unproved)
             book = reader.order_book(self.options.cluster, self.output.warn)
+        for path in reader.listing.unknown:
+            if path.startswith(f"log={self.options.cluster}-"):
+                self.output.warn(f"skipped {self.target}/{path}, which is misnamed or a broken link; it may be newer")
         fields = self._fields(history.last)
         report.note_problems(archive, history, self.target, self.options, self.output)
         with closing(self.output.progress_line()) as progress:

@@ -41,6 +41,7 @@ from replicad.errors import CommandRejected, ExitCode, invariant
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Orders
 from replicad.log.limits import MAX_INT64
+from replicad.log.position import ADD, RESET
 
 _USUAL_NEIGHBORS = 3  # on each side; a search that needs more tells the user why it is slow
 
@@ -114,9 +115,10 @@ class FileSelection:
             history = self._choose_history(archive)
             anchor = self._anchor(archive, history, is_at_end=not later) if history else None
             if history and anchor:
-                if self._starts_before_period(archive, history):
+                floor = max(self._offsets.start, self._recorded_start(archive, history))
+                if history.unbroken_from <= floor or self._starts_before_period(archive, history):
                     return self._finish(archive, history, anchor)
-                self._widen_window(history.unbroken_from)
+                self._widen_window(history.unbroken_from, floor=floor)
                 continue
             last = history.last if history else None
             if last and not later:
@@ -131,34 +133,40 @@ class FileSelection:
             invariant(bool(later), "the last file of the chosen log was not read")
             following += _take(later, max(1, (len(following) + 1) // 2))
 
+    def _recorded_start(self, archive: Archive, history: History) -> int:
+        """Return the first file's offset if the log shows that archiving began there, or else 0."""
+        first = self._names[0].first
+        states = (state for link in history.links for _, state in archive.proofs.positions(link.file))
+        return first if any(state.action in (ADD, RESET) and state.position == first for state in states) else 0
+
     def _starts_before_period(self, archive: Archive, history: History) -> bool:
-        """Return whether no wanted record can precede the unbroken end of this history."""
+        """Return whether the records before the unbroken end of this history were cosigned before the period."""
         first = history.unbroken_from
-        if first <= self._offsets.start:
-            return True
         files = (link.file for link in history.links if link.file.name.first >= first)
         return any(archive.proofs.predates(file, self._times.start) for file in files)
 
-    def _widen_window(self, first: int) -> None:
-        """Extend the window to the file that starts at this offset, and further if that was not enough before."""
+    def _widen_window(self, first: int, *, floor: int) -> None:
+        """Extend the window to the file at offset ``first``, and further toward ``floor`` if that has not sufficed."""
         invariant(first < self._window.start, "a gap before the window was not reported")
         added = sum(self._window.start <= name.first < self._period_window.start for name in self._names)
         if added >= _USUAL_NEIGHBORS:
             self._explain_backlog()
-        candidates = [name.first for name in self._names if self._offsets.start < name.first <= first]
+        candidates = [name.first for name in self._names if floor < name.first <= first]
         self._window = range(min(candidates[-(1 + added // 2) :]), self._window.stop)
 
     def _explain_backlog(self) -> None:
         if self._has_explained_backlog:
             return
         self._has_explained_backlog = True
-        start, stop = self._period_window.start, self._period_window.stop
-        end = min((name.first for name in self._names if name.first >= stop), default=None)
-        limits = f"--from {start}" + (f" --before {end}" if end else "")
-        self._warn(
-            "reading more files, because those around the period were archived too late to confirm their dates; "
-            f"to rely on the master's clock instead, pass {limits}"
+        text = (
+            "reading more files to confirm the dates of those around the period, which were archived late or "
+            "cosigned with a wrong clock"
         )
+        if window := self._period_window:
+            end = min((name.first for name in self._names if name.first >= window.stop), default=None)
+            limits = f"--from {window.start}" + (f" --before {end}" if end else "")
+            text += f"; to rely on the master's clock instead, pass {limits}"
+        self._warn(text)
 
     def _size_after_period(self, archive: Archive, history: History) -> int:
         """Return a size that the log is known to have reached only after the period, or MAX_INT64."""

@@ -23,6 +23,7 @@ from replicad.archive.verify import (
     file_problems,
     is_needless,
 )
+from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Erasure
 from replicad.text.human import (
     cosigners_fields,
@@ -119,6 +120,7 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
         yield f"not checked: the files of {', '.join(others)}"
     if options.from_offset:
         yield f"not checked: whether the archive contains all records below offset {options.from_offset}"
+    yield from _history_remarks(report, options)
     for order in report.disowned:
         yield f"not checked: whether the order {order.reason!r} was carried out, because no --erasure-key has signed it"
     for remnant in report.remnants:
@@ -141,6 +143,22 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
             elif len(stored.versions) > 1 or stored.deletions:
                 counts = f"{len(stored.versions)} versions and {stored.deletions} delete markers"
                 yield f"{stored.path} has {counts}; its current version is correct"
+
+
+def _history_remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str]:
+    """Yield a message for each saved checkpoint that passes only because of which history counts as the newest."""
+    for name, checkpoint in options.kept.items():
+        archive = report.archives.get(cluster_of(checkpoint.origin))
+        if archive is None or not archive.histories:
+            continue
+        point = Point(checkpoint.size, checkpoint.root)
+        newest = archive.newest_history
+        others = [history.directory for history in archive.histories if point not in history.points]
+        if others and point in newest.points:
+            yield (
+                f"not checked: which history is live; checkpoint {name} matches {newest.directory}, which is the "
+                f"newest by the nodes' clocks, but not {', '.join(others)}"
+            )
 
 
 class _VerifiedEnd(NamedTuple):

@@ -11,6 +11,7 @@ In this module, "retention" refers to the duration of an Object Lock, not to rep
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import ssl
 from collections import defaultdict
@@ -52,6 +53,12 @@ def _session() -> boto3.Session:
     return boto3.Session(botocore_session=session)
 
 
+def _drop_malformed_flag(http_response: Any, parsed: dict[str, Any], **_: object) -> None:
+    """Remove a listing's IsTruncated unless it is valid, because botocore reads any text but "true" as false."""
+    if not re.search(rb"IsTruncated>(true|\s*false\s*)<", http_response.content):
+        parsed.pop("IsTruncated", None)
+
+
 class S3Bucket:
     """The objects under ``s3://BUCKET/PREFIX``. Implements :class:`replicad.archive.target.Target`."""
 
@@ -67,6 +74,7 @@ class S3Bucket:
             self._s3 = _session().client("s3", config=config)
         except (BotoCoreError, ValueError) as exc:
             raise OperatorError(f"{url}: {exc}; correct the AWS_* variables or ~/.aws/config") from exc
+        self._s3.meta.events.register("after-call.s3.ListObjectVersions", _drop_malformed_flag)
 
     def __str__(self) -> str:
         return self._url

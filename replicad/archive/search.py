@@ -144,9 +144,9 @@ class ArchiveSearch:
             if ends_early:
                 cluster = history.last.name.cluster
                 time = time_text(history.time_ms)
-                text = (
-                    f"the archive of {cluster} ends at {time}; for records from offset {history.size}, search the nodes"
-                )
+                is_dated_later = history.time_ms >= arrival_times(self._parsed.condition).stop
+                end = "too soon to confirm that it covers the period" if is_dated_later else f"at {time}"
+                text = f"the archive of {cluster} ends {end}; for records from offset {history.size}, search the nodes"
                 added.append(HintCode.ARCHIVE_ENDS.hint(text, cluster=cluster, size=history.size, time=time))
         explanation = hints.with_hints(hints.explanation_of(message), added)
         further = hints.result_hints(self._plan.request.filter, explanation, self._probe, is_empty=not self.total)

@@ -284,6 +284,8 @@ def gap_problems(archive: Archive, histories: Iterable[History], options: Verify
                     # The missing file may be the link to an earlier log's directory, whose records are still there.
                     end = max((file.end.size for file in archive.files if file.end.size < name.first), default=0)
                 text = f"the records from offset {end} to {name.first - 1} are missing before this file"
+                if link.file.time_ms < options.expired_ms:
+                    text += ", whose age no cosignatures confirm, so it was archived late or a clock was wrong"
                 remedy = f"--from {name.first}" + (" or a shorter --keep" if options.expired_ms else "")
                 yield ArchiveProblem("gap", name.path, f"{text}; if that is intended, pass {remedy}")
 

@@ -50,13 +50,17 @@ def verify_period(source: Source, options: PeriodOptions, progress: ReportProgre
         OffsetExpired: Retention has overtaken the read before the end of the period.
     """
     check = PeriodCheck(options, source.cluster, source.tree, commit_size=source.commit_size)
+    is_overtaken = False
     try:
         _read(source, check, options, progress)
     except OffsetExpired:
         # Starting over would find that the period has been deleted, so let the verdict end here instead.
         if not check.has_passed_period:
             raise
-    return check.finish(source.orders() if check.erased_records else ())
+        is_overtaken = True
+    report = check.finish(source.orders() if check.erased_records else ())
+    report.is_overtaken = is_overtaken
+    return report
 
 
 def _read(source: Source, check: PeriodCheck, options: PeriodOptions, progress: ReportProgress) -> None:

@@ -159,6 +159,8 @@ def _verdict_lines(report: PeriodReport) -> Iterator[str]:
         yield f"{history} was timestamped at least every {interval} and has not changed since{exception}"
     if report.as_of:
         yield from _as_of_lines(report.as_of)
+    if report.is_overtaken:
+        yield "the read ended there, because the nodes report that retention has just deleted the next records"
 
 
 def _as_of_lines(as_of: AsOf) -> Iterator[str]:

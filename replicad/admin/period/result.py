@@ -99,6 +99,7 @@ class PeriodReport:
     offsets: range = range(0)  # the records between the enclosing tokens
     arrived: list[range] = field(default_factory=list)  # the records that claim to have arrived during the period
     as_of: AsOf | None = None  # None if no token counts
+    is_overtaken: bool = False  # retention ended the read after the period
     deleted_below: int = 0  # the copy's start offset, if it has no token from before the period
     longest_interval_ms: int = 0  # between tokens, outside accepted windows
     origins: list[str] = field(default_factory=list)

@@ -417,7 +417,7 @@ def test_retention_overtakes_the_read(
         cast("Client", Node(honest(), trigger=trigger, begin=begin)), wanted(), ignore_progress
     )
     assert report.as_of
-    assert (report.is_proved, report.as_of.offsets) == (is_proved, offsets)
+    assert (report.is_proved, report.as_of.offsets, report.is_overtaken) == (is_proved, offsets, trigger == 42)
 
 
 def test_a_node_cannot_skip_records_by_calling_them_deleted(monkeypatch: pytest.MonkeyPatch) -> None:

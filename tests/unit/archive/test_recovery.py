@@ -174,6 +174,22 @@ def test_a_wrong_clock_cannot_pass_off_an_abandoned_history_as_the_newest(site: 
     assert (code, [problem["check"] for problem in error["problems"]]) == (10, ["history"])
 
 
+def test_verify_says_if_only_the_clocks_show_which_history_is_live(
+    site: Site, capfd: pytest.CaptureFixture[str]
+) -> None:
+    site.branch(RESTORED, generation=1)
+    Path("saved").write_text(checkpoint_of(site.log).note)
+    Path("restored").write_text(policy_for(RESTORED))
+    assert archive_main(["verify", "archive", "--policy=policy", "--policy=restored", "--checkpoint=saved"]) == 0
+    assert f"by the nodes' clocks, but not {directory_of(RESTORED)}" in capfd.readouterr().err
+
+
+def test_restore_names_a_broken_link_that_may_hide_newer_files(site: Site, capfd: pytest.CaptureFixture[str]) -> None:
+    (site.last_file.parent.parent / "day=2030-01-01").symlink_to("unmounted")
+    assert archive_main(["restore", "archive", "--policy=policy", "--out=backup"]) == 0
+    assert "day=2030-01-01, which is misnamed or a broken link" in capfd.readouterr().err
+
+
 def test_retired_keys_are_reported_and_cannot_start_a_history(site: Site) -> None:
     policies = [policy_for(), policy_for(generation=2)]
     _, result = site.newest(*policies)

@@ -57,6 +57,7 @@ def test_all_pages_are_read(bucket: S3Bucket) -> None:
         pytest.param("", id="empty"),
         pytest.param("<html><body>Sign in</body></html>", id="from a proxy"),
         pytest.param(page("log=b", ""), id="no flag"),
+        pytest.param(page("log=b", "<IsTruncated>True</IsTruncated>"), id="malformed flag"),
         pytest.param(page("log=b", "<IsTruncated>true</IsTruncated>"), id="no marker"),
     ],
 )

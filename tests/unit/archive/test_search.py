@@ -21,7 +21,7 @@ from replicad.log.checkpoint import origin_of
 from replicad.log.erasure import make_order
 from replicad.log.keyring import NoKeyring
 from replicad.log.order_book import ErasureKeys, OrderBook
-from replicad.log.position import COMMIT, Position
+from replicad.log.position import ADD, COMMIT, Position
 from replicad.storage.verify import verify_directory
 from replicad.wire.evidence import verify_evidence
 from tests.support.archives import (
@@ -228,7 +228,7 @@ def test_a_wrong_clock_cannot_hide_that_other_files_are_missing(
     if error_days < 0:
         days.fails(10, *period(4, 6))
     else:
-        assert "archive_ends" in days.hints(*period(4, 6))
+        assert "too soon to confirm" in days.hints(*period(4, 6))["archive_ends"]
 
 
 def test_a_backlog_is_read_whole_unless_offsets_limit_the_search(empty: Days) -> None:
@@ -241,6 +241,22 @@ def test_a_backlog_is_read_whole_unless_offsets_limit_the_search(empty: Days) ->
     assert (ran.objects[0]["total"], days.opened()) == (2, list(range(2, 14)))
     [limits] = re.findall(r"pass (--from \d+ --before \d+)", ran.err)
     assert (days.annas(*period(7, 7), *limits.split()), days.opened()) == ([14], [7, 12, 13])
+
+
+@pytest.mark.parametrize(("recorded_start", "code"), [(4, 0), (0, 10)])
+def test_a_backlog_can_start_where_the_log_says_that_archiving_began(
+    empty: Days, recorded_start: int, code: int
+) -> None:
+    days = empty
+    days.is_paused = True
+    for day in range(12):
+        days.add_day(day)
+    days.log.add_messages(Position("archive", 1, ADD, ORIGIN, recorded_start, "", 1).message())
+    days.archive()
+    days.catch_up(START_MS + 12 * DAY_MS)
+    for file in days.files[:2]:
+        file.unlink()
+    assert [days.run("count", *period(day, day)).code for day in (2, 3, 9)] == [10, code, code]
 
 
 def test_without_the_old_policy_the_search_reads_on(days: Days) -> None:
