@@ -101,7 +101,7 @@ class Call:
             return await self._receive(timeout_s)
 
         await self._reserve(reservation, expected_bytes or self._expected_bytes)
-        with reservation.lapsing(self._arrived_bytes):
+        with reservation.lapsing():
             request = await self._receive(timeout_s)
         self._expected_bytes = self._request_bytes
         reservation.resize(self._request_bytes)
@@ -117,12 +117,8 @@ class Call:
         await reservation.acquire(size_bytes)
         if time.monotonic() - started_at >= SLOWED_S:
             name = self.principal.name
-            text = f"throttling posts from {name}: they arrive faster than this node can handle them"
+            text = f"delaying posts from {name}: more are starting at once than this node reads at a time"
             self._limit_log.reached("backlog", text, principal=name)
-
-    def _arrived_bytes(self) -> int:
-        """Return the bytes received for this RPC, or 0 if they could belong to another RPC on its connection."""
-        return self.connection.received_bytes if self.connection.calls.total() == 1 else 0
 
     async def _receive(self, timeout_s: float | None) -> bytes | None:
         self._reading_since = time.monotonic()

@@ -8,7 +8,8 @@ other connections are not affected, because many clients may share an address.
 
 **Memory.** gRPC does not report how much of an unfinished request it has buffered. We estimate this as the bytes that
 the kernel has received on the socket, minus the requests that handlers have finished with. A complete post of ordinary
-size is waiting for the node, not for its sender, so it counts only once the node is short of memory.
+size is waiting for the node, not for its sender, so it counts only once the node is short of memory. The same goes for
+one frame per connection that keeps arriving over a slow link.
 
 A connection that has carried several principals belongs to a gateway or proxy, so it is *shared* and gets no strikes.
 
@@ -41,6 +42,8 @@ FORGET_S = 5.0  # RPCs can still be queued after their connection has closed
 #: What a client may send on an RPC before its handler reads. gRPC's default starts at 4 MiB and grows.
 WINDOW_BYTES = 128 << 10
 FRAME_BYTES = 1 << 20  # how far gRPC extends the window for a read, and therefore the size of our clients' frames
+PROGRESS_BYTES_PER_S = 8 << 10  # a slow link, but more than pings and window updates
+STALLED_S = 3.0
 
 # Generous allowances for bytes that are not part of any request, which would otherwise accumulate in the estimate.
 CALL_OVERHEAD_BYTES = 2048  # headers
@@ -100,7 +103,7 @@ class Connection:
     #: The estimate without allowances. It cannot be fooled, but it grows slowly on an honest connection too.
     possible_bytes: float = 0.0
     waiting_bytes: int = 0  # of complete posts that handlers still hold, up to FRAME_BYTES each
-    received_bytes: int = 0  # in total, as of the latest measurement
+    stalled_s: float = 0.0  # for how long less than PROGRESS_BYTES_PER_S has arrived
     inode: int = 0  # of its socket; 0 until that has been found
     missing_s: float = 0.0  # time since its socket or an RPC was last seen
 
@@ -143,7 +146,7 @@ class Connection:
 
     def received(self, size_bytes: int, *, elapsed_s: float, call_bytes: int) -> None:
         """Add the bytes that arrived in the last ``elapsed_s``. One open RPC can hold at most ``call_bytes``."""
-        self.received_bytes += size_bytes
+        self.stalled_s = 0.0 if size_bytes >= PROGRESS_BYTES_PER_S * elapsed_s else self.stalled_s + elapsed_s
         decay = 0.5 ** (elapsed_s / HALF_LIFE_S)
         capacity = self.calls.total() * call_bytes
         if self.likely_bytes > capacity:
@@ -155,8 +158,9 @@ class Connection:
 
     @property
     def unfinished_bytes(self) -> float:
-        """The likely bytes, without the posts that are waiting for the node."""
-        return max(0.0, self.likely_bytes - self.waiting_bytes)
+        """The likely bytes, without the posts that are waiting for the node, or else one frame that is on its way."""
+        is_arriving = self.calls.total() == 1 and self.stalled_s < STALLED_S
+        return max(0.0, self.likely_bytes - max(self.waiting_bytes, FRAME_BYTES if is_arriving else 0))
 
     @property
     def owner(self) -> str:

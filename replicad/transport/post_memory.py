@@ -5,24 +5,22 @@ next request before reading it, and keeps the reservation until it has finished 
 in use, RPCs wait, and their principals take turns.
 
 gRPC can neither report whether a request is pending nor cancel a read. A reservation is therefore an estimate, and it
-lapses if nothing arrives, because idle streams would otherwise block the busy ones. Requests that arrive after that are
-charged without waiting, and :mod:`~replicad.transport.sockets` enforces the hard limit.
+soon lapses, because idle streams and slow links would otherwise block everyone else. Requests that arrive after that
+are charged without waiting, and :mod:`~replicad.transport.sockets` enforces the hard limit.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 POST_BYTES = 64 << 20
 #: A principal takes at most this much away from the others, so that it takes four principals to make everyone wait.
 COUNTED_BYTES = POST_BYTES // 4
 
-LAPSE_S = 0.5  # a reservation lapses if its request does not start or continue to arrive for this long
-MAX_RENEWALS = 40  # after this many, it lapses anyway
-ARRIVING_BYTES = 4096  # per LAPSE_S; more than pings and window updates
+LAPSE_S = 0.5  # a reservation lapses if its request has not arrived by then
 
 
 class PostMemory:
@@ -32,10 +30,6 @@ class PostMemory:
         self._held_bytes: Counter[str] = Counter()  # by principal
         self._counted_bytes = 0  # their sum, up to COUNTED_BYTES each
         self._waiting: OrderedDict[str, OrderedDict[Reservation, int]] = OrderedDict()  # sizes by principal, in turn
-
-    @property
-    def is_contended(self) -> bool:
-        return bool(self._waiting)
 
     def _has_room(self, principal: str) -> bool:
         held_bytes = self._held_bytes[principal]
@@ -98,23 +92,9 @@ class Reservation:
             await self.granted.wait()
 
     @contextmanager
-    def lapsing(self, arrived_bytes: Callable[[], int]) -> Iterator[None]:
-        """Release the memory during the block if ``arrived_bytes()`` stops growing."""
-        if not self.size_bytes:
-            yield
-            return
-        loop = asyncio.get_running_loop()
-        timer: asyncio.TimerHandle
-
-        def check(before_bytes: int, renewals: int) -> None:
-            nonlocal timer
-            now_bytes = arrived_bytes()
-            if now_bytes > before_bytes + ARRIVING_BYTES and renewals < MAX_RENEWALS:
-                timer = loop.call_later(LAPSE_S, check, now_bytes, renewals + 1)
-            else:
-                self.resize(0)
-
-        timer = loop.call_later(LAPSE_S, check, arrived_bytes(), 0)
+    def lapsing(self) -> Iterator[None]:
+        """Release the memory if the block takes longer than LAPSE_S."""
+        timer = asyncio.get_running_loop().call_later(LAPSE_S, self.resize, 0)
         try:
             yield
         finally:

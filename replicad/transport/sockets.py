@@ -108,10 +108,7 @@ class Sockets:
             stepped_at = now
             memory_bytes = rss_bytes()
             is_urgent = (
-                self._connections.has_probation
-                or self._is_holding
-                or memory_bytes > checked_bytes + GROWTH_BYTES
-                or self._gate.post_memory.is_contended  # reservations lapse unless we see their bytes arrive
+                self._connections.has_probation or self._is_holding or memory_bytes > checked_bytes + GROWTH_BYTES
             )
             if is_urgent or now - checked_at >= CHECK_INTERVAL_S:
                 with suppress(OSError):  # out of file descriptors, which net.listening reports

@@ -25,6 +25,7 @@ from replicad.errors import (
     ServiceError,
     TooLarge,
 )
+from replicad.limits.fair_scheduling import FairScheduler
 from replicad.limits.shares import Shares
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
@@ -53,8 +54,9 @@ WEIGHT_BYTES = 16 << 10  # applies to requests that stay in memory until they co
 class RateLimits:
     """Per-principal and total limits on the messages and bytes posted per second."""
 
-    def __init__(self, live: LiveConfig, gate: Gate) -> None:
+    def __init__(self, live: LiveConfig, gate: Gate, scheduler: FairScheduler) -> None:
         self._live = live
+        self._scheduler = scheduler
         self._access = gate.access
         self._limit_log = gate.limit_log
         self._rates = Rates()
@@ -95,6 +97,7 @@ class RateLimits:
             take=take,
         )
         if wait_s:
+            self._scheduler.of(author).rejected()  # a client that ignores the error must not delay the others
             text = f"rate limit reached: {limit}; try again in {max(round(wait_s, 3), 0.001):g} s"
             raise self._limit_log.rejection("rate", text, principal=author, retry_after_s=wait_s)
 
@@ -107,7 +110,7 @@ class Intake:
         self._node = node
         self._runtime = node.runtime
         self._limit_log = gate.limit_log
-        self.rate_limits = RateLimits(node.live, gate)
+        self.rate_limits = RateLimits(node.live, gate, node.runtime.cpu_scheduler)
         self.counts = PostCounts()
         self.last_post_s: dict[str, float] = {}  # Unix time of the last new message, by author
         self._waiting = Shares()  # weight of the posts whose results have not been sent, by author

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 
 import pytest
 
 from replicad.transport import post_memory
-from replicad.transport.post_memory import ARRIVING_BYTES, MAX_RENEWALS, POST_BYTES, PostMemory, Reservation
+from replicad.transport.post_memory import POST_BYTES, PostMemory, Reservation
 
 MIB = 1 << 20
 
@@ -47,21 +46,17 @@ async def test_closed_reservation_takes_no_memory() -> None:
     held = holding(memory, "a", POST_BYTES)
     closed = waiting(memory, "a")
     closed.close()
-    assert not memory.is_contended
     held.close()
     await closed.acquire(MIB)
     closed.resize(POST_BYTES)
     assert (closed.size_bytes, waiting(memory, "a").size_bytes) == (0, MIB)
 
 
-@pytest.mark.parametrize(("step_bytes", "checks"), [(0, 1), (2 * ARRIVING_BYTES, 1 + MAX_RENEWALS)])
-async def test_reservation_lasts_longer_while_its_request_arrives(
-    step_bytes: int, checks: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_reservation_lapses_while_its_request_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(post_memory, "LAPSE_S", 0.001)
     memory = PostMemory()
-    calls = itertools.count()
-    with holding(memory, "a", POST_BYTES).lapsing(lambda: step_bytes * next(calls)):
+    slow = holding(memory, "a", POST_BYTES)
+    with slow.lapsing():
         async with asyncio.timeout(10):
             await Reservation(memory, "a").acquire(MIB)
-    assert next(calls) == 1 + checks
+    assert slow.size_bytes == 0

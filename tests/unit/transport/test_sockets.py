@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from replicad.process.logger import get_logger
+from replicad.process.resources import memory_limit_bytes
 from replicad.transport import sockets
-from replicad.transport.connections import Connection, Connections
-from replicad.transport.limit_log import LimitLog
-from replicad.transport.post_memory import PostMemory
+from replicad.transport.connections import FRAME_BYTES, STALLED_S, Connection, Connections
+from replicad.transport.limit_log import Limit, LimitLog
 from tests.support.waiting import eventually
 
 
@@ -35,7 +35,7 @@ async def port(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[FullPort]:
         config = SimpleNamespace(listen=f"127.0.0.1:{server.getsockname()[1]}", tls=None, limits=limits)
         live: Any = SimpleNamespace(config=config, tuning=SimpleNamespace(frame_bytes=0))
         limit_log = LimitLog(get_logger("replicad.transport"))
-        gate: Any = SimpleNamespace(connections=Connections(), post_memory=PostMemory(), limit_log=limit_log)
+        gate: Any = SimpleNamespace(connections=Connections(), limit_log=limit_log)
         connection = gate.connections.of(f"ipv4:127.0.0.1:{peer_port}")
         connection.call_started("web-1")
         with accepted:
@@ -63,3 +63,31 @@ async def test_full_port_is_reported(port: FullPort) -> None:
         return port.limit_log.counts["sockets"] > 0
 
     await eventually(is_reported, within_s=10, what="the full port is reported")
+
+
+def test_a_frame_on_a_slow_link_counts_against_its_sender_only_once_it_stalls() -> None:
+    connection = Connections().of("ipv4:192.0.2.7:4022")
+    connection.call_started("web-1")
+    for _ in range(15):
+        connection.received(64 << 10, elapsed_s=1, call_bytes=FRAME_BYTES)
+    assert connection.unfinished_bytes == 0
+    connection.received(0, elapsed_s=STALLED_S, call_bytes=FRAME_BYTES)
+    assert connection.unfinished_bytes > FRAME_BYTES / 2
+
+
+async def test_complete_posts_count_against_their_sender_once_memory_is_short(
+    port: FullPort, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    frames = 2 * sockets.BUFFERED_BYTES // FRAME_BYTES
+    for _ in range(frames):
+        port.connection.post_read(FRAME_BYTES)
+    monkeypatch.setattr(Connection, "received", lambda *_, **__: None)
+    port.connection.likely_bytes = port.connection.possible_bytes = frames * FRAME_BYTES
+
+    async def has_reached(limit: Limit) -> bool:
+        return port.limit_log.counts[limit] > 0
+
+    await eventually(lambda: has_reached("sockets"), within_s=10, what="the socket has been checked")
+    assert not port.connection.is_closed
+    monkeypatch.setattr(sockets, "rss_bytes", memory_limit_bytes)
+    await eventually(lambda: has_reached("memory"), within_s=10, what="the sender is disconnected")
