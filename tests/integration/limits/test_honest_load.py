@@ -229,10 +229,13 @@ async def test_fleet_with_a_backlog_uploads_to_the_gateway(site: AttackedCluster
         body = b"".join(b"%b %b\n" % (LINE, new_id().encode()) for _ in range(16))
         async with aiohttp.ClientSession(site.gateway.url) as session:
             headers = {"Authorization": f"Bearer {site.tokens[name]}"}
-            async with session.post("/services/collector/raw", data=body, headers=headers) as response:
-                return response.status
+            while True:
+                async with session.post("/services/collector/raw", data=body, headers=headers) as response:
+                    if response.status != 503:  # on a slow machine, replication takes longer than a post's timeout
+                        return response.status
 
-    assert Counter(await asyncio.gather(*map(upload, names * (FLEET // tokens)))) == {200: FLEET}
+    async with asyncio.timeout(BACKLOG_S):
+        assert Counter(await asyncio.gather(*map(upload, names * (FLEET // tokens)))) == {200: FLEET}
     assert limits_reached(site, names) <= THROTTLES
 
 

@@ -213,7 +213,7 @@ async def test_a_restored_node_knows_its_usual_writers(tmp_path: Path) -> None:
 
         async def post_a_day(token: str) -> None:
             async with RawLog(node.address, token=token) as log:
-                for _ in range(32):
+                for _ in range(96):
                     await log.post(PAYLOAD, timeout_s=PATIENCE_S)
 
         for days in (-3, -2, -1):
@@ -227,12 +227,12 @@ async def test_a_restored_node_knows_its_usual_writers(tmp_path: Path) -> None:
         backup, config = str(tmp_path / "backup"), str(node.config_file)
         assert cli.run("backup", "--config", config, "--out", backup).code == 0
         shutil.rmtree(node.data_dir)
-        with small_disk(node.data_dir, 300 * MIB):
+        with small_disk(node.data_dir, 800 * MIB):
             assert cli.run("restore", backup, "--config", config, "--yes", "--unproved").code == 0
             await asyncio.to_thread(cluster.start)
-            fill(node, left=RESERVE_BYTES + 48 * MIB)
+            fill(node, left=RESERVE_BYTES + 160 * MIB)
             await flood(node.address, new)
-            await post_a_day(usual)  # two thirds of what is left
+            await post_a_day(usual)  # more than half of what is left, but with room for the write-ahead log
             await asyncio.to_thread(cluster.stop)
 
 
