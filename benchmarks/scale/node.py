@@ -4,7 +4,7 @@ import asyncio
 import runpy
 from unittest.mock import patch
 
-from replicad.services.search.index.indexer import Indexer
+from replicad.services.search.indexer import Indexer
 
 if __name__ == "__main__":
     with patch.object(Indexer, "run", lambda _: asyncio.Event().wait()):

@@ -16,9 +16,9 @@ from replicad.log.erasure import Order, Orders
 from replicad.log.record import SALT_BYTES
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, edge_start
 from replicad.query.event import EVENT_TIME, Event
-from replicad.services.search.engine.collectors import Tally
-from replicad.services.search.queries.request import parse_search
-from replicad.services.search.queries.scan import Observations, RecordScan
+from replicad.search.engine.collectors import Tally
+from replicad.search.request import parse_search
+from replicad.search.scan import Observations, RecordScan
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
 from replicad.wire.records import Record

@@ -28,8 +28,8 @@ from replicad.log.erasure import Order, Orders
 from replicad.log.receipt import RecordProof
 from replicad.log.tree import inclusion_beyond
 from replicad.progress import ReportProgress, ignore_progress
-from replicad.services.search.engine.matching import exact_id_hides_keys
-from replicad.services.search.queries.scan import Observations, RecordScan, arrival_times, parse_scan
+from replicad.search.engine.matching import exact_id_hides_keys
+from replicad.search.scan import Observations, RecordScan, arrival_times, parse_scan
 from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S
 from replicad.v1 import log_pb2 as pb

@@ -4,7 +4,7 @@ Ambiguous formats are not recognized: dates such as ``01/02/2026``, and times wi
 ``CST``. Only :func:`record_time` accepts dates without a year, and applies the zone and year in a record's headers.
 Otherwise, a timestamp without a time zone is taken as UTC.
 
-The search index stores the results, so increment FORMAT in services/search/index/splits.py if you change them.
+The search index stores the results, so increment FORMAT in search/index/splits.py if you change them.
 """
 
 from __future__ import annotations

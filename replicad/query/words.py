@@ -7,7 +7,7 @@ Search strings and each reading of a payload (:mod:`replicad.query.escapes`) go 
 
 A word is a run of letters and digits, including their combining marks. Everything else is a separator, including
 invalid UTF-8. In scripts written without spaces, each character is a word. If you change these rules, increment FORMAT
-in services/search/index/splits.py.
+in search/index/splits.py.
 
 Payloads are untrusted, so this module avoids running Python code per character or per word. The tables and patterns
 that make this possible take milliseconds to build, and are built lazily because most commands do not need them.

@@ -29,11 +29,11 @@ from replicad.query.filters import condition_of
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals
 from replicad.query.words import words_in
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.engine.prefilter import BlockBytes, prefilter_of
+from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
 from replicad.services.retention.expiry import base_for
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
-from replicad.services.search.index.splits import IndexLimits
 from replicad.wire.filters import Filter
 from replicad.wire.records import block_records
 from tests.support.query_model import (

@@ -27,10 +27,10 @@ from replicad.client.read.counting import counts_json
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.log.streams import Streams
+from replicad.search.engine import collectors, lookup
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
-from replicad.services.search.engine import collectors, lookup
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -23,17 +23,17 @@ from replicad.limits.quota import Quota
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
+from replicad.search.engine import execution, lookup
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.engine.prefilter import BlockBytes
+from replicad.search.index import writer
+from replicad.search.index.builder import IndexBuilder
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.index.splits import IndexLimits
+from replicad.search.process.pool import ProcessPool
 from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader
-from replicad.services.search.engine import execution, lookup
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.engine.prefilter import BlockBytes
-from replicad.services.search.index import writer
-from replicad.services.search.index.builder import IndexBuilder
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.index.splits import IndexLimits
-from replicad.services.search.process.pool import ProcessPool
 from replicad.services.search.queries.responder import SearchResponder
 from replicad.storage.sqlite import SqliteStore
 from replicad.text.periods import periods_of

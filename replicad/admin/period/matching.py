@@ -23,8 +23,8 @@ from replicad.query.conditions import Condition, HasField, HasValue, flag, requi
 from replicad.query.event import ENCRYPTED, ERASED, STREAM, UNPARSED
 from replicad.query.filters import NOT_SYSTEM
 from replicad.query.preconditions import has_any_value
-from replicad.services.search.queries.request import ParsedRequest
-from replicad.services.search.queries.scan import Observations, RecordScan, parse_scan
+from replicad.search.request import ParsedRequest
+from replicad.search.scan import Observations, RecordScan, parse_scan
 from replicad.wire.hints import Hint, HintCode
 from replicad.wire.public import ReadRequest
 

@@ -6,5 +6,5 @@ Attackers write parts of every log line, such as user names and command argument
 time, anchor its patterns in text that the logging program controls, and report a line as incomplete rather than choose
 between two interpretations.
 
-The search index stores the results, so increment FORMAT in services/search/index/splits.py if you change them.
+The search index stores the results, so increment FORMAT in search/index/splits.py if you change them.
 """

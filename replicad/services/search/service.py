@@ -18,13 +18,13 @@ from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.process.metric import Metric, Values
 from replicad.progress import Progress
 from replicad.query.words import check_texts
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.index.splits import IndexLimits
+from replicad.search.process.pool import ProcessFailed, ProcessPool
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.index.indexer import Indexer
-from replicad.services.search.index.splits import IndexLimits
-from replicad.services.search.process.pool import ProcessFailed, ProcessPool
+from replicad.services.search.indexer import Indexer
 from replicad.services.search.queries.responder import SearchResponder
 from replicad.services.service import Service, run_together
 from replicad.transport.call import Call, Methods

@@ -20,8 +20,8 @@ from replicad.log.body import decode_records
 from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
+from replicad.search.index import splits
 from replicad.security.signing_key import load_signer
-from replicad.services.search.index import splits
 from replicad.storage.sqlite import SqliteStore, times
 from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.database import database_path

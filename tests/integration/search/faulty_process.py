@@ -12,7 +12,7 @@ from unittest.mock import patch
 from replicad.query import text
 from replicad.query.escapes import readings_of
 from replicad.query.scanning import end_step
-from replicad.services.search import child
+from replicad.search import child
 
 
 def _faulty_readings(payload: bytes) -> Iterator[bytes]:

@@ -17,7 +17,7 @@ pytest.importorskip("duckdb", reason="only in the environment for development")
 
 import duckdb
 
-from replicad.services.search.index.splits import IndexLimits
+from replicad.search.index.splits import IndexLimits
 from replicad.wire.filters import Filter
 from tests.support.query_model import quoted, time_text
 from tests.support.searching import SearchedLog

@@ -13,7 +13,7 @@ from replicad.errors import BadRequest, Unavailable
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.requests import count_options
 from replicad.gateway.search_results import MAX_VALUE_CHARS
-from replicad.services.search.engine.collectors import Grouping, Tally
+from replicad.search.engine.collectors import Grouping, Tally
 from replicad.v1 import log_pb2 as pb
 from tests.support.queries import event_with
 from tests.support.scraping import samples_in

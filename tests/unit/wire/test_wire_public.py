@@ -6,7 +6,7 @@ import pytest
 
 from replicad.errors import SERVICE_ERRORS, Applied, BadRequest, ServiceError
 from replicad.query.event import Event
-from replicad.services.search.engine.collectors import PageFiller
+from replicad.search.engine.collectors import PageFiller
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_from_trailer, post_failure
 from replicad.wire.public import decode_list, decode_tail

@@ -24,11 +24,11 @@ from replicad.log.streams import Streams
 from replicad.query.conditions import Condition, HasValue, all_of, leaves_of, required_parts
 from replicad.query.event import AUTHOR, Event
 from replicad.query.values import Equals, EqualsIgnoringCase
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.engine.planner import IndexQuery
-from replicad.services.search.engine.prefilter import in_streams
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.offsets import cut_at_multiples
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.engine.planner import IndexQuery
+from replicad.search.engine.prefilter import in_streams
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.offsets import cut_at_multiples
 from replicad.storage.store import Store, parsing_block
 from replicad.wire.records import Record
 

@@ -13,7 +13,7 @@ from replicad.limits.quota import Share
 from replicad.log.streams import Streams
 from replicad.query.caveats import Caveat
 from replicad.query.conditions import Or
-from replicad.services.search.engine.collectors import FirstMatch
+from replicad.search.engine.collectors import FirstMatch
 from replicad.services.search.queries.runner import SearchRunner
 from replicad.wire.hints import Hint
 

@@ -18,15 +18,15 @@ from replicad.query.conditions import (
     all_of,
 )
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
-from replicad.services.search.engine.collectors import (
+from replicad.search.engine.collectors import (
     FirstMatch,
 )
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.index.catalog import SearchIndex
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.explanation import UnmetPreconditions, describe, write_hints
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.request import MAX_HINTS, ParsedRequest
 from replicad.services.search.queries.caveat_search import CaveatSearch
-from replicad.services.search.queries.explanation import UnmetPreconditions, describe, write_hints
 from replicad.services.search.queries.recent_fields import RecentFields
-from replicad.services.search.queries.request import MAX_HINTS, ParsedRequest
 from replicad.services.search.queries.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.hints import HintCode

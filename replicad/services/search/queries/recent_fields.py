@@ -20,8 +20,8 @@ from replicad.log.streams import Streams
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
 from replicad.query.preconditions import Precondition, has_any_value
-from replicad.services.search.engine.collectors import AnyMatch, FieldSummary, FirstMatch
-from replicad.services.search.queries.explanation import (
+from replicad.search.engine.collectors import AnyMatch, FieldSummary, FirstMatch
+from replicad.search.explanation import (
     COMPARED_CHARS,
     COMPARED_FIELDS,
     COMPARED_NAMES,

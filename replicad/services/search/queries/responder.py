@@ -18,21 +18,21 @@ from replicad.node.runtime import Runtime
 from replicad.query.extract import check_extract
 from replicad.query.parser import MAX_QUERY_CHARS, query_regexes
 from replicad.query.regexes import check_regexes
-from replicad.services.reading.reader import LogReader
-from replicad.services.search.engine.collectors import (
+from replicad.search.engine.collectors import (
     AuthorTally,
     FieldSummary,
     PageFiller,
     Tally,
     TimelineKeys,
 )
-from replicad.services.search.engine.execution import CollectorT, SearchLimits
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
+from replicad.search.engine.execution import CollectorT, SearchLimits
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
+from replicad.search.request import ParsedRequest, parse_search
+from replicad.search.scan import arrival_times
+from replicad.services.reading.reader import LogReader
 from replicad.services.search.queries.hints import HintFinder, Response
-from replicad.services.search.queries.request import ParsedRequest, parse_search
 from replicad.services.search.queries.runner import SearchRunner
-from replicad.services.search.queries.scan import arrival_times
 from replicad.services.search.queries.threads import in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest

@@ -1,7 +1,7 @@
 """Drive a search from the node: read its records, send each step to a search process, and recover from failures.
 
 The node reads the log itself, so quotas and corruption handling apply as for any other read, and a hung process never
-holds a database snapshot open. See :mod:`replicad.services.search.engine.execution` for the steps.
+holds a database snapshot open. See :mod:`replicad.search.engine.execution` for the steps.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from replicad.query.conditions import And, Condition, During, HasId, HasValue, L
 from replicad.query.event import TIME
 from replicad.query.filters import NOT_SYSTEM
 from replicad.query.values import Equals
+from replicad.search.engine.collectors import Aggregate, PageFiller
+from replicad.search.engine.execution import CollectorT, SearchLimits, SearchState
+from replicad.search.engine.matching import exact_id_hides_keys
+from replicad.search.engine.planner import IndexQuery
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.index.documents import is_metadata_field
+from replicad.search.index.splits import Split
+from replicad.search.offsets import covering_ranges, cut_at_multiples, part_within
+from replicad.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.services.reading.reader import LogReader, contents_bytes
-from replicad.services.search.engine.collectors import Aggregate, PageFiller
-from replicad.services.search.engine.execution import CollectorT, SearchLimits, SearchState
-from replicad.services.search.engine.matching import exact_id_hides_keys
-from replicad.services.search.engine.planner import IndexQuery
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.index.documents import is_metadata_field
-from replicad.services.search.index.splits import Split
-from replicad.services.search.offsets import covering_ranges, cut_at_multiples, part_within
-from replicad.services.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.services.search.queries.backlog import MIN_RECORDS, BacklogAuthors, author_conditions
 from replicad.services.search.queries.threads import in_thread
 

@@ -15,8 +15,8 @@ from replicad.client.sync import run_with_nodes
 from replicad.dev import DevNode
 from replicad.errors import ExitCode
 from replicad.log.erasure import ERASURE_PREFIX, Order, make_order, parse_order
+from replicad.search.index.documents import WORDS
 from replicad.security.order_files import save_orders
-from replicad.services.search.index.documents import WORDS
 from tests.integration.retention.lifecycle.model import Erasure, History, Violation, canary, require
 from tests.integration.retention.lifecycle.nodes import APPLY, COMMIT, INDEX, POLL, Cluster, cli
 from tests.support.erasure import KEY, ErasureKey

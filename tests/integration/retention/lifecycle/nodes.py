@@ -39,10 +39,10 @@ from replicad.dev import DevNode, create
 from replicad.errors import ExitCode, ReplicadError
 from replicad.process.hangup import EarlySighup
 from replicad.process.logger import set_up_logging
+from replicad.search.engine.lookup import close_deleted_splits
+from replicad.search.index.splits import IndexLimits
+from replicad.search.process.pool import ProcessPool
 from replicad.services.retention.retainer import Retainer
-from replicad.services.search.engine.lookup import close_deleted_splits
-from replicad.services.search.index.splits import IndexLimits
-from replicad.services.search.process.pool import ProcessPool
 from replicad.storage.sqlite import blocks
 from tests.support.commandline import CommandResult
 from tests.support.nodes import TOKEN, edit_config

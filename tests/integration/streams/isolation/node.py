@@ -23,11 +23,11 @@ from replicad.daemon.metrics.port import MetricsPort
 from replicad.dev import DevNode
 from replicad.errors import IdConflict
 from replicad.log.streams import ALL_STREAMS, Streams
+from replicad.search.engine.collectors import PageFiller, Tally
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.index.catalog import SearchIndex
 from replicad.services.post.unary import UnaryPosts
 from replicad.services.proofs.service import ProofService
-from replicad.services.search.engine.collectors import PageFiller, Tally
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.index.catalog import SearchIndex
 from replicad.services.search.queries.recent_fields import RecentFields
 from replicad.services.search.queries.responder import SearchResponder
 from replicad.services.search.queries.runner import SearchRunner

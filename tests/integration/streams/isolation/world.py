@@ -19,9 +19,9 @@ from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.gateway.tuning import GatewayTuning
 from replicad.log.streams import Streams
+from replicad.search.index.splits import IndexLimits
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.services.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call, error_to_detail

@@ -15,9 +15,9 @@ import pytest
 from replicad.client.hints import explanation_of
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.index.splits import IndexLimits
 from replicad.services.retention.expiry import base_for
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.index.splits import IndexLimits
 from replicad.services.search.queries import recent_fields
 from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb

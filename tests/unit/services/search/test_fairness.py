@@ -18,9 +18,9 @@ from replicad.limits.quota import Quota, Share
 from replicad.query import text
 from replicad.query.escapes import readings_of
 from replicad.query.formats.json_objects import MAX_CONTAINERS
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.index import pacing
-from replicad.services.search.queries.request import parse_search
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.request import parse_search
+from replicad.services.search import pacing
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -24,8 +24,8 @@ from replicad.gateway import skip_costly
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.requests import count_options
 from replicad.log.streams import Streams
-from replicad.services.search.engine.execution import LARGE_BYTES, SearchLimits, SearchState
-from replicad.services.search.index import splits
+from replicad.search.engine.execution import LARGE_BYTES, SearchLimits, SearchState
+from replicad.search.index import splits
 from replicad.services.search.queries import backlog
 from replicad.storage.sqlite import blocks
 from replicad.v1 import log_pb2 as pb

@@ -13,10 +13,10 @@ import pytest
 from replicad.config.tuning import Tuning
 from replicad.core.health import is_warning
 from replicad.log.erasure import NO_ORDERS
-from replicad.services.search.index.indexer import BUSY_SHARE, Indexer, hurried_share
-from replicad.services.search.index.lag import IndexLag
-from replicad.services.search.index.pacing import PacedThread
-from replicad.services.search.index.splits import IndexLimits
+from replicad.search.index.splits import IndexLimits
+from replicad.services.search.indexer import BUSY_SHARE, Indexer, hurried_share
+from replicad.services.search.lag import IndexLag
+from replicad.services.search.pacing import PacedThread
 from tests.support.waiting import eventually_true
 
 HURRIED_SHARE = hurried_share(1)
@@ -112,7 +112,7 @@ def test_indexer_yields_to_posts_and_catch_up_but_not_to_searches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     at_full_load = Mock(monotonic=itertools.count().__next__, process_time=itertools.count().__next__)
-    monkeypatch.setattr("replicad.services.search.index.pacing.time", at_full_load)
+    monkeypatch.setattr("replicad.services.search.pacing.time", at_full_load)
     runtime = Mock(batches_read=0)
     runtime.machine.log.stored_size = 0
     thread = PacedThread(runtime, Tuning(), Mock(), lambda: BUSY_SHARE)

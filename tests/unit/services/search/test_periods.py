@@ -15,8 +15,8 @@ from replicad.config.role import Role
 from replicad.errors import OffsetExpired
 from replicad.log.base import RetentionRecord
 from replicad.log.streams import Streams
+from replicad.search.engine.execution import SearchLimits
 from replicad.services.retention.expiry import base_for
-from replicad.services.search.engine.execution import SearchLimits
 from replicad.text.json_text import time_text
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter

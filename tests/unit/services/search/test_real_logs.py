@@ -20,7 +20,7 @@ from replicad.errors import BadRequest
 from replicad.gateway.sources.entry import Entry
 from replicad.query.canonical import canonical_query
 from replicad.query.parser import parse_query
-from replicad.services.search.index.splits import IndexLimits
+from replicad.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

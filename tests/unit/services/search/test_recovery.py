@@ -19,9 +19,9 @@ import pytest
 from replicad.config.model import SearchSettings
 from replicad.config.tuning import Tuning
 from replicad.log.erasure import NO_ORDERS, Orders, make_order
-from replicad.services.search.index import catalog as index
-from replicad.services.search.index.indexer import Indexer
-from replicad.services.search.index.splits import MANIFEST_NAME, IndexLimits, verify_file
+from replicad.search.index import catalog as index
+from replicad.search.index.splits import MANIFEST_NAME, IndexLimits, verify_file
+from replicad.services.search.indexer import Indexer
 from replicad.wire.filters import Filter
 from tests.support.searching import InlinePool, SearchedLog, flip_bit
 
@@ -130,7 +130,7 @@ def test_extension_of_an_unverified_split_is_verified(peer: SearchedLog) -> None
         file.write(b"\x7f")
     post(peer, 10)
     started = StartedIndexer(peer)
-    with patch("replicad.services.search.index.indexer.RECHECK_SLICE_S", 0):
+    with patch("replicad.services.search.indexer.RECHECK_SLICE_S", 0):
         started.step()
         started.step()  # the log is now quiet, so even a few records are indexed
     assert layout(peer)[-1] == range(192, 210)
@@ -218,7 +218,7 @@ def test_unverified_split_is_deleted_when_an_order_arrives(node: SearchedLog) ->
     post(node, 200)
     outdated = entries(node)[1]
     started = StartedIndexer(node)
-    with patch("replicad.services.search.index.indexer.RECHECK_SLICE_S", 0):
+    with patch("replicad.services.search.indexer.RECHECK_SLICE_S", 0):
         started.step()
         assert outdated in node.index.unverified
         node.index.set_orders(ORDERS)

@@ -25,14 +25,14 @@ from replicad.limits.quota import Quota
 from replicad.log.base import RetentionRecord
 from replicad.query.filters import condition_of
 from replicad.query.words import check_texts, words_in
+from replicad.search.engine import lookup
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.engine.prefilter import BlockBytes, prefilter_of
+from replicad.search.index.documents import WORDS
+from replicad.search.index.splits import BrokenSplit, IndexLimits, disk_bytes
+from replicad.search.process.pool import ProcessPool
+from replicad.search.request import parse_search
 from replicad.services.retention.expiry import base_for
-from replicad.services.search.engine import lookup
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
-from replicad.services.search.index.documents import WORDS
-from replicad.services.search.index.splits import BrokenSplit, IndexLimits, disk_bytes
-from replicad.services.search.process.pool import ProcessPool
-from replicad.services.search.queries.request import parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -19,17 +19,17 @@ from replicad.config.tuning import Tuning
 from replicad.errors import BadRequest, Forbidden
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
+from replicad.search.engine import bounds as queries
+from replicad.search.engine import collectors, execution, lookup, planner
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.engine.planner import MAX_ISOLATED_WORDS
+from replicad.search.engine.prefilter import BlockBytes
+from replicad.search.index.documents import WORDS
+from replicad.search.index.splits import IndexLimits
+from replicad.search.process import pool as process
+from replicad.search.request import ParsedRequest, parse_search
 from replicad.security.roles import ANONYMOUS
-from replicad.services.search.engine import bounds as queries
-from replicad.services.search.engine import collectors, execution, lookup, planner
-from replicad.services.search.engine.execution import SearchLimits
-from replicad.services.search.engine.planner import MAX_ISOLATED_WORDS
-from replicad.services.search.engine.prefilter import BlockBytes
-from replicad.services.search.index.documents import WORDS
-from replicad.services.search.index.splits import IndexLimits
-from replicad.services.search.process import pool as process
 from replicad.services.search.queries import recent_fields
-from replicad.services.search.queries.request import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.services.search.index import splits
+from replicad.search.index import splits
 from replicad.text import zones
 from tests.support.searching import SearchedLog
 

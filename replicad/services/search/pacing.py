@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeVar
 
 from replicad.config.tuning import Tuning
 from replicad.node.runtime import Runtime
-from replicad.services.search.process.pool import ProcessPool
+from replicad.search.process.pool import ProcessPool
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from replicad.errors import CorruptionError, OffsetExpired
 from replicad.files import exists
 from replicad.log.erasure import NO_ORDERS, Orders
 from replicad.log.limits import MAX_INT64
-from replicad.services.search.index.splits import (
+from replicad.search.index.splits import (
     SPLIT_NAME,
     BrokenSplit,
     IndexLimits,
@@ -29,7 +29,7 @@ from replicad.services.search.index.splits import (
     read_manifest,
     verify_file,
 )
-from replicad.services.search.offsets import part_within
+from replicad.search.offsets import part_within
 from replicad.storage.draft import INDEX_ENTRY, INDEX_NAME
 from replicad.storage.store import Store
 

@@ -1,4 +1,4 @@
-"""The main loop of a search process. See :mod:`replicad.services.search.process.channel` for the protocol."""
+"""The main loop of a search process. See :mod:`replicad.search.process.channel` for the protocol."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from pathlib import Path
 from replicad import __version__
 from replicad.errors import ReplicadError
 from replicad.query.scanning import AFTER_STEP
-from replicad.services.search.engine import execution  # noqa: F401 - load it now rather than during the first query
-from replicad.services.search.engine.lookup import close_deleted_splits
-from replicad.services.search.process.channel import CANCEL, REPORT_OFFSET, Channel, Crash, Reply, TaskProgress
+from replicad.search.engine import execution  # noqa: F401 - load it now rather than during the first query
+from replicad.search.engine.lookup import close_deleted_splits
+from replicad.search.process.channel import CANCEL, REPORT_OFFSET, Channel, Crash, Reply, TaskProgress
 
 HEARTBEAT_S = 0.1  # also the interval at which a running task checks for cancellation
 CLEANUP_S = 0.5  # a deleted split occupies disk space until it is unmapped

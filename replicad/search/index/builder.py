@@ -19,13 +19,13 @@ from functools import partial
 from replicad.errors import CorruptionError
 from replicad.log.block import BLOCK_BYTES, EncodedBlock
 from replicad.log.erasure import Orders
+from replicad.search.index import writer
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.index.documents import TermExtractor
+from replicad.search.index.extraction import ReadAhead
+from replicad.search.index.splits import Split, delete
+from replicad.search.process.pool import ProcessFailed, ProcessPool
 from replicad.services.reading.reader import contents_bytes
-from replicad.services.search.index import writer
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.index.documents import TermExtractor
-from replicad.services.search.index.extraction import ReadAhead
-from replicad.services.search.index.splits import Split, delete
-from replicad.services.search.process.pool import ProcessFailed, ProcessPool
 from replicad.storage.store import Store, parsing_block
 
 MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque

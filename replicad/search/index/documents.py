@@ -48,7 +48,7 @@ from replicad.query.formats.parsed import Fields, RepeatedValues
 from replicad.query.scanning import end_step
 from replicad.query.text import Payload
 from replicad.query.words import spaced_words
-from replicad.services.search.index.splits import IndexLimits
+from replicad.search.index.splits import IndexLimits
 from replicad.storage.store import parsing_block
 from replicad.text.zones import zone_fingerprints
 from replicad.wire.records import Record, block_records

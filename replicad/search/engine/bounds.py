@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from tantivy import FieldType, Occur, Query
 
-from replicad.services.search.index.documents import SCHEMA
+from replicad.search.index.documents import SCHEMA
 
 ALL = Query.all_query()
 NONE = Query.empty_query()

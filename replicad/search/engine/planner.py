@@ -28,7 +28,7 @@ from replicad.query.preconditions import has_any_value
 from replicad.query.regexes import escape
 from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
 from replicad.query.values import ContainsWords, Equals, ValueTest
-from replicad.services.search.engine.bounds import (
+from replicad.search.engine.bounds import (
     ALL,
     NONE,
     UNDECIDED,
@@ -42,9 +42,9 @@ from replicad.services.search.engine.bounds import (
     regex,
     union,
 )
-from replicad.services.search.engine.collectors import Grouping
-from replicad.services.search.engine.terms import PHRASE_COST, SEEK_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
-from replicad.services.search.index.documents import (
+from replicad.search.engine.collectors import Grouping
+from replicad.search.engine.terms import PHRASE_COST, SEEK_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
+from replicad.search.index.documents import (
     MAX_PARENT_DEPTH,
     OFFSET,
     SCHEMA,
@@ -55,7 +55,7 @@ from replicad.services.search.index.documents import (
     is_metadata_field,
     key_of,
 )
-from replicad.services.search.index.splits import Split
+from replicad.search.index.splits import Split
 
 #: Looking up a word takes longer if other streams contain it. To keep a stream-limited token from amplifying that
 #: difference, it may look up only this many words, each once. It may not look up prefixes, which would reveal a word

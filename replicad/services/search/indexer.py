@@ -22,12 +22,12 @@ from replicad.log.limits import MAX_INT64
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.process.resources import cpu_limit, memory_limit_bytes
-from replicad.services.search.index.builder import MAX_FAILURES, IndexBuilder
-from replicad.services.search.index.catalog import SearchIndex
-from replicad.services.search.index.extraction import process_count
-from replicad.services.search.index.lag import IndexLag
-from replicad.services.search.index.pacing import PacedThread
-from replicad.services.search.process.pool import ProcessFailed, ProcessPool
+from replicad.search.index.builder import MAX_FAILURES, IndexBuilder
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.index.extraction import process_count
+from replicad.search.process.pool import ProcessFailed, ProcessPool
+from replicad.services.search.lag import IndexLag
+from replicad.services.search.pacing import PacedThread
 from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts

@@ -28,10 +28,10 @@ from replicad.query.parser import parse_query
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals
-from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
-from replicad.services.search.engine.collectors import (
+from replicad.search.engine.collectors import (
     Grouping,
 )
+from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
 from replicad.wire.hints import Hint
 from replicad.wire.public import ReadRequest
 

@@ -17,10 +17,10 @@ from typing import Any, cast
 from tantivy import Query
 
 from replicad.query.scanning import end_step
-from replicad.services.search.engine.bounds import TooExpensive
-from replicad.services.search.engine.collectors import Grouping, RowKey, Tally, TooManyRows
-from replicad.services.search.engine.terms import SplitTerms, value_of
-from replicad.services.search.index.documents import OFFSET, SCHEMA, TIME_COLUMNS, VALUES, Kind, key_of
+from replicad.search.engine.bounds import TooExpensive
+from replicad.search.engine.collectors import Grouping, RowKey, Tally, TooManyRows
+from replicad.search.engine.terms import SplitTerms, value_of
+from replicad.search.index.documents import OFFSET, SCHEMA, TIME_COLUMNS, VALUES, Kind, key_of
 
 # Approximate CPU times. The index may take MIN_GROUPING_S, plus the time that reading the matches would take.
 MIN_GROUPING_S = 0.05

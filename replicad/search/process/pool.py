@@ -21,11 +21,11 @@ from typing import Any, TypeVar, cast
 
 from replicad import __version__
 from replicad.query.scanning import end_step
-from replicad.services.search.process.channel import CANCEL, Channel, Crash, Reply, TaskProgress
+from replicad.search.process.channel import CANCEL, Channel, Crash, Reply, TaskProgress
 
 T = TypeVar("T")
 
-CHILD_MODULE = "replicad.services.search.child"
+CHILD_MODULE = "replicad.search.child"
 POLL_S = 0.1  # how often a waiting thread checks for cancellation
 START_S = 30.0  # timeout for starting the interpreter
 EXIT_S = 1.0  # a killed process can be stuck in disk I/O, so do not wait for it indefinitely

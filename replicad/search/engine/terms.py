@@ -9,8 +9,8 @@ from tantivy import Query, Searcher
 from replicad.log.streams import Streams
 from replicad.query.regexes import escape
 from replicad.query.scanning import end_step
-from replicad.services.search.engine.bounds import ALL, NONE, TooExpensive, any_term, regex, union
-from replicad.services.search.index.documents import MARKS, VALUES, Kind, key_of
+from replicad.search.engine.bounds import ALL, NONE, TooExpensive, any_term, regex, union
+from replicad.search.index.documents import MARKS, VALUES, Kind, key_of
 
 MAX_LISTED_STREAMS = 8  # with more streams in a split, one regex is faster than a lookup for each stream
 
@@ -24,7 +24,7 @@ _REST_OF_STREAM = "[a-z0-9._-]*:"
 
 
 class SplitTerms:
-    """The terms of some streams in one split. See :mod:`replicad.services.search.index.documents` for their format.
+    """The terms of some streams in one split. See :mod:`replicad.search.index.documents` for their format.
 
     Attributes:
         budget: The remaining cost that queries may incur. Methods raise TooExpensive rather than exceed it.

@@ -17,7 +17,7 @@ from replicad.query.conditions import (
 from replicad.query.event import BUILTIN_FIELDS, FLAGS, HEADER_PREFIX
 from replicad.query.preconditions import Precondition, wrong_type_hint
 from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase, Pattern
-from replicad.services.search.queries.request import MAX_HINTS, ParsedRequest
+from replicad.search.request import MAX_HINTS, ParsedRequest
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCK_NUMBERS
 

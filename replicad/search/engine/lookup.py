@@ -17,7 +17,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.query.conditions import During, required_parts
 from replicad.query.event import EVENT_TIME, TIME
 from replicad.query.scanning import end_step
-from replicad.services.search.engine.bounds import (
+from replicad.search.engine.bounds import (
     NONE,
     TooExpensive,
     any_term,
@@ -26,12 +26,12 @@ from replicad.services.search.engine.bounds import (
     intersection,
     union,
 )
-from replicad.services.search.engine.collectors import Grouping, Tally, TimelineKeys, TooManyRows
-from replicad.services.search.engine.join import MIN_GROUPING_S, RECORD_S, Join
-from replicad.services.search.engine.planner import IndexQuery, Planner
-from replicad.services.search.engine.terms import SplitTerms, value_of
-from replicad.services.search.index.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
-from replicad.services.search.index.splits import BrokenSplit, Split
+from replicad.search.engine.collectors import Grouping, Tally, TimelineKeys, TooManyRows
+from replicad.search.engine.join import MIN_GROUPING_S, RECORD_S, Join
+from replicad.search.engine.planner import IndexQuery, Planner
+from replicad.search.engine.terms import SplitTerms, value_of
+from replicad.search.index.documents import OFFSET, TIME_COLUMNS, VALUES, Kind, key_of
+from replicad.search.index.splits import BrokenSplit, Split
 from replicad.text.periods import Periods
 from replicad.wire.timeline import EventKey, FirstKeys
 

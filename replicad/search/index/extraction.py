@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from replicad.errors import ReplicadError
 from replicad.log.block import EncodedBlock
-from replicad.services.search.index.documents import TermExtractor
-from replicad.services.search.process.pool import ProcessFailed, ProcessPool
+from replicad.search.index.documents import TermExtractor
+from replicad.search.process.pool import ProcessFailed, ProcessPool
 
 MAX_PROCESSES = 8  # the writer cannot keep up with more
 #: A process needs about 60 MiB, but most of the node's memory belongs to the ID filters, the writer and queries.

@@ -28,7 +28,7 @@ from typing import Generic, NamedTuple, Self, TypeVar, cast
 from replicad.log.block import BLOCK_RECORDS, EncodedBlock
 from replicad.log.limits import MAX_INT64
 from replicad.query.conditions import EVERYTHING
-from replicad.services.search.engine.collectors import (
+from replicad.search.engine.collectors import (
     Aggregate,
     AuthorTally,
     Collector,
@@ -36,14 +36,14 @@ from replicad.services.search.engine.collectors import (
     TimelineKeys,
     TooManyRows,
 )
-from replicad.services.search.engine.join import Join
-from replicad.services.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
-from replicad.services.search.engine.matching import Matcher
-from replicad.services.search.engine.planner import IndexQuery
-from replicad.services.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
-from replicad.services.search.index.splits import BrokenSplit, Split
-from replicad.services.search.offsets import cut_at_multiples, part_within
-from replicad.services.search.process.channel import REPORT_OFFSET
+from replicad.search.engine.join import Join
+from replicad.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, looking_up
+from replicad.search.engine.matching import Matcher
+from replicad.search.engine.planner import IndexQuery
+from replicad.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
+from replicad.search.index.splits import BrokenSplit, Split
+from replicad.search.offsets import cut_at_multiples, part_within
+from replicad.search.process.channel import REPORT_OFFSET
 from replicad.storage.store import parsing_block
 from replicad.wire.records import Record, block_records
 

@@ -16,8 +16,8 @@ import tantivy
 
 from replicad.config.model import SearchSettings
 from replicad.log.block import EncodedBlock
-from replicad.services.search.index.documents import SCHEMA, BlockTerms, TermExtractor
-from replicad.services.search.index.splits import (
+from replicad.search.index.documents import SCHEMA, BlockTerms, TermExtractor
+from replicad.search.index.splits import (
     BrokenSplit,
     IndexLimits,
     Manifest,

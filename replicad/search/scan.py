@@ -23,9 +23,9 @@ from replicad.query.preconditions import has_any_value
 from replicad.query.programs import unparsed_query_for
 from replicad.query.regexes import check_regexes
 from replicad.query.words import check_texts
-from replicad.services.search.engine.matching import Matcher
-from replicad.services.search.engine.prefilter import BlockBytes, prefilter_of
-from replicad.services.search.queries.explanation import (
+from replicad.search.engine.matching import Matcher
+from replicad.search.engine.prefilter import BlockBytes, prefilter_of
+from replicad.search.explanation import (
     COMPARED_CHARS,
     COMPARED_FIELDS,
     COMPARED_NAMES,
@@ -34,7 +34,7 @@ from replicad.services.search.queries.explanation import (
     similar_names,
     write_hints,
 )
-from replicad.services.search.queries.request import ParsedRequest, parse_search
+from replicad.search.request import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.hints import HintCode
 from replicad.wire.public import ReadRequest
