@@ -37,7 +37,7 @@ def main(tuning: Tuning | None = None) -> int:
 
             hangup.restore()  # only a node reloads on SIGHUP
             return dev.main(sys.argv[2:])
-        from replicad.daemon import command  # noqa: PLC0415 - gRPC reads its environment at import
+        from replicad.server.daemon import command  # noqa: PLC0415 - gRPC reads its environment at import
 
         return command.main(hangup=hangup, tuning=tuning)
     except KeyboardInterrupt:  # the node has not installed its signal handler yet

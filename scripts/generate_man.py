@@ -24,12 +24,12 @@ from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import PROGRAM, cli
 from replicad.config.model import Config
 from replicad.config.sections import Section, Sections, keys_of, walk_keys
-from replicad.daemon import command
 from replicad.dev import commands as dev
 from replicad.errors import ExitCode
 from replicad.files import DEFAULT_CONFIG
 from replicad.gateway import command as gateway
 from replicad.process.events import EVENTS
+from replicad.server.daemon import command
 from scripts import reference
 from scripts.roff import Page, bold, italic, text
 

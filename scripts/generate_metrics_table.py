@@ -3,10 +3,10 @@
 import re
 from pathlib import Path
 
-from replicad.daemon.services import all_metrics
 from replicad.gateway import count_metrics
 from replicad.gateway import metrics as gateway
 from replicad.process.metric import PREFIX
+from replicad.server.daemon.services import all_metrics
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/reference/metrics.md"
 HEAD = "| Metric | Type | Meaning |\n|---|---|---|\n"

@@ -35,9 +35,9 @@ from replicad.config.model import Config
 from replicad.config.principals import TokensFile
 from replicad.config.sections import walk_keys
 from replicad.config.values import Choice
-from replicad.daemon import command as daemon
 from replicad.errors import ExitCode
 from replicad.gateway import command as gateway
+from replicad.server.daemon import command as daemon
 from replicad.v1 import log_pb2
 from scripts import reference
 from scripts.docs_site.references import public_names

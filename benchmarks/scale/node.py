@@ -4,7 +4,7 @@ import asyncio
 import runpy
 from unittest.mock import patch
 
-from replicad.services.search.indexer import Indexer
+from replicad.server.services.search.indexer import Indexer
 
 if __name__ == "__main__":
     with patch.object(Indexer, "run", lambda _: asyncio.Event().wait()):

@@ -32,7 +32,7 @@ DAYS = 10  # the archive has at least one file per day
 POLL_S = 0.1
 _SCRUB = """import sys, time, pathlib
 from replicad.log.tree import Tree
-from replicad.node.scrub import STEP_BYTES
+from replicad.server.node.scrub import STEP_BYTES
 from replicad.storage.sqlite import SqliteStore
 store = SqliteStore(pathlib.Path(sys.argv[1]), cluster="dev", node="node-1")
 tree, until, started_s = Tree(), store.commit_size(), time.process_time()

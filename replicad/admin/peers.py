@@ -13,8 +13,8 @@ from replicad.config.model import Config
 from replicad.errors import Unavailable
 from replicad.log.checkpoint import Consistency
 from replicad.process.logger import get_logger
-from replicad.services.repair import RepairClient
-from replicad.transport import tls
+from replicad.server.services.repair import RepairClient
+from replicad.server.transport import tls
 
 _PATIENCE_S = 120.0
 _RETRY_S = 1.0

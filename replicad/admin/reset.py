@@ -19,7 +19,7 @@ from replicad.core.settings import READ_BYTES
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
-from replicad.node.repair import Fetch
+from replicad.server.node.repair import Fetch
 from replicad.storage.lock import as_owner_of
 from replicad.storage.quarantine import Signing, write_quarantine
 from replicad.storage.salvage import OldLog, emptying

@@ -28,12 +28,12 @@ from replicad.config.model import Config
 from replicad.errors import CommandRejected, CorruptionError, DiskFullError, ExitCode, OffsetExpired
 from replicad.files import exists
 from replicad.log.checkpoint import is_of_log
-from replicad.node.missing_keys import missing_keys
 from replicad.progress import Progress, ReportProgress
 from replicad.search.index.catalog import DRAFT_NAME
 from replicad.search.index.splits import SPLIT_NAME, delete, disk_bytes
 from replicad.security.keyring import keyring_of
-from replicad.services.search.indexer import EVICT_BELOW_BYTES
+from replicad.server.node.missing_keys import missing_keys
+from replicad.server.services.search.indexer import EVICT_BELOW_BYTES
 from replicad.storage.backup import log_bytes, open_unverified_copy, remove_abandoned_copies
 from replicad.storage.draft import INDEX_ENTRY, INDEX_NAME
 from replicad.storage.errors import translated

@@ -25,8 +25,8 @@ from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode
 from replicad.net.listening import listening_socket
 from replicad.security.ssl_context import client_context, peer_certificate, server_context
-from replicad.transport import tls
-from replicad.transport.addresses import node_named
+from replicad.server.transport import tls
+from replicad.server.transport.addresses import node_named
 
 PROTOCOL = "replicad-seed/1"  # for ALPN, because the peers' daemons keep connecting to the same port
 _HEADER = re.compile(rb"([\w.-]{1,128}) ([0-9]{1,18})\n")  # without slashes, because some names become file names

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from replicad.config.model import Config
 from replicad.log.keyring import Keyring, NoKeyring
-from replicad.node.missing_keys import Missing, missing_keys
 from replicad.progress import ReportProgress
+from replicad.server.node.missing_keys import Missing, missing_keys
 from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport, verify_directory
 

@@ -15,8 +15,8 @@ from replicad.cli.output import Output
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import Unavailable
-from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import policy_of
+from replicad.server.node.missing_keys import require_keys
 from replicad.storage.last_backup import record_backup
 
 if TYPE_CHECKING:

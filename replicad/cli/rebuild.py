@@ -1,4 +1,4 @@
-"""The ``replicad-cli rebuild`` command, a front end to :mod:`replicad.node.rebuild`."""
+"""The ``replicad-cli rebuild`` command, a front end to :mod:`replicad.server.node.rebuild`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import click
 from replicad.cli.options import Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
-from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import keyring_of
+from replicad.server.node.missing_keys import require_keys
 from replicad.text.human import count_text
 
 
@@ -50,7 +50,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
     recovered, nothing is changed. The old file is kept as log.db.damaged-TIME until you delete it.
     """
     from replicad.admin.peers import repair_client  # noqa: PLC0415
-    from replicad.node.rebuild import rebuild  # noqa: PLC0415 - slow to import; --help does not need it
+    from replicad.server.node.rebuild import rebuild  # noqa: PLC0415 - slow to import; --help does not need it
 
     output = Output(session)
     # A rebuild does not sign anything, so the node's signing key is not required.

@@ -48,8 +48,8 @@ from replicad.errors import CorruptionError, ExitCode
 from replicad.log.erasure import Order
 from replicad.log.keyring import Keyring
 from replicad.log.policy import OUTDATED, Policy, policy_keys
-from replicad.node.missing_keys import missing_keys
 from replicad.security.order_files import read_orders
+from replicad.server.node.missing_keys import missing_keys
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.restore import UNPROVED
 from replicad.storage.trust_anchors import TRUNCATED, TrustAnchors

@@ -151,7 +151,7 @@ def _as_node(session: Session, timeout_s: float) -> StatusFetcher | None:
     if config is None or config.tls is None or not os.access(config.tls.key_file, os.R_OK):
         return None
     from replicad.admin.doctor.probe import fetch_status_as_node  # noqa: PLC0415 - slow to import
-    from replicad.transport import tls  # noqa: PLC0415
+    from replicad.server.transport import tls  # noqa: PLC0415
 
     # Certificate authentication requires the mutual TLS addresses. Nodes also list these addresses in the status that
     # they return to a caller with a certificate.

@@ -259,7 +259,7 @@ class AsyncSubscription:
                     # Everything delivered has been processed, so advance past the non-matching records up to the
                     # cursor. These include our own position record, which triggers one more write. That cannot loop
                     # forever, because the master appends nothing if only position records were skipped (see
-                    # _is_progress in replicad.services.consumers.changes).
+                    # _is_progress in replicad.server.services.consumers.changes).
                     self._returned = cursor.next_offset
                     position.processed = cursor.next_offset
                 await position.write_if_due()

@@ -39,7 +39,7 @@ class Backlog:
     def has_room(self, author: str, limit_bytes: int) -> bool:
         """Return whether the author may submit another post, given a total cost budget of ``limit_bytes``.
 
-        services/post/intake.py blocks the author until this returns true.
+        server/services/post/intake.py blocks the author until this returns true.
         """
         return self.cost.has_room(author, limit_bytes) and self._bytes.of(author) <= START_BYTES + self._pace_bytes
 

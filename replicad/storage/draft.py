@@ -18,7 +18,7 @@ from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 
 _DRAFT_LOCK_NAME = "draft-lock"
-USAGE_NAME = "usage"  # the writers' history; see replicad.services.restraint
+USAGE_NAME = "usage"  # the writers' history; see replicad.server.services.restraint
 INDEX_NAME = "search"  # the search index's subdirectory of a data directory
 #: Splits, the draft, interrupted deletions, and the files of release 0.5. Nothing else in the index directory is ever
 #: deleted, because an operator may have put it on a disk that contains other data.

@@ -21,11 +21,11 @@ from replicad.cli.main import SECTIONS, cli
 from replicad.config.model import Config
 from replicad.config.principals import TokensFile
 from replicad.config.sections import Section, Sections, walk_keys
-from replicad.daemon import command as daemon
 from replicad.dev import commands as dev
 from replicad.files import DEFAULT_CONFIG
 from replicad.gateway import command as gateway
 from replicad.process.events import EVENTS
+from replicad.server.daemon import command as daemon
 from scripts import reference
 from scripts.docs_site.sources import INDEX, Pages
 

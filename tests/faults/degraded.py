@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from replicad.errors import ServiceError
-from replicad.services.restraint import REFRESH_S
+from replicad.server.services.restraint import REFRESH_S
 from tests.faults.cluster import RESERVE_MIB
 from tests.faults.history import Violation
 from tests.faults.lasting import LASTING_S

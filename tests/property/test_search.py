@@ -33,7 +33,7 @@ from replicad.search.engine.execution import SearchLimits
 from replicad.search.engine.prefilter import BlockBytes, prefilter_of
 from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
-from replicad.services.retention.expiry import base_for
+from replicad.server.services.retention.expiry import base_for
 from replicad.wire.filters import Filter
 from replicad.wire.records import block_records
 from tests.support.query_model import (

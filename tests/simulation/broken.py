@@ -54,7 +54,7 @@ from replicad.log.keyring import Keyring, SignatureCheck, TrustedKey
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force, parse_lists
-from replicad.services.retention import expiry as retention
+from replicad.server.services.retention import expiry as retention
 from tests.simulation import backups, disk
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import TurnWrite

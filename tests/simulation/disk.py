@@ -36,8 +36,8 @@ from replicad.core.effects import (
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
-from replicad.node.reads import perform_read
-from replicad.services.retention.expiry import Mark
+from replicad.server.node.reads import perform_read
+from replicad.server.services.retention.expiry import Mark
 from tests.simulation import bases
 from tests.support.memory_store import MemoryStore
 

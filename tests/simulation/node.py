@@ -1,6 +1,6 @@
 """A simulated node, which feeds events to the real state machine and performs the resulting effects.
 
-It stands in for replicad.node.runtime, replicad.node.disk and replicad.transport.peers, using simulated time and
+It stands in for replicad.server.node.runtime, replicad.server.node.disk and replicad.server.transport.peers, using simulated time and
 randomness. A node can pause, crash and restart.
 """
 
@@ -65,7 +65,7 @@ from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
 from replicad.log.voters import HISTORY_BYTES
-from replicad.node.runtime import Machine, has_master, waits_for_next_machine
+from replicad.server.node.runtime import Machine, has_master, waits_for_next_machine
 from tests.simulation.disk import CommitWrite, Disk, StableStorage, TurnWrite
 from tests.simulation.election_checks import ElectionChecks
 from tests.simulation.history import Attempt

@@ -1,4 +1,4 @@
-"""A simulated counterpart of replicad.services.retention.retainer that applies the same retention rules."""
+"""A simulated counterpart of replicad.server.services.retention.retainer that applies the same retention rules."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from replicad.core.effects import Expired, State
 from replicad.core.master import Master
 from replicad.core.worker import Worker
-from replicad.services.retention import expiry as retention
-from replicad.services.retention.expiry import Mark
+from replicad.server.services.retention import expiry as retention
+from replicad.server.services.retention.expiry import Mark
 from tests.simulation.disk import DropWrite
 from tests.simulation.history import Attempt
 

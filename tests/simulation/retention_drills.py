@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from replicad.core.effects import Promote
-from replicad.node.reads import read_base
+from replicad.server.node.reads import read_base
 from tests.simulation.drills import Drill
 from tests.simulation.node import Node
 

@@ -20,8 +20,8 @@ from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.dev.layout import CLUSTER
 from replicad.errors import ServiceError
+from replicad.server.transport.listeners import host_and_port
 from replicad.storage.bootstrap import mark_new_cluster
-from replicad.transport.listeners import host_and_port
 from replicad.v1.log_pb2 import PostRequest
 from tests.support.certificates import TlsIdentity
 from tests.support.gateway import Gateway, add_token, running_gateway, set_streams

@@ -38,7 +38,7 @@ from replicad.log.keyring import Keyring
 from replicad.log.record import parse_leaf
 from replicad.log.seal import Sealer
 from replicad.log.state import Membership
-from replicad.node.runtime import waits_for_next_machine
+from replicad.server.node.runtime import waits_for_next_machine
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
 from tests.support.builders import NODES, keyring, messages, sealer, settings
 from tests.support.memory_store import MemoryStore

@@ -9,7 +9,7 @@ from replicad.log.erasure import Order, Orders, make_order
 from replicad.log.keyring import Keyring
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.progress import ignore_progress
-from replicad.services.retention import expiry
+from replicad.server.services.retention import expiry
 from replicad.storage.erasure import erase_offline
 from replicad.storage.sqlite import SqliteStore
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages

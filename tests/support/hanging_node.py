@@ -12,8 +12,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from replicad.daemon import command, node, run
 from replicad.log.batch import Append
+from replicad.server.daemon import command, node, run
 from replicad.storage.probe import DiskProbe
 from replicad.storage.sqlite import SqliteStore
 

@@ -36,7 +36,11 @@ PROGRAMS = {
     "replicad.cli": [f"replicad.cli.{command.module}" for command in COMMANDS.values()],
     "tests.support.gateway": ["tests.support.gateway", "replicad.gateway.service"],
     "tests.support.storage_writer": ["tests.support.storage_writer"],
-    "tests.support.tuned_node": ["tests.support.tuned_node", "replicad.daemon.command", "replicad.daemon.run"],
+    "tests.support.tuned_node": [
+        "tests.support.tuned_node",
+        "replicad.server.daemon.command",
+        "replicad.server.daemon.run",
+    ],
 }
 #: Prefixes of the variables that Python or a library reads at startup. Each combination needs its own server.
 _STARTUP_VARIABLES = ("PYTHON", "GRPC_", "LANG", "LC_", "TZ", "LD_", "FAKETIME", "COVERAGE_", "SSL_")

@@ -50,7 +50,7 @@ def main() -> int:
         # Under libfaketime, time.sleep() fails with EINVAL. The node calls it when it waits for a child process.
         time.sleep = lambda seconds: select.select([], [], [], float(seconds))  # type: ignore[assignment]
     tuning = _read_tuning(Path(sys.argv[-1]))
-    reload = import_module("replicad.daemon.reload")
+    reload = import_module("replicad.server.daemon.reload")
     load_config = reload.load_config
 
     def load_with_tuning(path: str) -> Config:

@@ -9,9 +9,9 @@ from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import CorruptionError
 from replicad.log.state import StoreState
-from replicad.node.fork import ForkMark
-from replicad.node.runtime import RETRY_S, RoleChange, Runtime
 from replicad.process.logger import get_logger
+from replicad.server.node.fork import ForkMark
+from replicad.server.node.runtime import RETRY_S, RoleChange, Runtime
 from tests.support.builders import keyring, sealer, settings
 from tests.support.memory_store import MemoryStore
 

@@ -12,7 +12,7 @@
   tasks:
     - name: Copy the launcher
       ansible.builtin.copy:
-        src: node.py
+        src: server/node.py
         dest: /srv/
         mode: "0644"
 

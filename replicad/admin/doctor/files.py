@@ -23,17 +23,17 @@ from replicad.errors import (
     StorageError,
 )
 from replicad.files import exists, has_dev_cluster, our_user, unit_of
-from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
-from replicad.services.retention.preview import preview_text
+from replicad.server.node.missing_keys import missing_keys
+from replicad.server.services.retention.preview import preview_text
+from replicad.server.transport import tls
 from replicad.storage import lock
 from replicad.storage.data_dir import check_owner, log_files, reusable_bytes
 from replicad.storage.errors import check_inodes
 from replicad.storage.last_backup import last_backup_s
 from replicad.text.human import count_text
 from replicad.text.units import period_text
-from replicad.transport import tls
 
 SYSTEMD = Path("/run/systemd/system")  # exists if systemd is running; see sd_booted(3)
 DISK_WARNING_RATIO = 0.8  # the alert threshold recommended in docs/operate/disk-space.md

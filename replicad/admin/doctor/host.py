@@ -22,8 +22,8 @@ from replicad.config.model import Config
 from replicad.core.health import SYNCHRONIZE
 from replicad.errors import DataDirectoryError, DirectoryInUseError
 from replicad.net.listening import bind_error
+from replicad.server.transport.listeners import Targets, host_and_port, listen_addresses, loopback_ports, resolve_each
 from replicad.storage.lock import DirectoryLock
-from replicad.transport.listeners import Targets, host_and_port, listen_addresses, loopback_ports, resolve_each
 
 SERVICE_TIMEOUT_S = 30.0  # minimum timeout; the check starts two programs in sequence
 SLOW_NAMES_S = 4.0  # the resolver waits 5 s for a dead nameserver

@@ -12,7 +12,7 @@ from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
 from replicad.admin.doctor.probe import Probe
 from replicad.admin.doctor.probe_results import ProbeResults
 from replicad.core.voters_text import not_listed
-from replicad.transport.listeners import host_and_port
+from replicad.server.transport.listeners import host_and_port
 
 
 def check_outbound(site: Site, results: ProbeResults) -> Iterator[Finding]:

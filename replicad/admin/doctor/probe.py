@@ -27,8 +27,8 @@ from replicad.core.voters_text import not_listed
 from replicad.errors import Forbidden, PeerError, RateLimited, ServiceError, Unauthorized, Unavailable
 from replicad.net.dial import Dial, resolve_with_timeout, try_connect
 from replicad.security.certificates import Identity
-from replicad.transport.listeners import Targets
-from replicad.transport.peers.calls import token_metadata
+from replicad.server.transport.listeners import Targets
+from replicad.server.transport.peers.calls import token_metadata
 from replicad.wire import rpcs
 
 

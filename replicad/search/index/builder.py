@@ -25,7 +25,7 @@ from replicad.search.index.documents import TermExtractor
 from replicad.search.index.extraction import ReadAhead
 from replicad.search.index.splits import Split, delete
 from replicad.search.process.pool import ProcessFailed, ProcessPool
-from replicad.services.reading.reader import contents_bytes
+from replicad.server.services.reading.reader import contents_bytes
 from replicad.storage.store import Store, parsing_block
 
 MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque

@@ -47,15 +47,15 @@ from replicad.log.record import MAX_ID_BYTES, decode_headers, encode_headers, id
 from replicad.log.results import FrameResult, Run
 from replicad.log.splice import bytes_field, integer_field
 from replicad.query.words import check_texts
-from replicad.services.audit.events import (
+from replicad.server.services.audit.events import (
     AuditEvent,
     AuditRequest,
     audit_messages,
     decode_audit_request,
     encode_audit_request,
 )
-from replicad.services.health import HealthService
-from replicad.transport.reflection import Reflection
+from replicad.server.services.health import HealthService
+from replicad.server.transport.reflection import Reflection
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import public
 from replicad.wire.errors import error_from_detail, error_from_trailer, error_to_detail, failure

@@ -21,8 +21,8 @@ from replicad.config.role import Role
 from replicad.config.tuning import Tuning
 from replicad.limits.fair_scheduling import FairScheduler
 from replicad.process.logger import get_logger
-from replicad.transport.call import Call
-from replicad.transport.gate import Gate
+from replicad.server.transport.call import Call
+from replicad.server.transport.gate import Gate
 from replicad.wire import rpcs
 
 HOUR = datetime.timedelta(hours=1)

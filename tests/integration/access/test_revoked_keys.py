@@ -23,9 +23,9 @@ from replicad.errors import ConfigError
 from replicad.process.logger import Logger
 from replicad.security import pki
 from replicad.security.certificates import key_fingerprint_in
-from replicad.transport import tls
-from replicad.transport.access import KEY_REVOKED
-from replicad.transport.peers.calls import connected
+from replicad.server.transport import tls
+from replicad.server.transport.access import KEY_REVOKED
+from replicad.server.transport.peers.calls import connected
 from replicad.wire import rpcs
 from tests.integration.access.test_certificate_rotation import PATIENT, event_lines, renew_all, under_load
 from tests.integration.access.test_stolen_credentials import end_of

@@ -19,8 +19,8 @@ from replicad.dev import DevCluster
 from replicad.dev.status import status_of
 from replicad.security import pki, tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.services.audit.events import AuditEvent, AuditRequest, encode_audit_request
-from replicad.services.audit.queue import FILE_NAME
+from replicad.server.services.audit.events import AuditEvent, AuditRequest, encode_audit_request
+from replicad.server.services.audit.queue import FILE_NAME
 from replicad.v1 import log_pb2 as public
 from replicad.wire.rpcs import AUDIT
 from replicad.wire.v1 import control_pb2

@@ -22,10 +22,10 @@ from replicad.dev import DevCluster
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.services.post.conflicts import BURST_S
-from replicad.services.post.results import STREAM_FRAMES
-from replicad.transport.forwarding import FORWARDED
-from replicad.transport.trace import FROM_METADATA
+from replicad.server.services.post.conflicts import BURST_S
+from replicad.server.services.post.results import STREAM_FRAMES
+from replicad.server.transport.forwarding import FORWARDED
+from replicad.server.transport.trace import FROM_METADATA
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.frames import decode_batch

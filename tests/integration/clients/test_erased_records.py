@@ -37,7 +37,7 @@ from replicad.log.receipt import parse_receipt
 from replicad.log.record import ERASED_HEADER, encode_headers
 from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry
-from replicad.services.audit.events import ID_BYTES
+from replicad.server.services.audit.events import ID_BYTES
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.v1.replication_pb2 import AuditEvent, AuditRequest

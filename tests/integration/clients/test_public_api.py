@@ -17,7 +17,7 @@ from replicad.dev import DevCluster
 from replicad.security import tokens_file
 from replicad.security.pki import Authority
 from replicad.security.roles import hash_of, new_token
-from replicad.transport.forwarding import FORWARDED
+from replicad.server.transport.forwarding import FORWARDED
 from replicad.v1 import log_pb2 as pb
 from tests.support.certificates import issue_client
 from tests.support.nodes import reload, wait_in_sync

@@ -23,14 +23,14 @@ from grpc.aio import AioRpcError
 from replicad.config.file import load_config
 from replicad.config.tuning import Tuning
 from replicad.core.worker import Worker
-from replicad.daemon.node import Node, machine_settings
-from replicad.daemon.startup import NodeSetup
 from replicad.dev import DevCluster, DevNode, create
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, Unavailable
 from replicad.log.batch import Append
 from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, run_extending_timeout
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
+from replicad.server.daemon.node import Node, machine_settings
+from replicad.server.daemon.startup import NodeSetup
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.database import DATABASE_NAME
 from tests.support.daemon import Daemon
@@ -229,7 +229,7 @@ def test_each_config_error_is_a_separate_journal_event(idle: DevCluster) -> None
     config.write_text(f"colour: red\n{config.read_text()}".replace("role: worker", "role: boss"))
     program = (
         "from replicad.process import journal; journal.SOCKET_PATH = '/nonexistent';"
-        "from replicad.daemon.command import main; raise SystemExit(main())"
+        "from replicad.server.daemon.command import main; raise SystemExit(main())"
     )
     command = shlex.join([sys.executable, "-c", program, "--config", str(config)])
     script = f"export JOURNAL_STREAM=$(stat -Lc %d:%i /dev/fd/2); exec {command}"

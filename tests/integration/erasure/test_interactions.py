@@ -31,7 +31,7 @@ ENABLED = PATIENT | {"erasure_keys": [KEY.public]}
 COMPROMISED_NODE = """
 import runpy
 from replicad.log.order_book import ErasureKeys
-from replicad.services.erasure.orders import OrderKeeper
+from replicad.server.services.erasure.orders import OrderKeeper
 
 OrderKeeper._is_majority = lambda self, names: True
 ErasureKeys.valid_signatures = lambda self, order: order.signatures or ("00000000:",)
@@ -41,7 +41,7 @@ runpy.run_module("replicad", run_name="__main__")
 # A node that holds back an erasure record, after all of its checks, until the test deletes a file.
 PAUSING_NODE = """
 import asyncio, pathlib, runpy
-from replicad.services.context import NodeContext
+from replicad.server.services.context import NodeContext
 
 async def append_later(self, messages, author, append=NodeContext.append_committed, **options):
     if messages.ids[0].startswith("replicad:erasure:"):

@@ -21,9 +21,9 @@ from replicad.errors import RateLimited
 from replicad.gateway.tuning import REQUESTS
 from replicad.net.listening import raise_file_limit
 from replicad.security.roles import hash_of, new_token
-from replicad.transport.call_limits import CONNECTION_CALLS
-from replicad.transport.connections import FRAME_BYTES
-from replicad.transport.post_memory import POST_BYTES
+from replicad.server.transport.call_limits import CONNECTION_CALLS
+from replicad.server.transport.connections import FRAME_BYTES
+from replicad.server.transport.post_memory import POST_BYTES
 from replicad.v1.log_pb2 import PostStreamRequest, PostStreamResponse
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call

@@ -20,10 +20,10 @@ from grpc_health.v1 import health_pb2
 from replicad.client import Client
 from replicad.config.principals import Principal
 from replicad.config.role import Role
-from replicad.daemon.services import all_metrics
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, IdConflict
 from replicad.security import pki, tokens_file
+from replicad.server.daemon.services import all_metrics
 from replicad.storage.last_backup import LAST_BACKUP_NAME
 from replicad.wire.health import POSTS
 from tests.support.certificates import TlsIdentity, certificate_at, issue_client, issue_node, new_ca, now
@@ -244,7 +244,7 @@ def test_non_loopback_metrics_require_tls_and_monitor_role(tmp_path: Path) -> No
 
 def test_only_a_node_with_a_metrics_port_imports_prometheus_client() -> None:
     program = (
-        "import importlib, pkgutil, sys, replicad.cli, replicad.client, replicad.logging, replicad.daemon.command\n"
+        "import importlib, pkgutil, sys, replicad.cli, replicad.client, replicad.logging, replicad.server.daemon.command\n"
         "for each in pkgutil.iter_modules(replicad.cli.__path__, 'replicad.cli.'):\n"
         "    each.name.endswith('__main__') or importlib.import_module(each.name)\n"
         "sys.exit('prometheus_client' in sys.modules)"

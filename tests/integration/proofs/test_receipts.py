@@ -22,8 +22,8 @@ from replicad.log.batch import Tile
 from replicad.log.checkpoint import parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy
 from replicad.log.receipt import parse_receipt
+from replicad.server.transport.gate import PRINCIPAL_READ_BYTES
 from replicad.storage.sqlite.tree import tile_row
-from replicad.transport.gate import PRINCIPAL_READ_BYTES
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest

@@ -8,7 +8,7 @@ import pytest
 
 from replicad.dev import DevCluster
 from replicad.errors import Applied, BadRequest, RateLimited, ServiceError, WriteConcernTimeout
-from replicad.services.post.results import STREAM_FRAMES
+from replicad.server.services.post.results import STREAM_FRAMES
 from tests.support.nodes import wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 

@@ -15,11 +15,11 @@ import pytest
 from hypothesis import Phase, given
 from hypothesis import strategies as st
 
-from replicad.daemon.metrics.port import PATHS
 from replicad.gateway.api import Api
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.settings import Settings
 from replicad.gateway.tuning import GatewayTuning
+from replicad.server.daemon.metrics.port import PATHS
 from replicad.wire import rpcs
 from tests.integration.streams.isolation import cases, node
 from tests.integration.streams.isolation.cases import OTHER_CONSUMERS, OWN_CONSUMERS, Stage

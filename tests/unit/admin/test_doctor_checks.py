@@ -35,10 +35,10 @@ from replicad.config.role import Role
 from replicad.core.health import Problem
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
-from replicad.node.missing_keys import record_and_check_keys
 from replicad.security import signing_key, tokens_file
 from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
+from replicad.server.node.missing_keys import record_and_check_keys
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.problems import corruption, quarantined

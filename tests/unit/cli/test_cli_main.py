@@ -17,8 +17,8 @@ import pytest
 import replicad
 from replicad.cli.errors import service_failure
 from replicad.cli.main import COMMANDS, cli, main
-from replicad.daemon import command as daemon_command
 from replicad.errors import Unauthorized
+from replicad.server.daemon import command as daemon_command
 from tests.support.programs import ROOT
 from tests.support.scripted_server import ScriptedServer, forever
 

@@ -15,7 +15,7 @@ from replicad.errors import ConfigError, OperatorError
 from replicad.files import has_dev_cluster
 from replicad.security.id_key import load_id_key
 from replicad.security.pki import Authority
-from replicad.transport.tls import load as load_identity
+from replicad.server.transport.tls import load as load_identity
 from tests.support.certificates import issue_node, now
 
 

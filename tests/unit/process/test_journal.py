@@ -29,7 +29,7 @@ SOURCES = sorted(PACKAGE.rglob("*.py"))
 
 
 def record(level: int = logging.INFO, event: str | None = "peer_lost", **fields: object) -> logging.LogRecord:
-    made = logging.LogRecord("replicad.daemon.node", level, "", 0, "the text", None, None)
+    made = logging.LogRecord("replicad.server.daemon.node", level, "", 0, "the text", None, None)
     if event is not None:
         made.replicad_event, made.replicad_fields = event, fields
     return made
@@ -63,7 +63,7 @@ def test_a_record_has_uppercase_fields_and_its_event_id() -> None:
         "PRIORITY=6",
         "SYSLOG_IDENTIFIER=replicad",
         "EVENT=peer_lost",
-        "LOGGER=replicad.daemon.node",
+        "LOGGER=replicad.server.daemon.node",
         f"MESSAGE_ID={EVENTS['peer_lost'].message_id}",
         "PEER=node-2",
         "EPOCH=3",

@@ -21,8 +21,8 @@ from replicad.config.model import parse
 from replicad.errors import CertificateDateError
 from replicad.process.logger import Logger
 from replicad.security import certificates
+from replicad.server.transport.tls import NodeTls
 from replicad.text.units import DAY_S
-from replicad.transport.tls import NodeTls
 from tests.support.certificates import now
 from tests.support.waiting import PATIENCE_S
 from tests.unit.config.test_model import with_tls

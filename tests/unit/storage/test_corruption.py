@@ -18,7 +18,7 @@ from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
-from replicad.node.reads import perform_read
+from replicad.server.node.reads import perform_read
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore

@@ -19,7 +19,7 @@ from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
-from replicad.services.retention.expiry import base_for, next_retain
+from replicad.server.services.retention.expiry import base_for, next_retain
 from replicad.storage.backup import back_up
 from replicad.storage.erasure import logged_orders, obeyed_untrusted
 from replicad.storage.restore import NewLog, restore

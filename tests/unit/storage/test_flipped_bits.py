@@ -28,11 +28,11 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import epoch_record_id
 from replicad.log.state import NO_STAMPS, Stamps
 from replicad.log.tree import edge_of, inclusion_proof
-from replicad.node.corruption import KnownCorruption
-from replicad.node.rebuild import rebuild
-from replicad.node.repair import repair_and_load
-from replicad.node.scrub import Scrubber
 from replicad.process.logger import get_logger
+from replicad.server.node.corruption import KnownCorruption
+from replicad.server.node.rebuild import rebuild
+from replicad.server.node.repair import repair_and_load
+from replicad.server.node.scrub import Scrubber
 from replicad.storage.sqlite import SqliteStore, database, times
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.store import Store
@@ -306,7 +306,7 @@ def make_small(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(database, "PAGE_BYTES", 512)
     patch.setattr(database, "WAL_BYTES", 0)  # or each start would write 16 MiB
     patch.setattr("secrets.token_urlsafe", lambda _: "the same file in each run")
-    patch.setattr("replicad.node.repairer.keyring_of", lambda *_: KEYRING)
+    patch.setattr("replicad.server.node.repairer.keyring_of", lambda *_: KEYRING)
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from replicad.log.seal import Part, Sealer
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership
 from replicad.log.tree import EMPTY_ROOT, Tree, leaf_hashes
 from replicad.log.voters import EpochLists
-from replicad.node.reads import read_contents
+from replicad.server.node.reads import read_contents
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store
 from tests.support.builders import LogBuilder, messages

@@ -17,7 +17,7 @@ def declared_methods() -> dict[str, MethodDescriptorProto]:
     methods = {}
     for module in (public_pb2, log_pb2, control_pb2, replication_pb2, health_pb2, reflection_pb2):
         file = FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
-        package = file.package.replace("v1alpha", "v1")  # see replicad.transport.reflection
+        package = file.package.replace("v1alpha", "v1")  # see replicad.server.transport.reflection
         for service in file.service:
             for method in service.method:
                 methods[f"/{package}.{service.name}/{method.name}"] = method

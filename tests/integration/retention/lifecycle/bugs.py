@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 from replicad.errors import BadRequest, ExitCode
 from replicad.log.erasure import NO_ORDERS, ErasureAudit, Order, Orders, is_erasable
 from replicad.log.order_book import ErasureKeys, OrderBook
-from replicad.services.erasure.orders import OrderKeeper
-from replicad.services.reading.reader import LogReader
-from replicad.services.retention.expiry import Consent
+from replicad.server.services.erasure.orders import OrderKeeper
+from replicad.server.services.reading.reader import LogReader
+from replicad.server.services.retention.expiry import Consent
 
 
 class Bug(NamedTuple):

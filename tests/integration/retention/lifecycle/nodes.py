@@ -32,9 +32,6 @@ from replicad.cli import main as cli_main
 from replicad.client import Client, ServiceError, Status
 from replicad.client.loop_thread import LoopThread
 from replicad.config.tuning import Tuning
-from replicad.daemon import startup
-from replicad.daemon.node import Node
-from replicad.daemon.run import run_node
 from replicad.dev import DevNode, create
 from replicad.errors import ExitCode, ReplicadError
 from replicad.process.hangup import EarlySighup
@@ -42,7 +39,10 @@ from replicad.process.logger import set_up_logging
 from replicad.search.engine.lookup import close_deleted_splits
 from replicad.search.index.splits import IndexLimits
 from replicad.search.process.pool import ProcessPool
-from replicad.services.retention.retainer import Retainer
+from replicad.server.daemon import startup
+from replicad.server.daemon.node import Node
+from replicad.server.daemon.run import run_node
+from replicad.server.services.retention.retainer import Retainer
 from replicad.storage.sqlite import blocks
 from tests.support.commandline import CommandResult
 from tests.support.nodes import TOKEN, edit_config

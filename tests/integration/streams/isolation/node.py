@@ -19,18 +19,18 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import Mock
 
-from replicad.daemon.metrics.port import MetricsPort
 from replicad.dev import DevNode
 from replicad.errors import IdConflict
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.search.engine.collectors import PageFiller, Tally
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.catalog import SearchIndex
-from replicad.services.post.unary import UnaryPosts
-from replicad.services.proofs.service import ProofService
-from replicad.services.search.queries.recent_fields import RecentFields
-from replicad.services.search.queries.responder import SearchResponder
-from replicad.services.search.queries.runner import SearchRunner
+from replicad.server.daemon.metrics.port import MetricsPort
+from replicad.server.services.post.unary import UnaryPosts
+from replicad.server.services.proofs.service import ProofService
+from replicad.server.services.search.queries.recent_fields import RecentFields
+from replicad.server.services.search.queries.responder import SearchResponder
+from replicad.server.services.search.queries.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.support import tuned_node

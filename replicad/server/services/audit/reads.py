@@ -1,0 +1,224 @@
+"""Count reads and denied requests in memory and write the counts to audit records (docs/operate/audit.md).
+
+Each token or certificate has an *account*, with one entry per combination of address, method and filter. An entry is
+*known* if the same combination appeared in an earlier audit record. Accounts are checked in periodic rounds to decide
+whether to write their entries to the log as a *read record*:
+
+- If an account has an entry that is not yet known, it is written in the next round.
+- If an RPC has returned a client record, been denied, or searched client records beyond those already recorded for its
+  entry, the account is written ``audit_known_reads_s`` after its previous read record.
+- Otherwise, the account is written only on reload or shutdown. This prevents a feedback loop: a client that tails the
+  log receives every read record, so if each delivery produced a new one, an idle cluster would never stop writing.
+
+Counts are never dropped; they keep accumulating while the queue is full. Entries that do not fit in a record are
+deferred to the next round, so that a caller cannot hide a query by filling the record with other queries. If there are
+too many entries to defer or to keep in memory, the excess is merged into a catch-all entry named "other".
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
+
+from replicad.config.live import LiveConfig
+from replicad.config.principals import SHARED_NAME, Principal
+from replicad.log.limits import MAX_INT64
+from replicad.server.services.audit.events import PAYLOAD_BYTES
+from replicad.server.services.audit.queue import AuditQueue
+from replicad.server.services.audit.read_entries import MAX_EXAMPLES, OTHER_BYTES, Entry, EntryKey, key_of
+from replicad.server.transport.trace import Activity, Traces
+from replicad.text.json_text import time_text, to_json
+
+MAX_KNOWN = 128  # keys per account; roughly as many as fit in one record
+MAX_ENTRIES = 2 * MAX_KNOWN  # per account, so that known entries leave room for new ones
+MAX_DEFERRED = 16  # more leftover entries than this count as a flood; each can require an extra round
+TOKEN_DIGITS = 8  # length of the token hash prefix, as shown by `replicad-cli tokens list`
+
+_FRAME_BYTES = 128  # for "event", "time", "since" and the brackets of "entries"
+
+
+class _Account:
+    """The read activity of one token or certificate since its last audit record."""
+
+    def __init__(self) -> None:
+        self._entries: dict[EntryKey | None, Entry] = {}  # None is the key of "other"
+        self._known: dict[EntryKey, Entry] = {}  # as last recorded, oldest first
+        self._notable: set[EntryKey | None] = set()  # the entries that justify a record
+        self.is_urgent = False
+        self.recorded_at = -math.inf  # monotonic time
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._entries
+
+    @property
+    def is_worth_record(self) -> bool:
+        return bool(self._notable)
+
+    def expedite(self) -> None:
+        """Schedule all entries to be recorded in the next round."""
+        self._notable.update(self._entries)
+        self.is_urgent = True
+
+    def count(self, activity: Activity, *, now_ms: int, client_records_end: int) -> None:
+        key = self._key_of(activity)
+        entry = Entry.of(activity, now_ms=now_ms)
+        recorded = self._known.get(key)
+        is_notable = (
+            activity.refused
+            or not activity.only_system
+            or entry.exceeds(recorded, client_records_end=client_records_end)
+        )
+        # A tail sees each new read record. That must not trigger another record, even if the tail's key has been
+        # evicted from ``_known``.
+        if recorded is None and (activity.calls or is_notable):
+            self.is_urgent = True
+            is_notable = True
+        slot = key if key in self._entries or len(self._entries) < MAX_ENTRIES else None
+        self._add(slot, entry)
+        if is_notable:
+            self._notable.add(slot)
+
+    def _key_of(self, activity: Activity) -> EntryKey:
+        """Return the key of the audit entry under which to count this read.
+
+        If a search for a record ID found nothing and the usual entry cannot list any more IDs, the search is given a
+        separate entry. Without that entry, the audit record would not show which ID was searched for.
+        """
+        key = key_of(activity)
+        ids = self._entries[key].ids if key in self._entries else []
+        if activity.searched and not activity.records and len(ids) == MAX_EXAMPLES and activity.filter.id not in ids:
+            return key_of(activity, with_id=True)
+        return key
+
+    def _add(self, key: EntryKey | None, entry: Entry) -> None:
+        if key in self._entries:
+            self._entries[key].add(entry)
+        else:
+            self._entries[key] = entry
+
+    def take(self, *, max_bytes: int, now_s: float) -> dict[str, Any]:
+        """Remove up to ``max_bytes`` of entries and return them as an audit record's "since" and "entries" fields."""
+        since_ms = min(entry.first_ms for entry in self._entries.values())
+        keys = [key for key in self._entries if key is not None]
+        fitting = self._fitting(sorted(keys, key=lambda key: key not in self._notable), max_bytes)
+        is_flood = None in self._entries or len(keys) - len(fitting) > MAX_DEFERRED or not fitting
+        if is_flood:  # prioritize filters that have not been recorded yet
+            fitting = self._fitting(sorted(keys, key=lambda key: key in self._known), max_bytes - OTHER_BYTES)
+        for key in keys:
+            if key in fitting:
+                self._remember(key, self._entries.pop(key))
+            elif is_flood:
+                self._add(None, self._entries.pop(key))
+        entries = list(fitting.values())
+        if other := self._entries.pop(None, None):
+            entries.append(other.fields(None))
+
+        self._notable.intersection_update(self._entries)
+        self.is_urgent = bool(self._notable)
+        self.recorded_at = now_s
+        return {"since": time_text(since_ms), "entries": entries}
+
+    def _fitting(self, keys: list[EntryKey], room_bytes: int) -> dict[EntryKey, dict[str, Any]]:
+        """Select entries in ``keys`` order, skipping any that would overflow ``room_bytes``. Return their fields."""
+        fitting = {}
+        for key in keys:
+            if len(key.filter) > room_bytes:
+                continue
+            fields = self._entries[key].fields(key)
+            size_bytes = len(to_json(fields)) + len(",")
+            if size_bytes <= room_bytes:
+                room_bytes -= size_bytes
+                fitting[key] = fields
+        return fitting
+
+    def _remember(self, key: EntryKey, entry: Entry) -> None:
+        entry.offsets.clear()  # to save memory
+        self._known.pop(key, None)
+        self._known[key] = entry
+        if len(self._known) > MAX_KNOWN:
+            del self._known[next(iter(self._known))]
+
+
+class ReadRecorder:
+    """Creates audit records of the reads served by this node, if ``audit.events`` includes "reads"."""
+
+    def __init__(
+        self,
+        live: LiveConfig,
+        traces: Traces,
+        queue: AuditQueue,
+        *,
+        client_records_end: Callable[[], int] = lambda: MAX_INT64,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        """Create the recorder.
+
+        ``client_records_end`` returns the offset just past the last record posted by a client. ``clock`` returns the
+        current Unix time in seconds.
+        """
+        self._client_records_end = client_records_end
+        self._live = live
+        self._traces = traces
+        self._queue = queue
+        self._clock = clock
+        self._accounts: defaultdict[Principal, _Account] = defaultdict(_Account)
+        self._apply_config()
+        live.on_replaced(self._apply_config)
+
+    def _apply_config(self) -> None:
+        config = self._live.config
+        self._traces.on_activity = self.count if "reads" in config.audit.events else None
+        principals = set(config.principals)
+        for principal, account in list(self._accounts.items()):
+            if not account.is_empty:  # if the token was revoked or "reads" disabled, no later record would follow
+                account.expedite()
+            elif principal not in principals:
+                del self._accounts[principal]
+
+    def count(self, principal: Principal, activity: Activity) -> None:
+        """Add an activity to the principal's account."""
+        self._accounts[principal].count(
+            activity, now_ms=int(self._clock() * 1000), client_records_end=self._client_records_end()
+        )
+
+    def record_due(self, *, now_s: float) -> None:
+        """Queue a read record for each principal whose read counts are due to be recorded.
+
+        If the audit queue fills up, the remaining principals are skipped. ``now_s`` is monotonic time.
+        """
+        # Start with the accounts that have waited longest, so that busy principals cannot starve the others.
+        for principal in sorted(self._accounts, key=lambda principal: self._accounts[principal].recorded_at):
+            account = self._accounts[principal]
+            has_waited = now_s >= account.recorded_at + self._live.tuning.audit_known_reads_s
+            is_due = account.is_urgent or (account.is_worth_record and has_waited)
+            if is_due and self._queue.has_room_for_read:
+                self._record(principal, now_s)
+
+    def record_all(self, *, now_s: float) -> None:
+        """Queue read records for all unrecorded counts, even if the audit queue is full. Called at shutdown."""
+        for principal, account in self._accounts.items():
+            while not account.is_empty:
+                self._record(principal, now_s)
+
+    def _record(self, principal: Principal, now_s: float) -> None:
+        fields = _identity_of(principal)
+        max_bytes = PAYLOAD_BYTES - _FRAME_BYTES - len(to_json(fields))
+        fields |= self._accounts[principal].take(max_bytes=max_bytes, now_s=now_s)
+        self._queue.add_read(fields)
+
+
+def _identity_of(principal: Principal) -> dict[str, Any]:
+    """Return the fields that identify the principal in a read record."""
+    fields: dict[str, Any] = {"by": principal.name}
+    # AUTH_TOKEN may be human-chosen, so exposing part of its hash would let readers brute-force it offline.
+    if principal.hash and principal.name != SHARED_NAME:
+        fields["token"] = principal.hash.removeprefix("sha256:")[:TOKEN_DIGITS]
+    if principal.certificate:
+        fields["certificate"] = principal.certificate
+    if principal.streams.is_limited:
+        fields["streams"] = principal.streams.patterns
+    return fields

@@ -1,0 +1,151 @@
+"""Produce all of a response's hints.
+
+Most of them require additional searches. Hints about a whole result, such as why it is empty, are left to
+:mod:`replicad.client.hints`, because a node sees only one page.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple
+
+from replicad.errors import BadRequest, OffsetExpired, Unavailable
+from replicad.limits.quota import Share
+from replicad.log.limits import MAX_INT64
+from replicad.query.conditions import (
+    all_of,
+)
+from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
+from replicad.search.engine.collectors import (
+    FirstMatch,
+)
+from replicad.search.engine.execution import SearchLimits
+from replicad.search.explanation import UnmetPreconditions, describe, write_hints
+from replicad.search.index.catalog import SearchIndex
+from replicad.search.request import MAX_HINTS, ParsedRequest
+from replicad.server.node.runtime import Runtime
+from replicad.server.services.search.queries.caveat_search import CaveatSearch
+from replicad.server.services.search.queries.recent_fields import RecentFields
+from replicad.server.services.search.queries.runner import SearchRunner
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.hints import HintCode
+from replicad.wire.pages import Page
+
+Response = Page | pb.CountResponse | pb.FieldsResponse
+
+
+def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Precondition]:
+    """Return the preconditions that the matches in this response are known to satisfy."""
+    if isinstance(response, pb.CountResponse):
+        columns = zip(parsed.grouping.by, ("value", "second_value"), strict=False)
+        with_values = [field for field, column in columns if any(row.HasField(column) for row in response.rows)]
+        if any(row.distinct_values or row.not_numbers or row.sum not in ("", "0") for row in response.rows):
+            with_values.append(parsed.grouping.measured)
+        matches = response.total
+    elif isinstance(response, pb.FieldsResponse):
+        named = set(response.explanation.fields)
+        with_values = [field.name for field in response.fields if field.name in named]
+        matches = response.total
+    else:
+        with_values = []
+        matches = len(response.records or getattr(response, "key_offsets", ()))
+    if not matches:
+        return set()
+    return set(preconditions_of(all_of([parsed.condition, *map(has_any_value, with_values)])))
+
+
+class Explained(NamedTuple):
+    """The state of a response that has an explanation, but no matches yet."""
+
+    offsets: range  # the prefix of the requested offsets for which the explanation is valid
+    parsed: ParsedRequest
+    unmet: UnmetPreconditions
+
+    def retract_refuted(self, response: Response) -> None:
+        """Remove the hints that the matches disprove, which may be older than the records that were checked."""
+        if self.unmet.preconditions:
+            write_hints(response.explanation, self.parsed, self.unmet, shown=_needs_shown(response, self.parsed))
+
+
+class HintFinder:
+    """Runs the searches for hints, and caches their results."""
+
+    def __init__(self, runtime: Runtime, runner: SearchRunner, index: SearchIndex, limits: SearchLimits) -> None:
+        self._runner = runner
+        self._index = index
+        # Keep the search for undated records short, because the page may cover only a few of the same offsets.
+        brief = replace(
+            limits,
+            call_work=limits.call_work // 4,
+            limited_offsets=max(1, limits.limited_offsets // 4),
+        )
+        self._brief_runner = runner.with_limits(brief)
+        # A small stream's records can be far back in the log, and one request may need a dozen of these searches.
+        far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
+        self._recent_fields = RecentFields(runtime, self._runner.with_limits(far))
+        self._caveat_search = CaveatSearch(self._runner)
+
+    def clear_caches(self) -> None:
+        """Forget the field names and hints found in records."""
+        self._recent_fields.clear()
+        self._caveat_search = CaveatSearch(self._runner)
+
+    async def explain(self, response: Response, parsed: ParsedRequest, offsets: range, share: Share) -> Explained:
+        """Fill the response's explanation. Raises ServiceError."""
+        parsed = await self._with_empty_stream_hint(parsed, share)
+        parsed = await self._with_caveat_hints(parsed, offsets, share)
+        unmet = await self._unmet_needs(parsed, share)
+        write_hints(response.explanation, parsed, unmet, shown=set())  # a page must leave room for them
+        return Explained(await self._describe(response.explanation, parsed, offsets, share), parsed, unmet)
+
+    async def _with_empty_stream_hint(self, parsed: ParsedRequest, share: Share) -> ParsedRequest:
+        """Add a hint if the filter names an empty stream. Streams are implicit, so a typo cannot be rejected."""
+        named = parsed.request.filter.streams
+        if named.is_limited and not parsed.request.skip_costly:
+            with suppress(Unavailable, OffsetExpired):  # see _unmet_needs
+                if stream := await self._recent_fields.first_empty_stream(named, share):
+                    text = f"stream {stream} contains no committed records; check the stream name"
+                    hint = HintCode.EMPTY_STREAM.hint(text, stream=stream)
+                    parsed = replace(parsed, hints=[hint, *parsed.hints][:MAX_HINTS])
+            share.release_all()
+        return parsed
+
+    async def _with_caveat_hints(self, parsed: ParsedRequest, offsets: range, share: Share) -> ParsedRequest:
+        if parsed.caveats and offsets:
+            with suppress(Unavailable, OffsetExpired, BadRequest):  # the page itself may never reach the faulty record
+                hints = await self._caveat_search.hints(
+                    parsed.caveats, offsets, share, streams=parsed.streams, may_read_all=parsed.may_read_all
+                )
+                parsed = replace(parsed, hints=[*parsed.hints, *hints])
+            share.release_all()
+        return parsed
+
+    async def _unmet_needs(self, parsed: ParsedRequest, share: Share) -> UnmetPreconditions:
+        unmet = UnmetPreconditions()
+        if parsed.preconditions:
+            # Corrupt or expired records outside the requested range must not fail the request.
+            with suppress(Unavailable, OffsetExpired):
+                unmet = await self._recent_fields.unmet(parsed.preconditions, parsed.streams, share)
+            share.release_all()
+        return unmet
+
+    async def _describe(
+        self, explanation: pb.Explanation, parsed: ParsedRequest, offsets: range, share: Share
+    ) -> range:
+        """Fill the explanation, and return the prefix of ``offsets`` for which it is valid."""
+        has_erasures = self._index.orders.chain.length > 0
+        describe(explanation, parsed, event_time=self._index.settings.event_time, has_erasures=has_erasures)
+        if parsed.undated is None:
+            return offsets
+        first, left = await self._brief_runner.collect(
+            FirstMatch(),
+            parsed.undated,
+            offsets,
+            share,
+            streams=parsed.streams,
+            may_read_all=parsed.may_read_all,
+            scan=parsed.request.scan,
+        )
+        explanation.has_undated = first.has_enough
+        return offsets if first.has_enough else range(offsets.start, left.start, offsets.step)
