@@ -20,9 +20,9 @@ from multidict import MultiDict, MultiMapping
 from replicad.errors import BadRequest
 from replicad.gateway import requests
 from replicad.gateway.body import PART_BYTES
-from replicad.gateway.compression import Decompressor
-from replicad.gateway.sources.entry import Entry, Flaw
-from replicad.gateway.sources.stream import Stream
+from replicad.ingest.compression import Decompressor
+from replicad.ingest.entry import Entry, Flaw
+from replicad.ingest.stream import Stream
 from replicad.text.units import DAY_S
 
 SAMPLE_ENTRIES = 3

@@ -69,11 +69,11 @@ from replicad.gateway.search_results import (
     record_format,
 )
 from replicad.gateway.settings import Settings
-from replicad.gateway.sources import HEC_EVENT_PATH, HEC_RAW_PATH, OTHER, SOURCES, WEBHOOK
-from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
 from replicad.gateway.timeline import timeline_page
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
+from replicad.ingest import HEC_EVENT_PATH, HEC_RAW_PATH, OTHER, SOURCES, WEBHOOK
+from replicad.ingest.entry import Entry, id_after_conflict, id_of
 from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.streams import Streams, id_in_stream
 from replicad.process import exposition

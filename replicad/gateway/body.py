@@ -10,8 +10,8 @@ from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 
 from replicad.errors import TooLarge
-from replicad.gateway.compression import STEP_BYTES, Coding, Decompressor
 from replicad.gateway.problems import IncompleteBody, RequestTimeout, UnsupportedEncoding
+from replicad.ingest.compression import STEP_BYTES, Coding, Decompressor
 
 PART_BYTES = 128 << 10  # maximum size of one read
 #: Maximum number of compressed members in a single message, since even empty members cost CPU time. bgzip writes one

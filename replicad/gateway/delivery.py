@@ -28,9 +28,9 @@ from replicad.errors import (
 )
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.metrics import GatewayMeter
-from replicad.gateway.sources import FILE, JOURNAL, Source
-from replicad.gateway.sources.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
-from replicad.gateway.sources.routing import Routing
+from replicad.ingest import FILE, JOURNAL, Source
+from replicad.ingest.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
+from replicad.ingest.routing import Routing
 from replicad.log.record import MAX_HEADERS, encode_each_once
 from replicad.wire.posts import FRAME_HEADERS
 from replicad.wire.v1.log_pb2 import PostFrame

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from replicad.errors import RateLimited, ServiceError, Unavailable
 from replicad.gateway.problems import HEADERS, problem
-from replicad.gateway.sources import HEC_EVENT_PATH, HEC_RAW_PATH
+from replicad.ingest import HEC_EVENT_PATH, HEC_RAW_PATH
 from replicad.text.json_text import to_json
 
 HEALTH_PATH = "/services/collector/health"

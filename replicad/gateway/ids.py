@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from replicad.errors import Unavailable
-from replicad.gateway.sources.entry import SenderIdentity
+from replicad.ingest.entry import SenderIdentity
 from replicad.security.id_key import IdKey, load_id_key
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 

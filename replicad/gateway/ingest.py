@@ -32,7 +32,6 @@ from replicad.errors import (
 from replicad.gateway import hec, requests
 from replicad.gateway.body import Body
 from replicad.gateway.cluster import ClusterClient
-from replicad.gateway.compression import ZSTD_WINDOW_BYTES
 from replicad.gateway.delivery import STALL_TIMEOUT_S, Delivery
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.limits import Reservation, TokenLimits
@@ -47,12 +46,13 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.gateway.sources import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source
-from replicad.gateway.sources.journal import parse_journal
-from replicad.gateway.sources.kubernetes import parse_events
-from replicad.gateway.sources.otlp import FORMATS
-from replicad.gateway.sources.routing import Routing
-from replicad.gateway.sources.stream import Parser, Stream
+from replicad.ingest import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source
+from replicad.ingest.compression import ZSTD_WINDOW_BYTES
+from replicad.ingest.journal import parse_journal
+from replicad.ingest.kubernetes import parse_events
+from replicad.ingest.otlp import FORMATS
+from replicad.ingest.routing import Routing
+from replicad.ingest.stream import Parser, Stream
 from replicad.log.streams import Streams
 from replicad.text.json_text import to_json
 from replicad.wire.v1.log_pb2 import PrincipalResponse

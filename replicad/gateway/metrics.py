@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from replicad import __version__
 from replicad.errors import ServiceError
-from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
+from replicad.ingest import OTHER, SOURCES, WEBHOOK
 from replicad.process.logger import get_logger
 from replicad.process.metric import Metric, Values
 from replicad.security.guard import host_of

@@ -8,7 +8,7 @@ from http import HTTPStatus
 from aiohttp import web
 
 from replicad.errors import Applied, BadRequest, ErrorVariant, InternalError, ServiceError, Unauthorized, Unavailable
-from replicad.gateway.compression import Coding
+from replicad.ingest.compression import Coding
 from replicad.process.logger import get_logger
 from replicad.text.json_text import to_json
 

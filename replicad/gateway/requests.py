@@ -36,14 +36,14 @@ from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
 from replicad.gateway.logins import LOGIN_REQUIRED
 from replicad.gateway.problems import UnsupportedEncoding
-from replicad.gateway.sources import HEC_RAW_PATH, hec
-from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import OWN_HEADERS, key_of, short_text, without_tokens
-from replicad.gateway.sources.envelopes import parse_unwrapped
-from replicad.gateway.sources.json_stream import Pointer, parse_pointer
-from replicad.gateway.sources.otlp import FORMATS, parse_logs
-from replicad.gateway.sources.routing import UNASSIGNED, Routing
-from replicad.gateway.sources.stream import Parser
+from replicad.ingest import HEC_RAW_PATH, hec
+from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.entry import OWN_HEADERS, key_of, short_text, without_tokens
+from replicad.ingest.envelopes import parse_unwrapped
+from replicad.ingest.json_stream import Pointer, parse_pointer
+from replicad.ingest.otlp import FORMATS, parse_logs
+from replicad.ingest.routing import UNASSIGNED, Routing
+from replicad.ingest.stream import Parser
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.streams import MAX_STREAM_CHARS, SYSTEM_STREAM, id_in_stream, stream_fault

@@ -13,11 +13,11 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from replicad.gateway.sources import json_stream, stream
-from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry
-from replicad.gateway.sources.journal import parse_journal
-from replicad.gateway.sources.kubernetes import parse_events
+from replicad.ingest import json_stream, stream
+from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.entry import Entry
+from replicad.ingest.journal import parse_journal
+from replicad.ingest.kubernetes import parse_events
 from tests.fuzz.targets.sources import check_accepted, check_nothing_lost
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS, decompressed
 from tests.support.sources import BATCH, entries_of, in_parts

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import zstandard
 
-from replicad.gateway.compression import Coding, Decompressor
+from replicad.ingest.compression import Coding, Decompressor
 
 
 def _wrap_each(before: str, after: str) -> Callable[[list[str]], str]:

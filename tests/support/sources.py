@@ -6,13 +6,13 @@ from collections.abc import Iterable
 from functools import partial
 from typing import NamedTuple
 
-from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry
-from replicad.gateway.sources.hec import parse_envelopes, parse_raw
-from replicad.gateway.sources.journal import parse_journal
-from replicad.gateway.sources.kubernetes import parse_events
-from replicad.gateway.sources.otlp import FORMATS, parse_logs
-from replicad.gateway.sources.stream import Parser, Stream
+from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.entry import Entry
+from replicad.ingest.hec import parse_envelopes, parse_raw
+from replicad.ingest.journal import parse_journal
+from replicad.ingest.kubernetes import parse_events
+from replicad.ingest.otlp import FORMATS, parse_logs
+from replicad.ingest.stream import Parser, Stream
 from tests.support.programs import ROOT
 
 VECTORS = ROOT / "tests/vectors/sources"

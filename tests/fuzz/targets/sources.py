@@ -9,14 +9,14 @@ from itertools import islice
 from unittest.mock import patch
 
 from replicad.errors import BadRequest
-from replicad.gateway.compression import STEP_BYTES
-from replicad.gateway.sources.entry import Entry, SenderIdentity, messages_of
-from replicad.gateway.sources.envelopes import parse_unwrapped
-from replicad.gateway.sources.framing import Framer
-from replicad.gateway.sources.journal import parse_journal
-from replicad.gateway.sources.json_stream import parse_pointer
-from replicad.gateway.sources.kubernetes import parse_events
-from replicad.gateway.sources.stream import Parser
+from replicad.ingest.compression import STEP_BYTES
+from replicad.ingest.entry import Entry, SenderIdentity, messages_of
+from replicad.ingest.envelopes import parse_unwrapped
+from replicad.ingest.framing import Framer
+from replicad.ingest.journal import parse_journal
+from replicad.ingest.json_stream import parse_pointer
+from replicad.ingest.kubernetes import parse_events
+from replicad.ingest.stream import Parser
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.posts import checked_messages
 from tests.fuzz.registry import Target

@@ -31,7 +31,7 @@ from replicad.client.evidence import READ_AHEAD_BYTES, HintCollector, export
 from replicad.client.types import RecordBatches
 from replicad.config.role import Role
 from replicad.dev import DevCluster
-from replicad.gateway.sources.entry import Entry, SenderIdentity, id_of
+from replicad.ingest.entry import Entry, SenderIdentity, id_of
 from replicad.log.erasure import Orders
 from replicad.log.receipt import parse_receipt
 from replicad.log.record import ERASED_HEADER, encode_headers

@@ -12,7 +12,7 @@ import pytest
 
 from replicad.client import Client
 from replicad.dev import DevCluster
-from replicad.gateway.sources.entry import Entry, SenderIdentity, messages_of
+from replicad.ingest.entry import Entry, SenderIdentity, messages_of
 from replicad.query.formats.parsed import MAX_PARSED_BYTES
 from tests.support.commandline import CommandLine
 from tests.support.nodes import PATIENT, TOKEN, running_cluster

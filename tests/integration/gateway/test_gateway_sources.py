@@ -24,8 +24,8 @@ from replicad.client import Client, NotFound, Record
 from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest
-from replicad.gateway.sources.entry import Entry, Flaw, SenderIdentity, id_of
 from replicad.gateway.tuning import GatewayTuning
+from replicad.ingest.entry import Entry, Flaw, SenderIdentity, id_of
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
 from tests.packaging.user import readme_block

@@ -25,7 +25,7 @@ from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.support.select import Select
 
 from replicad.client import NewMessage
-from replicad.gateway.sources.journal import parse_journal
+from replicad.ingest.journal import parse_journal
 from scripts.sample_events import EVENTS, FIRST_IP, GUESSES, SECOND_ACCOUNT, sample_events
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.gateway import TOKEN

@@ -22,7 +22,7 @@ from itertools import groupby
 from string import ascii_letters, ascii_lowercase, ascii_uppercase, digits
 from typing import NamedTuple, TypeVar
 
-from replicad.gateway.sources import SOURCES
+from replicad.ingest import SOURCES
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.integration.streams.isolation import cases

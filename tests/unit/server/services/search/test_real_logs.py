@@ -17,7 +17,7 @@ from replicad.client.cursor import Range
 from replicad.client.hints import explanation_of, result_hints
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
-from replicad.gateway.sources.entry import Entry
+from replicad.ingest.entry import Entry
 from replicad.query.canonical import canonical_query
 from replicad.query.parser import parse_query
 from replicad.search.index.splits import IndexLimits

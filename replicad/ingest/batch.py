@@ -17,12 +17,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from operator import getitem
 from typing import Any
 
-from replicad.gateway.sources import FILE
-from replicad.gateway.sources.entry import Entry, Flaw, key_of, marked, short_text
-from replicad.gateway.sources.framing import Frame, FrameKind, Framer
-from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_small, scalars_at, value_at
-from replicad.gateway.sources.lookahead import Lookahead
-from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
+from replicad.ingest import FILE
+from replicad.ingest.entry import Entry, Flaw, key_of, marked, short_text
+from replicad.ingest.framing import Frame, FrameKind, Framer
+from replicad.ingest.json_stream import Pointer, decoded, index_of, is_small, scalars_at, value_at
+from replicad.ingest.lookahead import Lookahead
+from replicad.ingest.stream import WINDOW_BYTES, Stream, Work
 
 #: Matches a line within an entry that looks like the start of another event. Pretty-printed JSON does not match,
 #: because it breaks the line after "{".

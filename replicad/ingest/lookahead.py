@@ -9,7 +9,7 @@ import codecs
 import re
 import sys
 
-from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
+from replicad.ingest.stream import WINDOW_BYTES, Stream, Work
 
 MATCH_BYTES = 4096  # maximum lookahead for a pattern match
 

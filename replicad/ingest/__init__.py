@@ -1,6 +1,6 @@
 """Parsers for log shipper formats (docs/use/sources.md). This package performs no I/O.
 
-A parser reads a request body from a :class:`~replicad.gateway.sources.stream.Stream` and yields one *entry* per event.
+A parser reads a request body from a :class:`~replicad.ingest.stream.Stream` and yields one *entry* per event.
 entry.py converts entries to messages. The program that makes the request is called the *sender*.
 
 Parser output must not change between releases, or a request retried after an upgrade would be stored twice. The

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from replicad.gateway.sources.entry import Entry, Flaw, marked
-from replicad.gateway.sources.json_stream import Pointer, decoded, value_at
-from replicad.gateway.sources.stream import Parser, Stream, Work
+from replicad.ingest.entry import Entry, Flaw, marked
+from replicad.ingest.json_stream import Pointer, decoded, value_at
+from replicad.ingest.stream import Parser, Stream, Work
 
 
 def parse_unwrapped(stream: Stream, *, parse: Parser, pointer: Pointer) -> Iterator[Entry | None]:

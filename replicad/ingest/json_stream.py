@@ -20,7 +20,7 @@ from hashlib import sha256
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from replicad.gateway.sources.stream import Stream, Work
+from replicad.ingest.stream import Stream, Work
 
 MAX_STEPS = 32  # maximum number of segments in a pointer
 NAME_BYTES = 64 << 10  # longer member names cannot match any pointer

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from replicad.gateway.sources import KUBERNETES
-from replicad.gateway.sources.batch import Selection
-from replicad.gateway.sources.entry import TRUNCATED, Entry, Flaw, marked
-from replicad.gateway.sources.json_stream import elements_at
-from replicad.gateway.sources.stream import Stream
+from replicad.ingest import KUBERNETES
+from replicad.ingest.batch import Selection
+from replicad.ingest.entry import TRUNCATED, Entry, Flaw, marked
+from replicad.ingest.json_stream import elements_at
+from replicad.ingest.stream import Stream
 from replicad.log.source_ids import HASH_CHARS
 
 _SELECTION = Selection(

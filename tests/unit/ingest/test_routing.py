@@ -14,7 +14,7 @@ from replicad.errors import BadRequest, Forbidden
 from replicad.gateway import requests
 from replicad.gateway.claims import CURRENT_PEER, ClaimingConnections
 from replicad.gateway.search_results import HEADER_BYTES, explanation_headers
-from replicad.gateway.sources.entry import Entry, SenderIdentity, id_after_conflict, messages_of
+from replicad.ingest.entry import Entry, SenderIdentity, id_after_conflict, messages_of
 from replicad.log.record import id_fault
 from replicad.log.streams import MAX_PATTERNS, Streams, stream_of
 from replicad.wire.hints import Hint

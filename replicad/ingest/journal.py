@@ -15,9 +15,9 @@ import re
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 
-from replicad.gateway.sources import JOURNAL
-from replicad.gateway.sources.entry import TRUNCATED, Entry, canonical_json, short_text, without_tokens
-from replicad.gateway.sources.stream import Stream, Work
+from replicad.ingest import JOURNAL
+from replicad.ingest.entry import TRUNCATED, Entry, canonical_json, short_text, without_tokens
+from replicad.ingest.stream import Stream, Work
 
 #: Bytes kept per field even in an oversized entry, because the fields that identify the process may come last.
 SHORT_BYTES = 1024

@@ -14,10 +14,10 @@ import pytest
 import zstandard
 
 from replicad.errors import BadRequest
-from replicad.gateway.compression import STEP_BYTES
-from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry, Flaw
-from replicad.gateway.sources.stream import Stream
+from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.compression import STEP_BYTES
+from replicad.ingest.entry import Entry, Flaw
+from replicad.ingest.stream import Stream
 from tests.support.bodies import COMPRESSIONS, decompressed
 from tests.support.sources import BATCH, OTLP_JSON, entries_of, in_parts
 

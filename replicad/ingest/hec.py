@@ -17,11 +17,11 @@ import re
 import sys
 from collections.abc import Iterator, Mapping
 
-from replicad.gateway.sources.batch import Selection
-from replicad.gateway.sources.entry import OWN_HEADERS, TRUNCATED, Entry, Flaw, canonical_json, marked, short_text
-from replicad.gateway.sources.json_stream import check_one_value, members_of, skip_value
-from replicad.gateway.sources.lookahead import Lookahead
-from replicad.gateway.sources.stream import Parser, Stream, Work
+from replicad.ingest.batch import Selection
+from replicad.ingest.entry import OWN_HEADERS, TRUNCATED, Entry, Flaw, canonical_json, marked, short_text
+from replicad.ingest.json_stream import check_one_value, members_of, skip_value
+from replicad.ingest.lookahead import Lookahead
+from replicad.ingest.stream import Parser, Stream, Work
 from replicad.log.record import MAX_HEADER_KEY_BYTES, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER, header_key_fault
 
 #: The header for each standard member of an envelope. Query parameters with the same names provide defaults.

@@ -7,9 +7,9 @@ from functools import partial
 
 import pytest
 
-from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry, Flaw
-from replicad.gateway.sources.stream import Stream
+from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.entry import Entry, Flaw
+from replicad.ingest.stream import Stream
 from tests.fuzz.targets.sources import check_accepted
 from tests.support.sources import HEC, entries_of
 

@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from replicad.gateway.requests import batch_parser, otlp_parser
-from replicad.gateway.sources.entry import Entry, Flaw
+from replicad.ingest.entry import Entry, Flaw
 from tests.packaging.user import readme_block
 from tests.support.sources import JSON, entries_of
 

@@ -26,9 +26,9 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from replicad.errors import ServiceError
-from replicad.gateway.sources.entry import Entry, Flaw, canonical_json, marked, short_text
-from replicad.gateway.sources.json_stream import check_one_value, elements_at, members_of, value_at
-from replicad.gateway.sources.stream import Stream, Work
+from replicad.ingest.entry import Entry, Flaw, canonical_json, marked, short_text
+from replicad.ingest.json_stream import check_one_value, elements_at, members_of, value_at
+from replicad.ingest.stream import Stream, Work
 from replicad.log.parsing import fields_in, parse_request
 from replicad.log.source_ids import HASH_CHARS
 from replicad.wire.v1 import otlp_pb2 as pb

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Generator, Iterator
 from typing import TypeVar
 
-from replicad.gateway.sources.entry import Entry
+from replicad.ingest.entry import Entry
 
 T = TypeVar("T")
 

@@ -16,14 +16,14 @@ from typing import Any
 
 import pytest
 
-from replicad.gateway.sources import stream
-from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry, SenderIdentity, id_after_conflict, id_of, messages_of
-from replicad.gateway.sources.framing import Framer
-from replicad.gateway.sources.journal import MAX_FIELDS, SHORT_BYTES, parse_journal
-from replicad.gateway.sources.json_stream import parse_pointer
-from replicad.gateway.sources.kubernetes import parse_events
-from replicad.gateway.sources.lookahead import Lookahead
+from replicad.ingest import stream
+from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.entry import Entry, SenderIdentity, id_after_conflict, id_of, messages_of
+from replicad.ingest.framing import Framer
+from replicad.ingest.journal import MAX_FIELDS, SHORT_BYTES, parse_journal
+from replicad.ingest.json_stream import parse_pointer
+from replicad.ingest.kubernetes import parse_events
+from replicad.ingest.lookahead import Lookahead
 from replicad.log.record import id_fault
 from replicad.security.roles import new_token
 from replicad.wire.v1 import otlp_pb2 as otlp

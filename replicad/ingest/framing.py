@@ -29,10 +29,10 @@ from enum import Enum, auto
 from functools import partial
 from typing import Any
 
-from replicad.gateway.sources import json_stream
-from replicad.gateway.sources.json_stream import Pointer, decoded, is_small
-from replicad.gateway.sources.lookahead import MATCH_BYTES, Lookahead
-from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
+from replicad.ingest import json_stream
+from replicad.ingest.json_stream import Pointer, decoded, is_small
+from replicad.ingest.lookahead import MATCH_BYTES, Lookahead
+from replicad.ingest.stream import WINDOW_BYTES, Stream, Work
 
 #: Budget for failed attempts, in passes over the body. Without it, a million lines with unclosed brackets would each
 #: trigger a scan to the end of the body.
