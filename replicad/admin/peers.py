@@ -6,7 +6,7 @@ import asyncio
 import time
 from pathlib import Path
 
-from replicad.admin.trust_anchors import config_policy
+from replicad.auditor.trust_anchors import config_policy
 from replicad.config.file import load_config
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config

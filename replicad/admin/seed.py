@@ -23,7 +23,7 @@ from typing import NamedTuple
 from replicad.admin.peers import cluster_checkpoint, peer_config
 from replicad.admin.restore import plan_join
 from replicad.admin.seed_link import SeedLink, open_link
-from replicad.admin.trust_anchors import gather_trust_anchors
+from replicad.auditor.trust_anchors import gather_trust_anchors
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, CorruptionError, DiskFullError, ExitCode, OffsetExpired
 from replicad.files import exists

@@ -17,9 +17,6 @@ import click
 from click.core import ParameterSource
 
 from replicad import __version__
-from replicad.admin.period import report as period_report
-from replicad.admin.proof_files import read_checkpoint, read_policy
-from replicad.admin.trust_anchors import fixed_policy
 from replicad.archive import report, search_commands
 from replicad.archive.keys import BatchKeys, stored_keys
 from replicad.archive.options import (
@@ -34,6 +31,9 @@ from replicad.archive.options import (
     verify_options,
 )
 from replicad.archive.verify import UNERASED
+from replicad.auditor.period import report as period_report
+from replicad.auditor.proof_files import read_checkpoint, read_policy
+from replicad.auditor.trust_anchors import fixed_policy
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.options import (

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from replicad.admin.proof_files import read_policy
-from replicad.admin.trust_anchors import config_policy, fixed_policy
 from replicad.archive import report
 from replicad.archive.target import Directory, Target
 from replicad.archive.verify import COLD, UNERASED, UNREADABLE, ArchiveProblem, VerifyOptions
+from replicad.auditor.proof_files import read_policy
+from replicad.auditor.trust_anchors import config_policy, fixed_policy
 from replicad.cli.errors import Failure, missing_extra_failure
 from replicad.cli.options import (
     timeout_option,

@@ -6,15 +6,15 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from replicad.admin.period.options import Period, PeriodOptions
-from replicad.admin.period.reading import verify_period
-from replicad.admin.period.result import PeriodReport
-from replicad.admin.period.summary import Reader
 from replicad.archive import parquet
 from replicad.archive.layout import LAST_DAY_MS, FileName, day_of
 from replicad.archive.model import Archive, ArchiveFile
 from replicad.archive.orders import stored_orders
 from replicad.archive.target import Target, sha256_of
+from replicad.auditor.period.options import Period, PeriodOptions
+from replicad.auditor.period.reading import verify_period
+from replicad.auditor.period.result import PeriodReport
+from replicad.auditor.period.summary import Reader
 from replicad.errors import Unavailable
 from replicad.log.block import Block
 from replicad.log.erasure import Order
@@ -38,7 +38,7 @@ class _FilePart(NamedTuple):
 
 
 class ArchiveSource:
-    """The newest history since its last gap. See :class:`replicad.admin.period.reading.Source`."""
+    """The newest history since its last gap. See :class:`replicad.auditor.period.reading.Source`."""
 
     def __init__(self, target: Target, archive: Archive) -> None:
         history = archive.newest_history

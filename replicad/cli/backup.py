@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from replicad.admin.proof_files import write_file
+from replicad.auditor.proof_files import write_file
 from replicad.cli.options import OutputPath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_for_tool

@@ -1,4 +1,4 @@
-"""The ``replicad-cli checkpoint`` command. :mod:`replicad.admin.auditor` implements ``--state``."""
+"""The ``replicad-cli checkpoint`` command. :mod:`replicad.auditor.auditor` implements ``--state``."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.auditor import AuditAlarm, Auditor, AuditResult, Removals
-from replicad.admin.exported import compare_with_cluster, read_exported
-from replicad.admin.proof_files import read_policy
 from replicad.admin.status import fetch_statuses
+from replicad.auditor.auditor import AuditAlarm, Auditor, AuditResult, Removals
+from replicad.auditor.exported import compare_with_cluster, read_exported
+from replicad.auditor.proof_files import read_policy
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_sync_client, node_addresses, run_with_client
 from replicad.cli.errors import Failure, verification_failure
 from replicad.cli.options import OutputPath, Session, common_options, epilog, period, timeout_option

@@ -10,7 +10,7 @@ from typing import TextIO
 
 import click
 
-from replicad.admin.proof_files import write_file
+from replicad.auditor.proof_files import write_file
 from replicad.cli.connect import DEFAULT_TIMEOUT_S, find_encryption, make_client, run_until_signal
 from replicad.cli.errors import (
     NOTHING_APPLIED,

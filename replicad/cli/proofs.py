@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import click
 
-from replicad.admin.proof_files import write_file
+from replicad.auditor.proof_files import write_file
 from replicad.cli.options import FilePath, OutputPath, offset
 from replicad.cli.output import Output
 from replicad.errors import CommandRejected, ExitCode

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.proof_files import read_policy
+from replicad.auditor.proof_files import read_policy
 from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.errors import service_failure
 from replicad.cli.options import Session, common_options, epilog, stream_option, timeout_option

@@ -17,8 +17,8 @@ import click
 from click.core import ParameterSource
 
 from replicad.admin.drill import Drill, drill_keyring, drilling
-from replicad.admin.proof_files import read_policy
 from replicad.admin.restore import plan_join, restore_node
+from replicad.auditor.proof_files import read_policy
 from replicad.cli.errors import Failure
 from replicad.cli.options import (
     FilePath,

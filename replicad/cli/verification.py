@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from replicad.admin.trust_anchors import gather_trust_anchors
+from replicad.auditor.trust_anchors import gather_trust_anchors
 from replicad.cli.options import FilePath
 from replicad.cli.proofs import policies_option
 from replicad.config.model import Config

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.proof_files import read_policy
 from replicad.admin.verify import CopyToVerify, CopyVerification, verify_copy
+from replicad.auditor.proof_files import read_policy
 from replicad.cli.errors import Failure
 from replicad.cli.options import FilePath, Session, all_signatures_option, epilog, offset, output_option
 from replicad.cli.output import Output

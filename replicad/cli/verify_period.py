@@ -13,10 +13,10 @@ from typing import Any
 
 import click
 
-from replicad.admin.exported import read_exported
-from replicad.admin.period import report
-from replicad.admin.period.options import Gap, Period, PeriodOptions, Selection
-from replicad.admin.period.sources import check_cluster, check_copy
+from replicad.auditor.exported import read_exported
+from replicad.auditor.period import report
+from replicad.auditor.period.options import Gap, Period, PeriodOptions, Selection
+from replicad.auditor.period.sources import check_cluster, check_copy
 from replicad.cli.connect import make_sync_client
 from replicad.cli.options import (
     FilePath,
@@ -162,7 +162,7 @@ def period_options_of(
     proofs = [read_exported(file, may_be_empty=query is not None) for file in proof_files]
     selection = None
     if query is not None:
-        from replicad.admin.period.matching import parse_selection  # noqa: PLC0415 - needs the server extra
+        from replicad.auditor.period.matching import parse_selection  # noqa: PLC0415 - needs the server extra
 
         if not any(proof.is_evidence for proof in proofs):
             raise click.UsageError("--all-matching requires --proof with the output of `list --output evidence`")

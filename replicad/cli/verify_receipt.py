@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.proof_files import evidence_lines, read_file, read_policy
+from replicad.auditor.proof_files import evidence_lines, read_file, read_policy
 from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
 from replicad.cli.output import Output, OutputClosed, headers_text, payload_text
 from replicad.cli.proofs import policy_option

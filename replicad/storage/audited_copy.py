@@ -1,7 +1,7 @@
 """Read an untrusted backup or data directory in parts that can run in separate processes.
 
 Each part passes :mod:`replicad.log.range_check` against the stored tree, so it is only consistent with itself. The
-caller must authenticate it. See :class:`replicad.admin.period.reading.Source` for the methods.
+caller must authenticate it. See :class:`replicad.auditor.period.reading.Source` for the methods.
 """
 
 from __future__ import annotations

@@ -13,10 +13,10 @@ from functools import partial
 from itertools import chain
 from typing import Protocol
 
-from replicad.admin.period.check import PeriodCheck
-from replicad.admin.period.options import PeriodOptions
-from replicad.admin.period.result import PeriodReport
-from replicad.admin.period.summary import Reader, read_summaries
+from replicad.auditor.period.check import PeriodCheck
+from replicad.auditor.period.options import PeriodOptions
+from replicad.auditor.period.result import PeriodReport
+from replicad.auditor.period.summary import Reader, read_summaries
 from replicad.errors import OffsetExpired, VerificationError
 from replicad.log.erasure import Order
 from replicad.log.tree import Tree

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from replicad import __version__
 from replicad.admin.console import Console
-from replicad.admin.period.erasures import order_digest
-from replicad.admin.period.result import AppliedOrder, AsOf, Completeness, Misdated, PeriodReport, Window
+from replicad.auditor.period.erasures import order_digest
+from replicad.auditor.period.result import AppliedOrder, AsOf, Completeness, Misdated, PeriodReport, Window
 from replicad.errors import CommandRejected, ExitCode, VerificationError
 from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.json_text import time_text

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from replicad.admin.exported import ExportedProof
+from replicad.auditor.exported import ExportedProof
 from replicad.security.rfc3161 import Roots
 from replicad.wire.filters import Filter
 

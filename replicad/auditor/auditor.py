@@ -3,7 +3,7 @@
 Each auditor run:
 
 1. fetches the latest checkpoint, with a consistency proof against the saved checkpoint;
-2. records the time, the log size and any change in the start offset, which :mod:`replicad.admin.observations` uses to
+2. records the time, the log size and any change in the start offset, which :mod:`replicad.auditor.observations` uses to
    detect early deletion, and the number of erasures;
 3. saves the new checkpoint.
 
@@ -24,8 +24,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from replicad.admin.observations import Drop, Observation, Observations, observations_of
-from replicad.admin.proof_files import read_checkpoint
+from replicad.auditor.observations import Drop, Observation, Observations, observations_of
+from replicad.auditor.proof_files import read_checkpoint
 from replicad.errors import (
     CommandRejected,
     ExitCode,

@@ -17,13 +17,13 @@ import pytest
 from asn1crypto import cms
 from cryptography import x509
 
-from replicad.admin.exported import ExportedProof
-from replicad.admin.period import check, erasures, options, result, sources, summary
-from replicad.admin.period.options import Period, PeriodOptions
-from replicad.admin.period.result import PeriodReport
-from replicad.admin.period.summary import summarize
 from replicad.archive.orders import store_orders
 from replicad.archive.target import Directory
+from replicad.auditor.exported import ExportedProof
+from replicad.auditor.period import check, erasures, options, result, sources, summary
+from replicad.auditor.period.options import Period, PeriodOptions
+from replicad.auditor.period.result import PeriodReport
+from replicad.auditor.period.summary import summarize
 from replicad.cli.main import main
 from replicad.client import Client
 from replicad.client.archiving import StoredBlocks
@@ -42,7 +42,7 @@ from replicad.wire import rpcs
 from replicad.wire.errors import STATUS_TRAILER, failure
 from tests.support.builders import CLUSTER, LogBuilder
 from tests.support.erasure import KEY, OTHER_KEY, ErasureKey
-from tests.unit.admin.period_logs import (
+from tests.unit.auditor.period_logs import (
     END,
     MIDDLE,
     ORIGIN,

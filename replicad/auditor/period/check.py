@@ -28,11 +28,11 @@ from itertools import filterfalse
 from operator import attrgetter
 from typing import Literal, NamedTuple
 
-from replicad.admin.exported import ExportedProof
-from replicad.admin.period.erasures import applied_orders
-from replicad.admin.period.options import PeriodOptions
-from replicad.admin.period.result import AppliedOrder, AsOf, Misdated, PeriodReport, Window
-from replicad.admin.period.summary import ArrivalRun, RangeSummary
+from replicad.auditor.exported import ExportedProof
+from replicad.auditor.period.erasures import applied_orders
+from replicad.auditor.period.options import PeriodOptions
+from replicad.auditor.period.result import AppliedOrder, AsOf, Misdated, PeriodReport, Window
+from replicad.auditor.period.summary import ArrivalRun, RangeSummary
 from replicad.errors import VerificationError, invariant
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import ErasureAudit, Order
@@ -93,7 +93,7 @@ class PeriodCheck:
         self._proof_sizes = deque(sorted({size for proof in self._proofs for size in proof.roots}))
         self._exports = None
         if options.selection:
-            from replicad.admin.period.matching import ExportCheck  # noqa: PLC0415 - needs the server extra
+            from replicad.auditor.period.matching import ExportCheck  # noqa: PLC0415 - needs the server extra
 
             self._exports = ExportCheck(options.selection, options.proofs)
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from replicad.admin.proof_files import read_checkpoint, read_policy
+from replicad.auditor.proof_files import read_checkpoint, read_policy
 from replicad.config.model import Config
 from replicad.errors import KeyFileError, OutdatedPolicyError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of

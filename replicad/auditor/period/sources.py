@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from replicad.admin.period.options import PeriodOptions
-from replicad.admin.period.reading import verify_period
-from replicad.admin.period.result import PeriodReport
-from replicad.admin.period.summary import Reader
+from replicad.auditor.period.options import PeriodOptions
+from replicad.auditor.period.reading import verify_period
+from replicad.auditor.period.result import PeriodReport
+from replicad.auditor.period.summary import Reader
 from replicad.client import Client
 from replicad.client.archiving import stored_blocks
 from replicad.client.orders import fetch_orders

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from replicad.admin.proof_files import evidence_lines
+from replicad.auditor.proof_files import evidence_lines
 from replicad.client import Checkpoint, Client
 from replicad.client.proofs import check_prefix
 from replicad.client.sync import run_with_nodes

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import sha256
 
-from replicad.admin.period.options import PeriodOptions
-from replicad.admin.period.result import AppliedOrder
+from replicad.auditor.period.options import PeriodOptions
+from replicad.auditor.period.result import AppliedOrder
 from replicad.log.erasure import Order
 from replicad.log.order_book import ErasureKeys, OrderBook
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.admin.observations import Drop, Observation, Observations, observations_of
+from replicad.auditor.observations import Drop, Observation, Observations, observations_of
 
 HOUR_S = 3600
 

@@ -7,7 +7,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from replicad.admin.period.options import Selection
+from replicad.auditor.period.options import Selection
 from replicad.errors import VerificationError
 from replicad.log.block import Block
 from replicad.log.erasure import ErasureAudit
@@ -15,7 +15,7 @@ from replicad.log.record import TIMESTAMP_PREFIX, Records
 from replicad.log.tree import leaf_hashes
 
 if TYPE_CHECKING:  # needs the server extra
-    from replicad.admin.period.matching import Matches
+    from replicad.auditor.period.matching import Matches
 
 GROUP_BYTES = 32 << 20
 _RECORD_BYTES = 200  # the memory for one record in a summary
@@ -68,7 +68,7 @@ def read_summaries(read: Reader, selection: Selection | None) -> Iterator[list[R
     """
     evaluation = None
     if selection:
-        from replicad.admin.period.matching import Evaluation  # noqa: PLC0415 - needs the server extra
+        from replicad.auditor.period.matching import Evaluation  # noqa: PLC0415 - needs the server extra
 
         evaluation = Evaluation(selection)
     group = []

@@ -13,8 +13,8 @@ import pytest
 
 pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
-from replicad.admin.period import matching, reading
 from replicad.archive import command
+from replicad.auditor.period import matching, reading
 from replicad.cli.main import main
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.record import ENCRYPTION_HEADER, Messages, encode_headers
@@ -24,7 +24,7 @@ from tests.support.archives import write_file
 from tests.support.authority import new_authority
 from tests.support.builders import CLUSTER, LISTS
 from tests.support.erasure import KEY, OTHER_KEY
-from tests.unit.admin.period_logs import (
+from tests.unit.auditor.period_logs import (
     END,
     MIDDLE,
     ORIGIN,

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from replicad.admin.exported import ExportedProof
-from replicad.admin.period.options import Selection
-from replicad.admin.period.result import Completeness, OffsetSample
+from replicad.auditor.exported import ExportedProof
+from replicad.auditor.period.options import Selection
+from replicad.auditor.period.result import Completeness, OffsetSample
 from replicad.client.hints import explanation_of, unknown_field_hint
 from replicad.log.block import Block
 from replicad.log.limits import MAX_INT64

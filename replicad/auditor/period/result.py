@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from replicad.admin.period.options import Period
+from replicad.auditor.period.options import Period
 from replicad.log.erasure import Order
 from replicad.wire.hints import Hint
 

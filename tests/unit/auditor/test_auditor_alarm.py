@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from replicad.admin.auditor import AuditAlarm, Auditor, Removals
+from replicad.auditor.auditor import AuditAlarm, Auditor, Removals
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.checkpoint import Checkpoint, Signature
 from replicad.log.parsing import malformed
