@@ -19,7 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import click
 
 from replicad import __version__
-from replicad.archive import command as archive
+from replicad.cli.archive import command as archive
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import PROGRAM, cli
 from replicad.config.model import Config

@@ -28,7 +28,7 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 import replicad.gateway
-from replicad.archive import command as archive
+from replicad.cli.archive import command as archive
 from replicad.cli.main import cli
 from replicad.client.types import Filters
 from replicad.config.model import Config

@@ -28,7 +28,7 @@ def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]
     archiver = DevNode("the archiver", role="", address="", directory=directory)  # not a node, but launched like one
     _add_consumer(layout, target)
     command = [
-        *process.node_command("replicad.archive"),
+        *process.node_command("replicad.cli.archive"),
         "run",
         "--every",
         EVERY,

@@ -16,7 +16,7 @@ import click
 
 import replicad.client
 import replicad.logging
-from replicad.archive import command as archive
+from replicad.cli.archive import command as archive
 from replicad.cli.main import SECTIONS, cli
 from replicad.config.model import Config
 from replicad.config.principals import TokensFile

@@ -184,7 +184,7 @@ def rewrite(path: Path, change: Callable[[list[dict[str, Any]]], object] = list,
 
 def archive_program(cluster: DevCluster | None, cwd: Path, env: Mapping[str, str] | None = None) -> CommandLine:
     cluster_env = cluster.client_env() if cluster else {}
-    return CommandLine({**cluster_env, **(env or {})}, cwd=cwd, module="replicad.archive")
+    return CommandLine({**cluster_env, **(env or {})}, cwd=cwd, module="replicad.cli.archive")
 
 
 def archive_module(directory: Path, action: str, *, check_mode: bool = False, **options: Any) -> dict[str, Any]:

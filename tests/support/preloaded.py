@@ -32,7 +32,7 @@ from tests.support.programs import ROOT
 
 #: The modules to import for each program.
 PROGRAMS = {
-    "replicad.archive": ["replicad.archive.command"],
+    "replicad.cli.archive": ["replicad.cli.archive.command"],
     "replicad.cli": [f"replicad.cli.{command.module}" for command in COMMANDS.values()],
     "tests.support.gateway": ["tests.support.gateway", "replicad.gateway.service"],
     "tests.support.storage_writer": ["tests.support.storage_writer"],

@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 
-_MODULES = {"replicad": "replicad", "replicad-cli": "replicad.cli", "replicad-archive": "replicad.archive"}
+_MODULES = {"replicad": "replicad", "replicad-cli": "replicad.cli", "replicad-archive": "replicad.cli.archive"}
 #: Client settings are removed from the environment so that tests never connect to a developer's real cluster.
 _NOT_INHERITED = (
     "REPLICAD_ADDRESS",

@@ -272,7 +272,7 @@ async def test_idle_cluster_quiesces(audited: DevCluster, admin: AsyncClient, tm
     with (
         running_gateway(tmp_path, env) as gateway,
         cli.started("tail", "--include-system", "--from", "0", "--fields", "@offset") as tail,
-        CommandLine(env, module="replicad.archive").started(
+        CommandLine(env, module="replicad.cli.archive").started(
             "run", "--every", "1s", str(tmp_path / "files")
         ) as archiver,
     ):

@@ -73,7 +73,7 @@ class Recording:
         eventually_true(is_reached, what=f"{status_field} is at least {at_least} on all nodes")
 
     def archive(self) -> None:
-        command = [sys.executable, "-m", "replicad.archive", "run", "--once", "archive", *self._erasure_options]
+        command = [sys.executable, "-m", "replicad.cli.archive", "run", "--once", "archive", *self._erasure_options]
         subprocess.run(command, env=self._cli.env, check=True)
 
     def expire_a_record(self) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 import click
 import pytest
 
-from replicad.archive.command import program
+from replicad.cli.archive.command import program
 from replicad.cli.main import cli
 from replicad.errors import ExitCode
 from scripts import interfaces, reference

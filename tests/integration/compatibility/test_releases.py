@@ -52,7 +52,7 @@ class Release:
             node.config_file.write_text(config)
         self.cluster = DevCluster(load(directory / "cluster"), command=NODE_PROGRAM)
         self.cli = CommandLine(self.cluster.client_env(), cwd=directory)
-        self.archiver = CommandLine(self.cluster.client_env(), cwd=directory, module="replicad.archive")
+        self.archiver = CommandLine(self.cluster.client_env(), cwd=directory, module="replicad.cli.archive")
         self.records = self.saved("final.records")
 
     def saved(self, name: str) -> list[dict[str, Any]]:

@@ -230,7 +230,7 @@ def test_record_blanked_by_the_master_is_never_acknowledged(tmp_path: Path) -> N
         assert b"evidence" in stored_bytes(honest.data_dir)
 
         archiver = CommandLine(
-            cluster.client_env() | {"REPLICAD_ADDRESS": master.address}, cwd=tmp_path, module="replicad.archive"
+            cluster.client_env() | {"REPLICAD_ADDRESS": master.address}, cwd=tmp_path, module="replicad.cli.archive"
         )
         assert (
             "no order for it is signed" in archiver.run("run", "--once", f"--erasure-key={KEY.public}", "archive").err

@@ -10,9 +10,9 @@ import yaml
 
 pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
-from replicad.archive import command
 from replicad.archive.layout import directory_of
 from replicad.archive.target import Directory
+from replicad.cli.archive import command
 from replicad.cli.main import main as cli_main
 from replicad.client import Client, NewMessage
 from replicad.dev import DevCluster

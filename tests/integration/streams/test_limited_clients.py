@@ -226,6 +226,6 @@ def test_cli_reports_stream_limits_on_results(cluster: DevCluster, admin: Client
     anna.with_env(REPLICAD_STREAM="no stream's name").succeeds("status")
 
     admin.add_consumer(stream, "end", owner="anna")
-    archiver = CommandLine({**anna.env, "REPLICAD_STREAM": ""}, module="replicad.archive")
+    archiver = CommandLine({**anna.env, "REPLICAD_STREAM": ""}, module="replicad.cli.archive")
     error = archiver.fails(ExitCode.DENIED, "run", "--once", "--consumer", stream, str(tmp_path / "archive"))
     assert "the archive needs access to all records" in error["message"]

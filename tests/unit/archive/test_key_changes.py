@@ -10,8 +10,8 @@ import yaml
 
 pytest.importorskip("pyarrow")
 
-from replicad.archive.command import main as archive_main
 from replicad.archive.keys import BatchKeys, NeededKey
+from replicad.cli.archive.command import main as archive_main
 from replicad.cli.main import main as cli_main
 from replicad.config.file import load_for_tool
 from replicad.errors import ExitCode

@@ -14,10 +14,10 @@ import pytest
 
 pytest.importorskip("pyarrow")
 
-from replicad.archive.command import main as archive_main
 from replicad.archive.keys import store_keys
 from replicad.archive.layout import directory_of
 from replicad.archive.target import Directory
+from replicad.cli.archive.command import main as archive_main
 from replicad.cli.main import main as cli_main
 from replicad.log.checkpoint import origin_of
 from tests.support.archives import ORIGIN, WatchedDirectory, archive_module, checkpoint_of, policy_for, write_file
@@ -123,7 +123,7 @@ with drilling() as drill:
 
 def test_dry_run_reads_only_the_last_file(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     target = WatchedDirectory(site.root)
-    monkeypatch.setattr("replicad.archive.options.Directory", lambda _: target)
+    monkeypatch.setattr("replicad.cli.archive.options.Directory", lambda _: target)
     _, result = site.newest(policy_for())
     assert (result["size"], result["last_epoch"], result["log_id"]) == (6, 1, "0000000000000001")
     assert target.opened == {str(site.last_file.relative_to(site.root))}

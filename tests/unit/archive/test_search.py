@@ -14,9 +14,10 @@ import pytest
 
 pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
-from replicad.archive import command, findings, options, tasks
+from replicad.archive import findings, tasks
 from replicad.archive.layout import day_of, directory_of
 from replicad.archive.orders import store_orders
+from replicad.cli.archive import command, options
 from replicad.log.checkpoint import origin_of
 from replicad.log.erasure import make_order
 from replicad.log.keyring import NoKeyring

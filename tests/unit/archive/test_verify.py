@@ -19,13 +19,13 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 
 import pyarrow.parquet as pq
 
-from replicad.archive import command
 from replicad.archive.layout import directory_of
 from replicad.archive.manifest import ManifestEntry
 from replicad.archive.reading import ArchiveReader, verify
 from replicad.archive.restore import history_to_restore
 from replicad.archive.target import Directory
 from replicad.archive.verify import ArchiveVerification, VerifyOptions
+from replicad.cli.archive import command
 from replicad.errors import CommandRejected, TargetError, VerificationError
 from replicad.log.base import RetentionRecord
 from replicad.log.batch import Append

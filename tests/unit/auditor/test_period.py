@@ -512,7 +512,7 @@ def test_backup_may_store_an_order_without_its_record(tmp_path: Path) -> None:
 
 def test_archive_with_a_second_history_for_the_period_is_not_proved(tmp_path: Path) -> None:
     archives = pytest.importorskip("tests.support.archives", reason="requires the `archive` extra")
-    command = pytest.importorskip("replicad.archive.command")
+    command = pytest.importorskip("replicad.cli.archive.command")
     arguments = ["verify", str(tmp_path / "archive"), *period_arguments(tmp_path)]
     fork = honest(MIDDLE).post(event("invented"), time_ms=at(MIDDLE))
     archives.write_file(tmp_path / "archive", honest(), 0)
@@ -524,7 +524,7 @@ def test_archive_with_a_second_history_for_the_period_is_not_proved(tmp_path: Pa
 @pytest.mark.parametrize(("tokens", "expected"), [("kept", 10), ("discarded", 17)])
 def test_recreated_archive_does_not_verify(tokens: str, expected: int, tmp_path: Path) -> None:
     archives = pytest.importorskip("tests.support.archives", reason="requires the `archive` extra")
-    command = pytest.importorskip("replicad.archive.command")
+    command = pytest.importorskip("replicad.cli.archive.command")
     archives.write_file(tmp_path / "archive", rewritten(tokens), 0)
     (tmp_path / "policy").write_text(archives.policy_for())
     arguments = ["verify", str(tmp_path / "archive"), f"--policy={tmp_path / 'policy'}"]
@@ -536,7 +536,7 @@ def test_archive_judges_erasures_only_by_keys_on_the_command_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     archives = pytest.importorskip("tests.support.archives", reason="requires the `archive` extra")
-    command = pytest.importorskip("replicad.archive.command")
+    command = pytest.importorskip("replicad.cli.archive.command")
     log = erased_with(OTHER_KEY)
     archives.write_file(tmp_path / "archive", log, 0)
     weekly = ["verify", str(tmp_path / "archive")]

@@ -13,8 +13,8 @@ import pytest
 
 pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
-from replicad.archive import command
 from replicad.auditor.period import matching, reading
+from replicad.cli.archive import command
 from replicad.cli.main import main
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.record import ENCRYPTION_HEADER, Messages, encode_headers

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 import pytest
 
-from replicad.archive import command as archive
+from replicad.cli.archive import command as archive
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import PROGRAM, cli
 from replicad.config.model import Config

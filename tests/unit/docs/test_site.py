@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from replicad.archive.command import program as archive
+from replicad.cli.archive.command import program as archive
 from replicad.cli.main import cli
 from replicad.config.model import Config
 from replicad.config.principals import TokensFile

@@ -26,9 +26,9 @@ import pytest
 import uvloop
 import yaml
 
-from replicad.archive import command as archive_command
 from replicad.archive.service import ArchiveService
 from replicad.cli import main as cli_main
+from replicad.cli.archive import command as archive_command
 from replicad.client import Client, ServiceError, Status
 from replicad.client.loop_thread import LoopThread
 from replicad.config.tuning import Tuning

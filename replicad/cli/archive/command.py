@@ -17,9 +17,15 @@ import click
 from click.core import ParameterSource
 
 from replicad import __version__
-from replicad.archive import report, search_commands
+from replicad.archive import report
 from replicad.archive.keys import BatchKeys, stored_keys
-from replicad.archive.options import (
+from replicad.archive.verify import UNERASED
+from replicad.auditor.period import report as period_report
+from replicad.auditor.proof_files import read_checkpoint, read_policy
+from replicad.auditor.trust_anchors import fixed_policy
+from replicad.cli import main as cli_main
+from replicad.cli.archive import search_commands
+from replicad.cli.archive.options import (
     check_days,
     load_policies,
     open_runner,
@@ -30,11 +36,6 @@ from replicad.archive.options import (
     verification_failure,
     verify_options,
 )
-from replicad.archive.verify import UNERASED
-from replicad.auditor.period import report as period_report
-from replicad.auditor.proof_files import read_checkpoint, read_policy
-from replicad.auditor.trust_anchors import fixed_policy
-from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.options import (
     CommandGroup,

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from replicad.archive.layout import cluster_in
-from replicad.archive.options import (
+from replicad.archive.verify import ArchiveRejected, VerifyOptions
+from replicad.auditor.proof_files import read_checkpoint
+from replicad.cli.archive.options import (
     load_policies,
     open_runner,
     open_target,
@@ -22,8 +24,6 @@ from replicad.archive.options import (
     verification_failure,
     verify_options,
 )
-from replicad.archive.verify import ArchiveRejected, VerifyOptions
-from replicad.auditor.proof_files import read_checkpoint
 from replicad.cli.connect import find_encryption
 from replicad.cli.count import checked_cut, count_options, print_counts
 from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options

@@ -1,0 +1,7 @@
+"""``python -m replicad.cli.archive``."""
+
+import sys
+
+from replicad.cli.archive.command import main
+
+sys.exit(main())
