@@ -26,9 +26,9 @@ from replicad.log.record import PART_HEADER, READ_PREFIX, epoch_record_id
 from replicad.log.source_ids import HASH_CHARS
 from replicad.log.streams import SYSTEM_STREAM
 from replicad.log.voters import parse_lists
+from replicad.query.compiler import condition_of
 from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or, leaves_of
 from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
-from replicad.query.filters import condition_of
 from replicad.query.parser import query_regexes
 from replicad.query.regexes import check_regexes
 from replicad.query.text import Contains, MailAddress, Payload, Words

@@ -18,7 +18,7 @@ from replicad.cli.output import Output
 from replicad.cli.tables import width_of
 from replicad.errors import BadRequest, ErrorVariant
 from replicad.log.streams import STREAM_VARIABLE, streams_text
-from replicad.wire.hints import Hint, HintCode
+from replicad.query.hints import Hint, HintCode
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Explanation

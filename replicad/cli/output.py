@@ -23,9 +23,9 @@ from replicad.cli.options import Session, wants_color
 from replicad.cli.progress_line import ProgressLine
 from replicad.cli.tables import columns_text
 from replicad.process.streams import print_error
+from replicad.query.hints import Hint, hint_json
 from replicad.text.human import count_text, escape_payload, escape_text
 from replicad.text.json_text import time_text, to_json
-from replicad.wire.hints import Hint, hint_json
 from replicad.wire.record_text import record_json
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow and not needed by offline commands

@@ -63,9 +63,9 @@ from replicad.errors import (
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.progress import Progress
+from replicad.query.hints import Hint
 from replicad.wire.consumers import Consumer
 from replicad.wire.evidence import Evidence, verify_evidence
-from replicad.wire.hints import Hint
 from replicad.wire.records import Record
 
 __all__ = [

@@ -25,10 +25,10 @@ from replicad.errors import BadRequest, OffsetExpired, Unavailable, Verification
 from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
+from replicad.query.hints import HintCode
 from replicad.text.json_text import time_text, to_json
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.evidence import closing_line, entry_line, header_line
-from replicad.wire.hints import HintCode
 
 CONCURRENT_RECEIPTS = 32  # hides network latency while using little of the principal's request limit
 # Reading ahead stops at the first batch that exceeds either limit, because the records are held in memory.

@@ -30,9 +30,9 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.requests import TimelineOptions
 from replicad.gateway.search_results import RecordPage, ReportProgress, probe_reader
 from replicad.log.limits import MAX_INT64
+from replicad.query.hints import HintCode
 from replicad.text.json_text import to_json
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import HintCode
 from replicad.wire.pages import Page
 from replicad.wire.records import Record
 

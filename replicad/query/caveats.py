@@ -30,10 +30,10 @@ from replicad.query.event import ARRAYS, ASSUMED_YEAR, EVENT_TIME, LINE_TIME, is
 from replicad.query.formats.headers import REPEATED
 from replicad.query.formats.layers import MESSAGE_PREFIXES
 from replicad.query.formats.sshd import EVENT_COUNT
+from replicad.query.hints import Hint, HintCode
 from replicad.query.preconditions import has_any_value, kind_of
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, ValueTest
-from replicad.wire.hints import Hint, HintCode
 
 MAX_FIELDS_CHECKED = 8  # per kind of caveat; each one may repeat the work of the query
 _PLACEHOLDERS = ("", "-", "?")  # these mean that there is no value

@@ -17,6 +17,7 @@ from replicad.query.ambiguity import check_field, check_field_name, check_word, 
 from replicad.query.conditions import Condition, HasText, HasValue, Not, Or, all_of
 from replicad.query.event import FLAGS, TIME_FIELDS
 from replicad.query.grammar import Node, syntax_tree
+from replicad.query.hints import Hint
 from replicad.query.ranges import range_condition
 from replicad.query.regexes import MAX_REGEXES
 from replicad.query.terms import (
@@ -31,7 +32,6 @@ from replicad.query.terms import (
 from replicad.query.text import Regex
 from replicad.query.tokens import EXISTS, Token, excerpt, invalid_query
 from replicad.query.values import MatchesRegex
-from replicad.wire.hints import Hint
 
 MAX_QUERY_CHARS = 4096  # bounds parsing time
 MAX_CONDITIONS = 256  # bounds evaluation time per record

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from replicad.query.conditions import And, Condition, HasField, HasValue, Or
+from replicad.query.hints import Hint, HintCode
 from replicad.query.times import time_ns
 from replicad.query.tokens import excerpt
 from replicad.query.values import InNetwork, NumberRange, TimeRange, ValueTest, addresses_of, number_of
-from replicad.wire.hints import Hint, HintCode
 
 Precondition = HasField | HasValue
 

@@ -14,6 +14,7 @@ from replicad.query.case import has_case
 from replicad.query.conditions import EVERYTHING, Condition, HasField, HasId, HasText, HasValue
 from replicad.query.event import AUTHOR, EVENT_TIME, FLAGS, ID, STREAM, TIME, TIME_FIELDS, UNDATED, is_builtin_field
 from replicad.query.formats.layers import MESSAGE_FIELDS
+from replicad.query.hints import Hint, HintCode
 from replicad.query.ranges import at_time
 from replicad.query.regexes import escape
 from replicad.query.text import Regex, TextTest, pattern_test, quoted_test
@@ -31,7 +32,6 @@ from replicad.query.values import (
 )
 from replicad.query.words import fold_text, words_in
 from replicad.text.visible import printable
-from replicad.wire.hints import Hint, HintCode
 
 _ONLY_A_WILDCARD = ("", "")
 _WILDCARDS = {"*": ".*", "?": "."}

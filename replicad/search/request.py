@@ -8,6 +8,7 @@ from replicad.config.principals import Principal
 from replicad.log.streams import Streams
 from replicad.query.canonical import canonical_query
 from replicad.query.caveats import Caveat, caveats_of
+from replicad.query.compiler import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
 from replicad.query.conditions import (
     Condition,
     During,
@@ -23,7 +24,7 @@ from replicad.query.conditions import (
 )
 from replicad.query.event import ASSUMED_YEAR, AUTHOR, BUILTIN_FIELDS, EVENT_TIME, LINE_TIME, STREAM, UNDATED
 from replicad.query.extract import group_names
-from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
+from replicad.query.hints import Hint
 from replicad.query.parser import parse_query
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.query.tokens import excerpt
@@ -32,7 +33,6 @@ from replicad.search.engine.collectors import (
     Grouping,
 )
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
-from replicad.wire.hints import Hint
 from replicad.wire.public import ReadRequest
 
 MAX_HINTS = 4  # applies separately to syntax hints and type hints

@@ -14,10 +14,11 @@ from replicad.log.block import BLOCK_RECORDS, Block
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import ENCRYPTION_HEADER, ERASED_HEADER
 from replicad.log.streams import Streams
+from replicad.query.compiler import condition_of, streams_condition
 from replicad.query.conditions import Condition, During, all_of, required_parts
 from replicad.query.event import HEADER_PREFIX, TIME, Event, is_builtin_field
 from replicad.query.extract import check_extract
-from replicad.query.filters import condition_of, streams_condition
+from replicad.query.hints import HintCode
 from replicad.query.parser import parse_query, query_regexes
 from replicad.query.preconditions import has_any_value
 from replicad.query.programs import unparsed_query_for
@@ -36,7 +37,6 @@ from replicad.search.explanation import (
 )
 from replicad.search.request import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import HintCode
 from replicad.wire.public import ReadRequest
 from replicad.wire.records import block_records
 

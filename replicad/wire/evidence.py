@@ -27,8 +27,8 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import RecordProof, parse_receipt
 from replicad.log.record import ENCRYPTION_HEADER, decode_headers, erased_headers
+from replicad.query.hints import Hint, HintCode
 from replicad.text.json_text import time_text, to_json
-from replicad.wire.hints import Hint, HintCode
 from replicad.wire.records import Record
 
 FORMAT = "replicad-evidence/1"

@@ -1,6 +1,6 @@
 """The read filter shared by nodes, the gateway, the client library and the CLI.
 
-Only nodes evaluate filters, after :mod:`replicad.query.filters` has compiled them into a condition tree. Code that
+Only nodes evaluate filters, after :mod:`replicad.query.compiler` has compiled them into a condition tree. Code that
 builds a filter from external input must also validate its ``texts`` with :func:`replicad.query.words.check_texts`.
 """
 

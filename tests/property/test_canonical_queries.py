@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
+from replicad.query.compiler import condition_of
 from replicad.query.conditions import EVERYTHING, Condition, HasField, HasText, HasValue, Not, Or, all_of
-from replicad.query.filters import condition_of
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals, Pattern
 from replicad.wire.filters import Filter

@@ -23,9 +23,9 @@ from replicad.log.block import Arrival, Block
 from replicad.log.record import encode_headers
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
+from replicad.query.compiler import condition_of
 from replicad.query.conditions import Condition, HasField, HasText, HasValue
 from replicad.query.event import Event
-from replicad.query.filters import condition_of
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals
 from replicad.query.words import words_in

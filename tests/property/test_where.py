@@ -11,9 +11,9 @@ from replicad.client.post.messages import payload_bytes
 from replicad.client.streams import filter_of
 from replicad.errors import BadRequest
 from replicad.log.record import RESERVED_HEADER_PREFIX
+from replicad.query.compiler import NOT_SYSTEM, condition_of
 from replicad.query.conditions import Condition, HasValue, all_of
 from replicad.query.event import is_builtin_field
-from replicad.query.filters import NOT_SYSTEM, condition_of
 from replicad.query.values import Equals
 from tests.property.test_canonical_queries import PARTS
 from tests.support.queries import event_with

@@ -19,13 +19,13 @@ from replicad.client.hints import explanation_of, unknown_field_hint
 from replicad.log.block import Block
 from replicad.log.limits import MAX_INT64
 from replicad.query.canonical import canonical_query
+from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import Condition, HasField, HasValue, flag, required_parts, signed_leaves_of
 from replicad.query.event import ENCRYPTED, ERASED, STREAM, UNPARSED
-from replicad.query.filters import NOT_SYSTEM
+from replicad.query.hints import Hint, HintCode
 from replicad.query.preconditions import has_any_value
 from replicad.search.request import ParsedRequest
 from replicad.search.scan import Observations, RecordScan, parse_scan
-from replicad.wire.hints import Hint, HintCode
 from replicad.wire.public import ReadRequest
 
 _UNSEARCHABLE = {"erased": flag(ERASED, True), "encrypted": flag(ENCRYPTED, True), "unparsed": flag(UNPARSED, True)}

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 
 from replicad.auditor.period.options import Period
 from replicad.log.erasure import Order
-from replicad.wire.hints import Hint
+from replicad.query.hints import Hint
 
 LISTED_OFFSETS = 10_000  # a journal can have millions of unparsed records
 

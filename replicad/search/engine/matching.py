@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from replicad.errors import BadRequest
 from replicad.log.source_ids import KEY_CHARS, has_key, is_cut
 from replicad.log.streams import without_stream
+from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import Condition, HasId, leaves_of, required_parts
 from replicad.query.event import Event, time_fields_with
 from replicad.query.extract import with_extracted
-from replicad.query.filters import NOT_SYSTEM
 from replicad.wire.records import Record
 
 

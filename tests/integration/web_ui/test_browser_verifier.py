@@ -18,9 +18,9 @@ from replicad.errors import KeyFileError, VerificationError
 from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
 from replicad.log.receipt import verify_receipt
+from replicad.query.hints import HintCode
 from replicad.text.json_text import time_text
 from replicad.wire.evidence import verify_evidence
-from replicad.wire.hints import HintCode
 from tests.fuzz.mutate import mutate
 from tests.fuzz.registry import CORPUS
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser

@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 import pytest
 
 from replicad.client.hints import explanation_of
+from replicad.query.hints import HintCode, hint_json
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import HintCode, hint_json
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 

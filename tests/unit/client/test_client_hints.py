@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from replicad.client.hints import explanation_json, explanation_of
+from replicad.query.hints import HintCode
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import HintCode
 
 
 def coded(text: str = "new wording", *, field: str = "a") -> pb.Explanation:

@@ -28,8 +28,8 @@ from replicad.gateway.search_results import (
     record_format,
 )
 from replicad.gateway.tuning import GatewayTuning
+from replicad.query.hints import Hint
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import Hint
 from replicad.wire.public import record_of
 
 

@@ -17,7 +17,7 @@ from replicad.gateway.search_results import HEADER_BYTES, explanation_headers
 from replicad.ingest.entry import Entry, SenderIdentity, id_after_conflict, messages_of
 from replicad.log.record import id_fault
 from replicad.log.streams import MAX_PATTERNS, Streams, stream_of
-from replicad.wire.hints import Hint
+from replicad.query.hints import Hint
 from replicad.wire.rpcs import CLIENT_METADATA
 from tests.support.sources import entries_of
 

@@ -15,7 +15,7 @@ import pytest
 from replicad.client.streams import filter_of
 from replicad.errors import BadRequest
 from replicad.query.addresses import parse_address, parse_network
-from replicad.query.filters import condition_of
+from replicad.query.compiler import condition_of
 from replicad.query.text import Payload, Term, pattern_test
 from replicad.wire.filters import Filter
 from tests.support.queries import event_with

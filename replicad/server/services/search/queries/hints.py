@@ -16,6 +16,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.query.conditions import (
     all_of,
 )
+from replicad.query.hints import HintCode
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.search.engine.collectors import (
     FirstMatch,
@@ -29,7 +30,6 @@ from replicad.server.services.search.queries.caveat_search import CaveatSearch
 from replicad.server.services.search.queries.recent_fields import RecentFields
 from replicad.server.services.search.queries.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.hints import HintCode
 from replicad.wire.pages import Page
 
 Response = Page | pb.CountResponse | pb.FieldsResponse

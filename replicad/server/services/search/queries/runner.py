@@ -18,9 +18,9 @@ from replicad.limits.quota import Quota, Share
 from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
+from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import And, Condition, During, HasId, HasValue, Leaf, Or, leaves_of, required_parts
 from replicad.query.event import TIME
-from replicad.query.filters import NOT_SYSTEM
 from replicad.query.values import Equals
 from replicad.search.engine.collectors import Aggregate, PageFiller
 from replicad.search.engine.execution import CollectorT, SearchLimits, SearchState

@@ -23,7 +23,7 @@ from tantivy import Index
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.limits.quota import Quota
 from replicad.log.base import RetentionRecord
-from replicad.query.filters import condition_of
+from replicad.query.compiler import condition_of
 from replicad.query.words import check_texts, words_in
 from replicad.search.engine import lookup
 from replicad.search.engine.execution import SearchLimits
