@@ -29,11 +29,11 @@ from replicad.log.voters import parse_lists
 from replicad.query.compiler import condition_of
 from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or, leaves_of
 from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
+from replicad.query.filters import Filter
 from replicad.query.parser import query_regexes
 from replicad.query.regexes import check_regexes
 from replicad.query.text import Contains, MailAddress, Payload, Words
 from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase
-from replicad.wire.filters import Filter
 
 Pair = tuple[int, int]  # a record's offset and time_ms
 

@@ -28,6 +28,7 @@ from replicad.log.erasure import Order, Orders
 from replicad.log.receipt import RecordProof
 from replicad.log.tree import inclusion_beyond
 from replicad.progress import ReportProgress, ignore_progress
+from replicad.query.filters import Filter
 from replicad.query.hints import HintCode
 from replicad.search.engine.matching import exact_id_hides_keys
 from replicad.search.scan import Observations, RecordScan, arrival_times, parse_scan
@@ -35,7 +36,6 @@ from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.evidence import closing_line, entry_line, header_line
-from replicad.wire.filters import Filter
 
 
 class ArchiveSearch:

@@ -33,8 +33,8 @@ from replicad.cli.proofs import proof_option
 from replicad.cli.records import event_time_option
 from replicad.cli.verification import parse_erasure_keys
 from replicad.log.checkpoint import cluster_of
+from replicad.query.filters import Filter
 from replicad.security.rfc3161 import read_roots
-from replicad.wire.filters import Filter
 
 _DEFAULT_MAX_GAP_S = 900.0
 

@@ -26,10 +26,10 @@ from replicad.log.parsing import malformed
 from replicad.log.position import POSITION_PREFIX
 from replicad.log.record import TIMESTAMP_PREFIX
 from replicad.log.streams import STREAM_VARIABLE
+from replicad.query.filters import Filter
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Request, consumer_of
-from replicad.wire.filters import Filter
 
 COMMIT_S = 5.0  # minimum interval between position writes
 CHECK_S = 60.0  # check interval for an idle consumer, which may be reading past the end of the log after a restore

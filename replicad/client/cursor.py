@@ -18,8 +18,8 @@ from replicad.client.types import Record
 from replicad.errors import OffsetExpired, PeerError, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
+from replicad.query.filters import ALL_RECORDS, Filter
 from replicad.wire import rpcs
-from replicad.wire.filters import ALL_RECORDS, Filter
 
 
 @dataclass(frozen=True, slots=True)

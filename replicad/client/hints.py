@@ -17,9 +17,9 @@ from functools import partial
 from replicad.errors import BadRequest, ErrorVariant, OffsetExpired, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
+from replicad.query.filters import CLOCKS, Filter
 from replicad.query.hints import REFUTABLE_CODES, Hint, HintCode, hint_json, hints_in
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import CLOCKS, Filter
 
 PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot delay the result for long
 

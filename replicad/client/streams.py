@@ -18,8 +18,8 @@ from replicad.client.retry import copy_error
 from replicad.client.types import Filters, Principal, StreamChoice
 from replicad.errors import BadRequest, ErrorVariant, Forbidden, NotFound
 from replicad.log.streams import ID_HAS_STREAM, id_in_stream, stream_fault, stream_of, streams_text
+from replicad.query.filters import Filter
 from replicad.query.words import check_texts
-from replicad.wire.filters import Filter
 
 
 def chosen_stream(stream: StreamChoice, *, default: str) -> str:

@@ -48,11 +48,11 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.streams import MAX_STREAM_CHARS, SYSTEM_STREAM, id_in_stream, stream_fault
 from replicad.log.voters import MAX_VOTERS
+from replicad.query.filters import Filter, zone_of
 from replicad.query.words import check_texts
 from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Request, checked_name, place_of
-from replicad.wire.filters import Filter, zone_of
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 from replicad.wire.timeline import ORDERS
 

@@ -28,10 +28,10 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.requests import CountOptions
 from replicad.log.limits import MAX_INT64
 from replicad.query.event import EVENT_TIME, UNDATED, Event, time_fields_with
+from replicad.query.filters import Filter
 from replicad.text.csv_text import CUT
 from replicad.text.json_text import time_text
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import record_of
 from replicad.wire.record_text import record_parts
 from replicad.wire.records import Record

@@ -24,11 +24,11 @@ from replicad.query.conditions import (
     signed_leaves_of,
 )
 from replicad.query.event import AUTHOR, EVENT_TIME, HEADER_PREFIX, ID, STREAM, SYSTEM, TIME
+from replicad.query.filters import Filter
 from replicad.query.hints import Hint, HintCode
 from replicad.query.parser import MAX_QUERY_CHARS, parse_query, query_hints
 from replicad.query.text import IpAddress, literal_test
 from replicad.query.values import Equals, MatchesRegex, Pattern, ValueTest
-from replicad.wire.filters import Filter
 
 CLOCK_FIELDS = {"arrival": TIME, "event": EVENT_TIME}
 NOT_SYSTEM = flag(SYSTEM, False)

@@ -15,11 +15,11 @@ from replicad.query.conditions import (
     leaves_of,
 )
 from replicad.query.event import BUILTIN_FIELDS, FLAGS, HEADER_PREFIX
+from replicad.query.filters import CLOCK_NUMBERS
 from replicad.query.preconditions import Precondition, wrong_type_hint
 from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase, Pattern
 from replicad.search.request import MAX_HINTS, ParsedRequest
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import CLOCK_NUMBERS
 
 MAX_SIMILAR = 3
 MIN_SIMILAR_CHARS = 3  # a shorter name is a substring of too many others

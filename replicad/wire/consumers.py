@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import NAME
+from replicad.query.filters import Filter
 from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 
 Change = pb.AddConsumerRequest | pb.ResetConsumerRequest | pb.RemoveConsumerRequest | pb.CommitConsumerRequest
 Request = pb.ListConsumersRequest | Change

@@ -15,10 +15,10 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.log.record import ENCRYPTION_HEADER, MAX_AUTHOR_BYTES, decode_headers
 from replicad.log.results import FrameResult, Run
+from replicad.query.filters import Filter
 from replicad.text.periods import Periods, periods_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_from_detail, error_to_detail
-from replicad.wire.filters import Filter
 from replicad.wire.posts import (
     FRAME_HEADERS,
     Admit,

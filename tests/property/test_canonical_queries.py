@@ -11,9 +11,9 @@ from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.query.compiler import condition_of
 from replicad.query.conditions import EVERYTHING, Condition, HasField, HasText, HasValue, Not, Or, all_of
+from replicad.query.filters import Filter
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals, Pattern
-from replicad.wire.filters import Filter
 from tests.support.queries import check_canonical_form, checked_parse
 
 PARTS = [*"af1 \n\\\"'*:/.,;-+!=<>?()[]{}|&\0é\u200b", "..", "::", "//", "AND", "or", "TO", "null", "_exists_"]

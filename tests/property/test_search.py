@@ -26,6 +26,7 @@ from replicad.log.streams import Streams
 from replicad.query.compiler import condition_of
 from replicad.query.conditions import Condition, HasField, HasText, HasValue
 from replicad.query.event import Event
+from replicad.query.filters import Filter
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals
 from replicad.query.words import words_in
@@ -34,7 +35,6 @@ from replicad.search.engine.prefilter import BlockBytes, prefilter_of
 from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
 from replicad.server.services.retention.expiry import base_for
-from replicad.wire.filters import Filter
 from replicad.wire.records import block_records
 from tests.support.query_model import (
     AUTHORS,

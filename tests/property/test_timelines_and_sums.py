@@ -27,12 +27,12 @@ from replicad.client.read.counting import counts_json
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.log.streams import Streams
+from replicad.query.filters import Filter
 from replicad.search.engine import collectors, lookup
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog, examined_offsets
 

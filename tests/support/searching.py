@@ -23,6 +23,7 @@ from replicad.limits.quota import Quota
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
+from replicad.query.filters import Filter
 from replicad.search.engine import execution, lookup
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.engine.prefilter import BlockBytes
@@ -38,7 +39,6 @@ from replicad.server.services.search.queries.responder import SearchResponder
 from replicad.storage.sqlite import SqliteStore
 from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest, decode_count, decode_list
 from replicad.wire.records import Record
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from replicad.auditor.exported import ExportedProof
+from replicad.query.filters import Filter
 from replicad.security.rfc3161 import Roots
-from replicad.wire.filters import Filter
 
 
 class Period(NamedTuple):

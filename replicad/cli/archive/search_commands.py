@@ -38,9 +38,9 @@ from replicad.client.read.counting import count_request, kept_ranks
 from replicad.config.digests import QUERY_VERSION
 from replicad.log.checkpoint import cluster_of
 from replicad.log.limits import MAX_INT64
+from replicad.query.filters import Filter
 from replicad.text.human import count_text
 from replicad.text.json_text import time_text
-from replicad.wire.filters import Filter
 from replicad.wire.pages import PAGE_BYTES
 from replicad.wire.public import PAGE_RECORDS, ReadRequest, decode_count
 from replicad.wire.records import Record

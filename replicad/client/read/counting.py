@@ -42,11 +42,11 @@ from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
 from replicad.errors import BadRequest, OffsetExpired, PeerError
 from replicad.log.limits import MAX_UINT32
+from replicad.query.filters import Filter
 from replicad.query.hints import HintCode
 from replicad.text.periods import MONTH_MS, WEEK_MS, YEAR_MS, Periods, periods_of
 from replicad.text.units import parse_period
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, count_periods
 from replicad.wire.sums import EXACT, SUM_TEXT, sum_text
 

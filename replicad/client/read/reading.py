@@ -50,10 +50,10 @@ from replicad.config.role import Role
 from replicad.errors import BadRequest, ErrorVariant, Forbidden, NotFound, OffsetExpired, ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
+from replicad.query.filters import ALL_RECORDS
 from replicad.query.hints import Hint
 from replicad.v1 import log_pb2 as public
 from replicad.wire import rpcs
-from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.public import record_of
 from replicad.wire.timeline import EventKey
 

@@ -25,6 +25,7 @@ from replicad.errors import (
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, RESERVED_ID_PREFIX, StoredRecord, has_id_length
 from replicad.log.source_ids import STORED_AS, has_key, stored_as_text
+from replicad.query.filters import Filter
 from replicad.security.roles import authorize_id
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.reader import LogReader
@@ -32,7 +33,6 @@ from replicad.server.services.service import Service
 from replicad.server.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
-from replicad.wire.filters import Filter
 
 _KEY_RECORDS = 32  # records examined to build an error message; each may cost a block read
 

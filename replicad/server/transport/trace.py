@@ -18,11 +18,11 @@ from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal
 from replicad.errors import BadRequest, Forbidden
 from replicad.log.results import Comparison
+from replicad.query.filters import ALL_RECORDS, Filter
 from replicad.security.certificates import names_in
 from replicad.security.guard import ip_of
 from replicad.server.transport.access import Caller, Context
 from replicad.text.json_text import to_json
-from replicad.wire.filters import ALL_RECORDS, Filter
 from replicad.wire.rpcs import CLIENT_METADATA
 
 #: The metadata key in which a worker passes on the caller's address. It is trusted only with a node certificate.

@@ -13,7 +13,7 @@ import pytest
 from benchmarks.mixed_events import json_text, mixed_events
 from replicad.query.compiler import condition_of
 from replicad.query.event import Event
-from replicad.wire.filters import Filter
+from replicad.query.filters import Filter
 from tests.support.query_model import quoted, time_text
 from tests.support.searching import SearchedLog
 from tests.support.texts import words_of

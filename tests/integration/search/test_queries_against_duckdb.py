@@ -17,8 +17,8 @@ pytest.importorskip("duckdb", reason="only in the environment for development")
 
 import duckdb
 
+from replicad.query.filters import Filter
 from replicad.search.index.splits import IndexLimits
-from replicad.wire.filters import Filter
 from tests.support.query_model import quoted, time_text
 from tests.support.searching import SearchedLog
 

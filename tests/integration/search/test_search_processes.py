@@ -22,6 +22,7 @@ from replicad.client import Client
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
 from replicad.limits.quota import Quota
+from replicad.query.filters import Filter
 from replicad.search.index.builder import MAX_FAILURES
 from replicad.search.index.documents import MARKS, OFFSET, SCHEMA, VALUES, WORDS
 from replicad.search.index.splits import IndexLimits
@@ -29,7 +30,6 @@ from replicad.search.process import pool as process
 from replicad.search.process.pool import ProcessFailed, ProcessPool
 from replicad.search.request import parse_search
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.integration.search import faulty_process
 from tests.support.nodes import TOKEN, events, running_cluster

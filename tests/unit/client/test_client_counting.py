@@ -11,10 +11,10 @@ import pytest
 
 from replicad.client import BadRequest, CountRow, Field, OffsetExpired, PeerError
 from replicad.client.read.counting import MAX_ROWS, count_all, count_request, recent_fields, with_deleted_hint
+from replicad.query.filters import Filter, timestamp_of
 from replicad.text.json_text import time_text
 from replicad.text.periods import Periods
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter, timestamp_of
 
 BY_USER = count_request(Filter(), by="user")
 

@@ -16,8 +16,8 @@ from replicad.client.hints import PROBE_CALLS, explanation_of, further_hints
 from replicad.client.read import reading
 from replicad.client.read.cursors import Search
 from replicad.query.event import LINE_TIME, MAYBE_PROGRAM
+from replicad.query.filters import Filter
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.v1 import log_pb2
 from tests.support.scripted_server import ScriptedServer, soon
 

@@ -17,8 +17,8 @@ from replicad.gateway.progress import ProgressReporter
 from replicad.gateway.requests import TimelineOptions
 from replicad.gateway.search_results import RecordPage
 from replicad.gateway.timeline import timeline_page
+from replicad.query.filters import Filter
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.records import Record
 
 

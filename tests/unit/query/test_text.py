@@ -16,8 +16,8 @@ from replicad.client.streams import filter_of
 from replicad.errors import BadRequest
 from replicad.query.addresses import parse_address, parse_network
 from replicad.query.compiler import condition_of
+from replicad.query.filters import Filter
 from replicad.query.text import Payload, Term, pattern_test
-from replicad.wire.filters import Filter
 from tests.support.queries import event_with
 from tests.support.texts import checked_accepts
 

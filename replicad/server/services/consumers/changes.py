@@ -33,6 +33,7 @@ from replicad.errors import (
 )
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import ADD, CHANGE, COMMIT, NOTE_CHARS, REMOVE, RESET, Position
+from replicad.query.filters import ms_rounded_up
 from replicad.security.roles import outside_of_streams
 from replicad.server.node.runtime import origin_at
 from replicad.server.services.consumers.positions import MAX_CONSUMERS, Positions
@@ -42,7 +43,6 @@ from replicad.server.transport.access import Access
 from replicad.server.transport.call import Call
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Change
-from replicad.wire.filters import ms_rounded_up
 
 DEFAULT_WARN_AFTER_MS = 3 * 3_600_000  # well above the one hour by which the archiver may defer records
 MAX_WARN_AFTER_MS = 10**12  # about 30 years

@@ -29,6 +29,7 @@ from replicad.limits.fair_scheduling import FairScheduler
 from replicad.limits.shares import Shares
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
+from replicad.query.filters import Filter
 from replicad.security.roles import ANONYMOUS
 from replicad.server.node.rate_limit import Rate, Rates, stored_bytes
 from replicad.server.services.context import NodeContext
@@ -40,7 +41,6 @@ from replicad.server.services.restraint import RestraintService
 from replicad.server.transport.call import Call
 from replicad.server.transport.gate import Gate
 from replicad.wire import rpcs
-from replicad.wire.filters import Filter
 from replicad.wire.posts import PostFrame
 
 QUEUE_BYTES = 64 << 20  # accepted but uncommitted bytes before posts block; 0.5 s of disk writes at 128 MiB/s

@@ -20,13 +20,13 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_request
 from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
 from replicad.log.tree import edge_of
+from replicad.query.filters import Filter
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.parts import ALL_TIMES, Part, next_part, part_bytes
 from replicad.server.services.reading.reader import TAIL_HEARTBEAT_S, LogReader, bodies_bytes
 from replicad.server.services.service import Service
 from replicad.server.transport.call import Call, Methods
 from replicad.wire import rpcs
-from replicad.wire.filters import Filter
 from replicad.wire.frames import encode_batch
 from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb

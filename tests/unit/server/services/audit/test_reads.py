@@ -21,6 +21,7 @@ from replicad.limits.fair_scheduling import FairScheduler
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.process.logger import get_logger
+from replicad.query.filters import Filter
 from replicad.security.roles import hash_of
 from replicad.server.services.audit.events import PAYLOAD_BYTES
 from replicad.server.services.audit.queue import READS_BYTES, AuditQueue
@@ -31,7 +32,6 @@ from replicad.server.transport.gate import Gate
 from replicad.server.transport.trace import FILTER_BYTES, FROM_METADATA, Trace
 from replicad.text.json_text import to_json
 from replicad.wire import rpcs
-from replicad.wire.filters import Filter
 
 LOG = get_logger("test")
 ANNA = Principal("anna", frozenset({Role.READER}), hash=hash_of("test"))

@@ -15,13 +15,13 @@ import pytest
 from replicad.client.hints import explanation_of
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
+from replicad.query.filters import Filter
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.splits import IndexLimits
 from replicad.server.services.retention.expiry import base_for
 from replicad.server.services.search.queries import recent_fields
 from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog, examined_offsets
 

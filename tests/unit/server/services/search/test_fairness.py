@@ -17,12 +17,12 @@ from replicad.config.tuning import Tuning
 from replicad.limits.quota import Quota, Share
 from replicad.query import text
 from replicad.query.escapes import readings_of
+from replicad.query.filters import Filter
 from replicad.query.formats.json_objects import MAX_CONTAINERS
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.request import parse_search
 from replicad.server.services.search import pacing
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog, examined_offsets
 from tests.support.waiting import PATIENCE_S

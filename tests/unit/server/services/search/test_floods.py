@@ -24,12 +24,12 @@ from replicad.gateway import skip_costly
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.requests import count_options
 from replicad.log.streams import Streams
+from replicad.query.filters import Filter
 from replicad.search.engine.execution import LARGE_BYTES, SearchLimits, SearchState
 from replicad.search.index import splits
 from replicad.server.services.search.queries import backlog
 from replicad.storage.sqlite import blocks
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.scraping import samples_in
 from tests.support.searching import SearchedLog

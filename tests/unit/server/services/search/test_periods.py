@@ -15,11 +15,11 @@ from replicad.config.role import Role
 from replicad.errors import OffsetExpired
 from replicad.log.base import RetentionRecord
 from replicad.log.streams import Streams
+from replicad.query.filters import Filter
 from replicad.search.engine.execution import SearchLimits
 from replicad.server.services.retention.expiry import base_for
 from replicad.text.json_text import time_text
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.pages import PAGE_BYTES
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog, examined_offsets

@@ -19,10 +19,10 @@ from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.ingest.entry import Entry
 from replicad.query.canonical import canonical_query
+from replicad.query.filters import Filter
 from replicad.query.parser import parse_query
 from replicad.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.queries import NOON_MS

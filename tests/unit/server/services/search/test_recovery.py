@@ -19,10 +19,10 @@ import pytest
 from replicad.config.model import SearchSettings
 from replicad.config.tuning import Tuning
 from replicad.log.erasure import NO_ORDERS, Orders, make_order
+from replicad.query.filters import Filter
 from replicad.search.index import catalog as index
 from replicad.search.index.splits import MANIFEST_NAME, IndexLimits, verify_file
 from replicad.server.services.search.indexer import Indexer
-from replicad.wire.filters import Filter
 from tests.support.searching import InlinePool, SearchedLog, flip_bit
 
 pytestmark = pytest.mark.extended

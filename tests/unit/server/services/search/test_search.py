@@ -24,6 +24,7 @@ from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavaila
 from replicad.limits.quota import Quota
 from replicad.log.base import RetentionRecord
 from replicad.query.compiler import condition_of
+from replicad.query.filters import Filter
 from replicad.query.words import check_texts, words_in
 from replicad.search.engine import lookup
 from replicad.search.engine.execution import SearchLimits
@@ -34,7 +35,6 @@ from replicad.search.process.pool import ProcessPool
 from replicad.search.request import parse_search
 from replicad.server.services.retention.expiry import base_for
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog, examined_offsets, flip_bit
 from tests.support.waiting import PATIENCE_S

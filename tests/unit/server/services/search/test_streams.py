@@ -19,6 +19,7 @@ from replicad.config.tuning import Tuning
 from replicad.errors import BadRequest, Forbidden
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
+from replicad.query.filters import Filter
 from replicad.search.engine import bounds as queries
 from replicad.search.engine import collectors, execution, lookup, planner
 from replicad.search.engine.execution import SearchLimits
@@ -31,7 +32,6 @@ from replicad.search.request import ParsedRequest, parse_search
 from replicad.security.roles import ANONYMOUS
 from replicad.server.services.search.queries import recent_fields
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import Filter
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog
 
