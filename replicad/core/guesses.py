@@ -10,8 +10,8 @@ A principal's own records are exempt, because it can already read them by fetchi
 from __future__ import annotations
 
 CONFLICT_S = 0.05  # a bucket leaks 20 conflicts per second
-# This exceeds the burst size in server/services/post/conflicts.py, so the delay imposed there keeps sequential posts from
-# filling the bucket.
+# This exceeds the burst size in server/services/post/conflicts.py, so the delay imposed there keeps sequential posts
+# from filling the bucket.
 MAX_GUESSES = 100
 
 

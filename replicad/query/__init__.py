@@ -4,5 +4,5 @@
 test either the payload's ``text``, as tokenized by ``words``, or the ``values`` of a field, as extracted by ``event``.
 ``canonical`` formats a tree as a query, and ``preconditions`` derives what a record must contain in order to match.
 
-This package alone defines which records match. The index in :mod:`replicad.server.services.search` is only an optimization.
+This package alone defines which records match. The index in :mod:`replicad.search` is only an optimization.
 """

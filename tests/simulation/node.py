@@ -1,7 +1,7 @@
 """A simulated node, which feeds events to the real state machine and performs the resulting effects.
 
-It stands in for replicad.server.node.runtime, replicad.server.node.disk and replicad.server.transport.peers, using simulated time and
-randomness. A node can pause, crash and restart.
+It stands in for replicad.server.node.runtime, replicad.server.node.disk and replicad.server.transport.peers, using
+simulated time and randomness. A node can pause, crash and restart.
 """
 
 from __future__ import annotations

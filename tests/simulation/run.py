@@ -1,6 +1,6 @@
 """Run one simulation. Start reading the simulator here.
 
-The real state machines run on simulated nodes (server/node.py), disks (disk.py) and a simulated network (network.py), and
+The real state machines run on simulated nodes (node.py), disks (disk.py) and a simulated network (network.py), and
 invariants.py checks every step. A run has up to three phases: one with random faults (faults.py) or a scripted drill
 (drills.py), one without faults but with a minority of the nodes down, and one with all nodes healthy. At the end, all
 logs must match each other and the responses that clients received.

@@ -12,7 +12,7 @@
   tasks:
     - name: Copy the launcher
       ansible.builtin.copy:
-        src: server/node.py
+        src: node.py
         dest: /srv/
         mode: "0644"
 

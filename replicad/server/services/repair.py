@@ -1,8 +1,8 @@
 """Detect corrupt records on this node's disk, fetch intact copies from peers, and serve such copies to them.
 
 :class:`RepairService` is the server side and :class:`RepairClient` the client side. The requesting node verifies every
-batch, so it does not have to trust its peer. :mod:`replicad.server.node.scrub` and :mod:`replicad.server.node.repair` decide what to
-fetch.
+batch, so it does not have to trust its peer. :mod:`replicad.server.node.scrub` and :mod:`replicad.server.node.repair`
+decide what to fetch.
 """
 
 from __future__ import annotations

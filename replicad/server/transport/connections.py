@@ -1,4 +1,4 @@
-"""Track what each connection costs the node, so that :mod:`~replicad.server.transport.sockets` can close the abusive ones.
+"""Track what each connection costs the node, so that sockets.py can close the abusive ones.
 
 **Floods.** Even a rejected RPC costs CPU time, and no principal's time slice can be charged for it. Each
 RPC that is rejected, unauthenticated or canceled at once is a *strike* against its connection and its address. An

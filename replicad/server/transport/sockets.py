@@ -1,8 +1,8 @@
 """Close connections that flood the node, exhaust its memory or crowd a port, and slow down their reconnecting.
 
-:mod:`~replicad.server.transport.connections` keeps the accounts. gRPC does not expose a connection before its first RPC and
-cannot close individual connections. This module therefore finds the sockets among the process's open files and shuts
-them down, which gRPC treats as a client disconnect.
+:mod:`~replicad.server.transport.connections` keeps the accounts. gRPC does not expose a connection before its first RPC
+and cannot close individual connections. This module therefore finds the sockets among the process's open files and
+shuts them down, which gRPC treats as a client disconnect.
 
 gRPC cannot delay a new connection either. While any address is on probation, we raise SO_RCVLOWAT on the listening
 socket. Accepted sockets inherit it, so the kernel does not report their TLS ClientHello to gRPC until we lower it.

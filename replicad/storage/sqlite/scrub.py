@@ -118,7 +118,8 @@ def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
     """Return the corrupt range around the batch containing ``offset``, which is assumed to be corrupt.
 
     ``size`` is the log size. In the result, ``last_epoch`` is 0 if no intact batch precedes the range, and ``after`` is
-    None if none follows it. server/node/repairer.py fetches the range from a peer and passes it to the store's ``replace``.
+    None if none follows it. server/node/repairer.py fetches the range from a peer and passes it to the store's
+    ``replace``.
     """
     begin = stored_start_offset(connection)
     if offset < begin:  # since deleted by retention, so there is nothing to repair

@@ -244,7 +244,8 @@ def test_non_loopback_metrics_require_tls_and_monitor_role(tmp_path: Path) -> No
 
 def test_only_a_node_with_a_metrics_port_imports_prometheus_client() -> None:
     program = (
-        "import importlib, pkgutil, sys, replicad.cli, replicad.client, replicad.logging, replicad.server.daemon.command\n"
+        "import importlib, pkgutil, sys, replicad.cli, replicad.client, replicad.logging\n"
+        "import replicad.server.daemon.command\n"
         "for each in pkgutil.iter_modules(replicad.cli.__path__, 'replicad.cli.'):\n"
         "    each.name.endswith('__main__') or importlib.import_module(each.name)\n"
         "sys.exit('prometheus_client' in sys.modules)"

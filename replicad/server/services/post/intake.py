@@ -172,8 +172,8 @@ class Intake:
             results: The RPC's result buffer.
             kept_bytes: The request size, if the RPC keeps the request in memory until it completes.
             has_more: Whether other frames are about to be submitted, and should share its batch.
-            is_group: Whether the frame combines unary posts (:mod:`~replicad.server.services.post.unary`). If it is rejected,
-                they are counted in the metrics when they are submitted individually.
+            is_group: Whether the frame combines unary posts (:mod:`~replicad.server.services.post.unary`). If it is
+                rejected, they are counted in the metrics when they are submitted individually.
 
         Returns:
             The runtime's ticket for the frame, or None if it was rejected.

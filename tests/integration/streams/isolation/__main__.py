@@ -1,4 +1,4 @@
-"""Entry point for the patched daemon in server/node.py."""
+"""Entry point for the patched daemon in node.py."""
 
 import os
 import sys
