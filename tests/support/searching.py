@@ -35,7 +35,7 @@ from replicad.search.process.pool import ProcessPool
 from replicad.security.roles import ANONYMOUS
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.reader import LogReader
-from replicad.server.services.search.queries.responder import SearchResponder
+from replicad.server.services.search.responder import SearchResponder
 from replicad.storage.sqlite import SqliteStore
 from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb

@@ -25,7 +25,7 @@ from replicad.search.process.pool import ProcessFailed, ProcessPool
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
 from replicad.server.services.search.indexer import Indexer
-from replicad.server.services.search.queries.responder import SearchResponder
+from replicad.server.services.search.responder import SearchResponder
 from replicad.server.services.service import Service, run_together
 from replicad.server.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb

@@ -28,9 +28,9 @@ from replicad.search.index.catalog import SearchIndex
 from replicad.server.daemon.metrics.port import MetricsPort
 from replicad.server.services.post.unary import UnaryPosts
 from replicad.server.services.proofs.service import ProofService
-from replicad.server.services.search.queries.recent_fields import RecentFields
-from replicad.server.services.search.queries.responder import SearchResponder
-from replicad.server.services.search.queries.runner import SearchRunner
+from replicad.server.services.search.recent_fields import RecentFields
+from replicad.server.services.search.responder import SearchResponder
+from replicad.server.services.search.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from tests.support import tuned_node

@@ -27,7 +27,7 @@ from replicad.log.streams import Streams
 from replicad.query.filters import Filter
 from replicad.search.engine.execution import LARGE_BYTES, SearchLimits, SearchState
 from replicad.search.index import splits
-from replicad.server.services.search.queries import backlog
+from replicad.server.services.search import backlog
 from replicad.storage.sqlite import blocks
 from replicad.v1 import log_pb2 as pb
 from tests.support.prometheus import COUNT_SCRAPE

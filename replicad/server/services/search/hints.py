@@ -26,9 +26,9 @@ from replicad.search.explanation import UnmetPreconditions, describe, write_hint
 from replicad.search.index.catalog import SearchIndex
 from replicad.search.request import MAX_HINTS, ParsedRequest
 from replicad.server.node.runtime import Runtime
-from replicad.server.services.search.queries.caveat_search import CaveatSearch
-from replicad.server.services.search.queries.recent_fields import RecentFields
-from replicad.server.services.search.queries.runner import SearchRunner
+from replicad.server.services.search.caveat_search import CaveatSearch
+from replicad.server.services.search.recent_fields import RecentFields
+from replicad.server.services.search.runner import SearchRunner
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.pages import Page
 

@@ -19,7 +19,7 @@ from replicad.query.filters import Filter
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.splits import IndexLimits
 from replicad.server.services.retention.expiry import base_for
-from replicad.server.services.search.queries import recent_fields
+from replicad.server.services.search import recent_fields
 from replicad.text.periods import periods_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest

@@ -30,7 +30,7 @@ from replicad.search.index.splits import IndexLimits
 from replicad.search.process import pool as process
 from replicad.search.request import ParsedRequest, parse_search
 from replicad.security.roles import ANONYMOUS
-from replicad.server.services.search.queries import recent_fields
+from replicad.server.services.search import recent_fields
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
 from tests.support.searching import SearchedLog

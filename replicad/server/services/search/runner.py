@@ -33,8 +33,8 @@ from replicad.search.offsets import covering_ranges, cut_at_multiples, part_with
 from replicad.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.server.node.runtime import Runtime
 from replicad.server.services.reading.reader import LogReader, contents_bytes
-from replicad.server.services.search.queries.backlog import MIN_RECORDS, BacklogAuthors, author_conditions
-from replicad.server.services.search.queries.threads import in_thread
+from replicad.server.services.search.backlog import MIN_RECORDS, BacklogAuthors, author_conditions
+from replicad.server.services.search.threads import in_thread
 
 T = TypeVar("T")
 

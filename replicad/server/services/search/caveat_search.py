@@ -15,7 +15,7 @@ from replicad.query.caveats import Caveat
 from replicad.query.conditions import Or
 from replicad.query.hints import Hint
 from replicad.search.engine.collectors import FirstMatch
-from replicad.server.services.search.queries.runner import SearchRunner
+from replicad.server.services.search.runner import SearchRunner
 
 MAX_CAVEAT_HINTS = 4  # each one takes a search
 MAX_CACHED_QUERIES = 64
