@@ -113,7 +113,7 @@ class FileSearch:
 
     def _add(self, event: Event, part: ArchivedRange) -> None:
         plan = self._plan
-        record = event.record
+        record = Record(*event.record)
         if record.id == plan.request.filter.id:
             self._found.with_exact_id += 1
         elif plan.only_exact_id:

@@ -43,10 +43,10 @@ from replicad.query.formats.parsed import (
     values_from,
 )
 from replicad.query.formats.signatures import AUTHENTICATION_PROGRAMS
+from replicad.query.record import RecordData
 from replicad.query.text import Payload
 from replicad.query.times import RecordTime, record_time
 from replicad.text.json_text import time_text
-from replicad.wire.records import Record
 
 AUTHOR = "@author"
 ID = "@id"
@@ -147,7 +147,7 @@ class Event:
 
     __slots__ = ("_arrays", "_event_ms", "_extracted", "_fields", "_payload", "_time_fields", "record")
 
-    def __init__(self, record: Record, time_fields: Sequence[str] = _DEFAULT_TIME_FIELDS) -> None:
+    def __init__(self, record: RecordData, time_fields: Sequence[str] = _DEFAULT_TIME_FIELDS) -> None:
         self.record = record
         self._time_fields = time_fields
         self._payload: Payload | None = None

@@ -6,9 +6,9 @@ import re
 
 from replicad.errors import BadRequest
 from replicad.query.event import Event
+from replicad.query.record import RecordData
 from replicad.query.regexes import compile_regex
 from replicad.query.tokens import excerpt
-from replicad.wire.records import Record
 
 MAX_EXTRACT_CHARS = 1024
 MAX_GROUPS = 32  # matching time grows with the number of groups
@@ -43,7 +43,7 @@ def check_extract(extract: str) -> None:
             raise BadRequest(f"extract uses the group name {excerpt(name)!r} twice; give each group its own name")
 
 
-def with_extracted(event: Event, extract: str) -> Record:
+def with_extracted(event: Event, extract: str) -> RecordData:
     """Return the event's record, with the groups of the first match in its text. Raises BadRequest."""
     record = event.record
     regex = compile_regex(extract)

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from replicad.query.record import RecordData
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.records import Record
 
 PAGE_BYTES = (4 << 20) - 48  # space for records in a response: gRPC's default limit minus the other fields
 
 Page = pb.ListResponse | pb.TailResponse
 
 
-def set_record(message: pb.Record, record: Record) -> None:
+def set_record(message: pb.Record, record: RecordData) -> None:
     """Fill an empty message with the record."""
     message.offset = record.offset
     message.id = record.id

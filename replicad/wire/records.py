@@ -13,30 +13,21 @@ from datetime import datetime, timedelta
 from functools import partial
 from itertools import groupby, repeat
 from types import MappingProxyType
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 from replicad.errors import ErrorVariant, PayloadErased, Unavailable
 from replicad.log.block import Block, EncodedBlock, join_blocks
 from replicad.log.body import decode_records
 from replicad.log.parsing import malformed, parse_peer
-from replicad.log.record import (
-    ENCRYPTION_HEADER,
-    ERASED_HEADER,
-    RESERVED_ID_PREFIX,
-    StoredRecord,
-    decode_headers,
-    parse_leaf,
-)
+from replicad.log.record import ENCRYPTION_HEADER, StoredRecord, decode_headers, parse_leaf
 from replicad.log.splice import bytes_field, integer_field
-from replicad.log.streams import stream_of
+from replicad.query.record import EMPTY, RecordData
 from replicad.wire.v1 import log_pb2
 
 _COMMIT_SIZE_FIELD = log_pb2.ListResponse.COMMIT_SIZE_FIELD_NUMBER
 
-_EMPTY: Mapping[str, str] = MappingProxyType({})
 
-
-class Record(NamedTuple):
+class Record(RecordData):
     """A record read from the log. Encrypted records are decrypted if the client has the key.
 
     Attributes:
@@ -59,17 +50,7 @@ class Record(NamedTuple):
         (b'{"total":42}', {'total': 42}, 'order')
     """
 
-    offset: int
-    epoch: int
-    time_ms: int
-    id: str
-    author: str
-    headers: Mapping[str, str]
-    payload: bytes
-    committed: bool
-    encrypted: bool = False
-    decrypted: bool = False
-    extracted: Mapping[str, str] = _EMPTY
+    __slots__ = ()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Support pickling by converting the read-only headers to a dict."""
@@ -120,25 +101,10 @@ class Record(NamedTuple):
             >>> print((await client.get(posted.id)).event_time())
             2025-03-14 09:30:00+00:00
         """
-        from replicad.query import event, times  # noqa: PLC0415 - the parsers import this module, and load slowly
+        from replicad.query import event, times  # noqa: PLC0415 - the parsers load slowly
 
         time_ms = event.Event(self, event.time_fields_with(time_fields)).time_ms(event.EVENT_TIME)
         return times.EPOCH + timedelta(milliseconds=time_ms)
-
-    @property
-    def stream(self) -> str:
-        """The record's stream name, taken from the ID's ``NAME:`` prefix, or "" if the ID has no valid prefix."""
-        return stream_of(self.id)
-
-    @property
-    def erased(self) -> bool:
-        """Whether the record's payload and headers have been erased."""
-        return ERASED_HEADER in self.headers
-
-    @property
-    def is_system(self) -> bool:
-        """Whether replicad itself wrote the record. Examples are audit records and the first record of each epoch."""
-        return self.id.startswith(RESERVED_ID_PREFIX)
 
 
 def _restored(*values: Any) -> Record:
@@ -249,7 +215,7 @@ def _zip_records(
         committed = repeat(offsets[-1] < commit_size)
     decoded_headers, encrypted = _headers_of(headers)
     not_decrypted = repeat(False)
-    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, repeat(_EMPTY), strict=False)
+    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, repeat(EMPTY), strict=False)
     return list(map(_make_record, rows))
 
 
@@ -260,7 +226,7 @@ _Columns = tuple[Sequence[int], Iterable[int], Iterable[int], Iterable[str], Ite
 def _headers_of(encoded: Sequence[bytes]) -> tuple[Iterable[Mapping[str, str]], Iterable[bool]]:
     """Return the headers of each record, and whether its payload is encrypted."""
     if not any(encoded):
-        return repeat(_EMPTY), repeat(False)
+        return repeat(EMPTY), repeat(False)
     # Records with equal headers share one mapping, which is why it is read-only.
     decoded = {data: MappingProxyType(decode_headers(data)) for data in set(encoded)}
     all_headers = [decoded[data] for data in encoded]

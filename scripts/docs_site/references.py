@@ -204,6 +204,8 @@ def _python_page(file: str, title: str) -> Blocks:
             directive = f".. autoexception:: {name}()\n   :show-inheritance:"
         elif inspect.isclass(value):
             directive = f".. autoclass:: {name}"
+            if name == "Record":  # its fields and three properties are inherited
+                directive += "\n   :inherited-members: tuple"
         elif isinstance(value, UnionType):
             alternatives = " | ".join(alternative.__name__ for alternative in value.__args__)
             module, _, alias = name.rpartition(".")

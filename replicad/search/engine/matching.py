@@ -11,7 +11,7 @@ from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import Condition, HasId, leaves_of, required_parts
 from replicad.query.event import Event, time_fields_with
 from replicad.query.extract import with_extracted
-from replicad.wire.records import Record
+from replicad.query.record import RecordData
 
 
 class Matcher:
@@ -23,7 +23,7 @@ class Matcher:
         self._time_fields = time_fields_with(event_time)
         self._cut_keys = [leaf.id for leaf in leaves_of(condition) if isinstance(leaf, HasId) and is_cut(leaf.id)]
 
-    def event_of(self, record: Record) -> Event:
+    def event_of(self, record: RecordData) -> Event:
         return Event(record, self._time_fields)
 
     def match(self, event: Event) -> Event | None:
@@ -43,7 +43,7 @@ def exact_id_hides_keys(condition: Condition) -> bool:
     return sum(part != NOT_SYSTEM for part in required_parts(condition)) == 1
 
 
-def _check_whole_key(record: Record, key: str) -> None:
+def _check_whole_key(record: RecordData, key: str) -> None:
     """Raise BadRequest if the record may be a different event whose key has the same prefix.
 
     A record ID contains only a prefix of a long key. The record is accepted if its payload contains the entire key.

@@ -45,6 +45,7 @@ from replicad.query.event import (
 )
 from replicad.query.formats.layers import MESSAGE_FIELDS
 from replicad.query.formats.parsed import Fields, RepeatedValues
+from replicad.query.record import RecordData
 from replicad.query.scanning import end_step
 from replicad.query.text import Payload
 from replicad.query.words import spaced_words
@@ -254,7 +255,7 @@ class _Terms:
 
     __slots__ = ("_fields", "_mark_count", "_record", "_scope", "lines", "marks", "values")
 
-    def __init__(self, record: Record, fields: Fields, *, max_chars: int) -> None:
+    def __init__(self, record: RecordData, fields: Fields, *, max_chars: int) -> None:
         self._record = record
         self._fields = fields
         self._scope = f"{record.stream}:"

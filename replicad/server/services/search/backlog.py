@@ -23,6 +23,7 @@ from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock
 from replicad.log.streams import Streams
 from replicad.query.conditions import Condition, HasValue, all_of, leaves_of, required_parts
 from replicad.query.event import AUTHOR, Event
+from replicad.query.record import RecordData
 from replicad.query.values import Equals, EqualsIgnoringCase
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.engine.planner import IndexQuery
@@ -30,7 +31,6 @@ from replicad.search.engine.prefilter import in_streams
 from replicad.search.index.catalog import SearchIndex
 from replicad.search.offsets import cut_at_multiples
 from replicad.storage.store import Store, parsing_block
-from replicad.wire.records import Record
 
 SPAN_RECORDS = 4096
 MAX_BITMAPS = 1 << 16  # about 40 MiB, or 60 million records of a flood
@@ -47,7 +47,7 @@ def _names_author(leaf: Condition) -> bool:
 
 
 def _accepts(condition: Condition, author: str) -> bool:
-    return condition.matches(Event(Record(0, 0, 0, "", author, {}, b"", committed=True, encrypted=False)))
+    return condition.matches(Event(RecordData(0, 0, 0, "", author, {}, b"", committed=True, encrypted=False)))
 
 
 @dataclass(slots=True)
