@@ -1,10 +1,10 @@
-"""The progress of long operations, and estimates of their remaining time. Performs no I/O."""
+"""The progress of long operations, their remaining time, and the interfaces that display them. Performs no I/O."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, Protocol
 
 WINDOW_S = 300.0  # only the recent rate counts, because it varies with the load and the page cache
 SAMPLE_S = 1.0
@@ -83,3 +83,38 @@ def _duration_text(milliseconds: int) -> str:
     if hours:
         return f"{hours}h {minutes}m"
     return f"{minutes}m" if minutes else f"{seconds}s"
+
+
+class ProgressDisplay(Protocol):
+    """Displays the progress of a long-running operation."""
+
+    def show(self, progress: Progress) -> None:
+        """Record the progress, and display it if an update is due."""
+
+    def close(self) -> None:
+        """Hide the progress display until the next call to :meth:`show`, so that other output can be printed."""
+
+
+class Console(Protocol):
+    """Prints results and messages for code that does not know the command line. ``replicad.cli.output`` implements it.
+
+    Callers supply each result as both text and JSON, and the user selects the format.
+    """
+
+    def show(self, text: str, fields: Mapping[str, object]) -> None:
+        """Print a result."""
+
+    def show_completed(self, text: str, fields: Mapping[str, object]) -> None:
+        """Immediately print the result of a change that has already been applied.
+
+        If printing fails, the error message tells the user that the change itself succeeded.
+        """
+
+    def warn(self, text: str) -> None:
+        """Print a warning to standard error."""
+
+    def note(self, text: str) -> None:
+        """Print an informational message."""
+
+    def progress_line(self) -> ProgressDisplay:
+        """Return a new progress display."""

@@ -6,7 +6,6 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.admin.console import Console
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, ArchiveFile, History
@@ -16,6 +15,7 @@ from replicad.archive.restore import history_to_restore, write_backup
 from replicad.archive.target import Target
 from replicad.archive.verify import VerifyOptions
 from replicad.errors import CommandRejected, ExitCode
+from replicad.progress import Console
 
 _NO_FILES = "the archiver has not written any files yet"
 

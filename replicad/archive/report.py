@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.admin.console import Console
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, ArchiveFile, History, Point
 from replicad.archive.target import Target
@@ -25,6 +24,7 @@ from replicad.archive.verify import (
 )
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Erasure
+from replicad.progress import Console
 from replicad.text.human import (
     cosigners_fields,
     cosigners_text,

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from contextlib import closing
 from random import Random
 
-from replicad.admin.console import Console
 from replicad.archive.archiver import Archiver, RecordedFile, is_approval_due
 from replicad.archive.target import Target
 from replicad.archive.writing import FILE_RECORDS
@@ -20,7 +19,7 @@ from replicad.log.erasure import Order
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import STATUS_S, Notifier
-from replicad.progress import Estimator, Progress, progress_text
+from replicad.progress import Console, Estimator, Progress, progress_text
 from replicad.text.human import escape_text
 from replicad.text.units import period_text
 

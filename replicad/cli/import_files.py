@@ -13,16 +13,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO
 
 from multidict import MultiDict, MultiMapping
 
 from replicad.errors import BadRequest
-from replicad.gateway import requests
-from replicad.gateway.body import PART_BYTES
 from replicad.ingest.compression import Decompressor
 from replicad.ingest.entry import Entry, Flaw
-from replicad.ingest.stream import Stream
+from replicad.ingest.options import batch_parser
+from replicad.ingest.stream import PART_BYTES, Stream
 from replicad.text.units import DAY_S
 
 SAMPLE_ENTRIES = 3
@@ -45,12 +44,6 @@ class BadFile(Exception):
     """A file cannot be imported. The message gives the reason."""
 
 
-class Parameters(NamedTuple):
-    """The query string of an upload, in the form that the gateway's request parsers accept."""
-
-    query: MultiMapping[str]
-
-
 @dataclass(slots=True)
 class LogFile:
     """A file to import.
@@ -69,10 +62,10 @@ class LogFile:
     sample: list[Entry] = field(default_factory=list)
     flaws: Counter[Flaw] = field(default_factory=Counter)
 
-    def parameters(self, options: MultiMapping[str]) -> Parameters:
+    def parameters(self, options: MultiMapping[str]) -> MultiDict[str]:
         """Add the file's name, from which the gateway derives IDs. It must not change between releases."""
         name = os.fsencode(f"{os.uname().nodename}{self.path}").decode(errors="replace")
-        return Parameters(MultiDict(options, file=name))
+        return MultiDict(options, file=name)
 
     def parts(self, on_bytes: OnBytes) -> Iterator[bytes]:
         """Yield the body of the upload, and report how much of the file has been read. Raises BadFile."""
@@ -105,7 +98,7 @@ class LogFile:
     def _entries(self, options: MultiMapping[str], on_bytes: OnBytes) -> Iterator[Entry]:
         parts = _decompressed(_decompressed(self.parts(on_bytes)))  # the gateway also removes two layers
         stream = Stream(is_complete=False)
-        for entry in requests.batch_parser(self.parameters(options), is_strict=True)(stream):
+        for entry in batch_parser(self.parameters(options), is_strict=True)(stream):
             if entry is not None:
                 yield entry
             elif stream.is_waiting:

@@ -91,7 +91,7 @@ class Uploader:
             BadFile: The file cannot be read or was rejected.
             UploadFailed: Attempts have been failing for longer than the timeout.
         """
-        query = file.parameters(options).query
+        query = file.parameters(options)
         post = partial(self._request, "POST", "/v1/batch", query, timeout_s=self._timeout_s)
         give_up_at = None
         attempts = count()

@@ -17,7 +17,7 @@ from multidict import MultiDict
 from replicad.address import is_loopback
 from replicad.cli.connect import run_until_signal
 from replicad.cli.errors import Failure, Interrupted
-from replicad.cli.import_files import BadFile, LogFile, OnBytes, Parameters, find_files, rotating_logs
+from replicad.cli.import_files import BadFile, LogFile, OnBytes, find_files, rotating_logs
 from replicad.cli.import_upload import Uploader, UploadFailed
 from replicad.cli.options import (
     Session,
@@ -33,7 +33,7 @@ from replicad.cli.tables import shortened
 from replicad.client.lines.defaults import HALF_YEAR_MONTHS
 from replicad.client.settings import CA_VARIABLE, TOKEN_VARIABLE, checked_token
 from replicad.errors import BadRequest, ExitCode
-from replicad.gateway import requests
+from replicad.ingest.options import batch_parser, batch_routing, line_defaults
 from replicad.progress import Progress
 from replicad.query.event import EVENT_TIME, UNDATED, UNPARSED, Event, is_builtin_field
 from replicad.text.human import escape_payload, escape_text
@@ -131,8 +131,8 @@ def _query_of(session: Session, options: dict[str, Any]) -> MultiDict[str]:
     if session.stream and (is_explicit or "stream_from" not in query):
         query["stream"] = session.stream
     try:
-        for parse in (requests.batch_parser, requests.batch_routing, requests.line_defaults):
-            parse(Parameters(query))
+        for parse in (batch_parser, batch_routing, line_defaults):
+            parse(query)
     except BadRequest as exc:
         raise click.UsageError(exc.message) from exc
     except UnicodeError as exc:
@@ -207,7 +207,7 @@ class _Import:
         """--year applies to the start of every file, so it would permanently misdate logs that span New Year."""
         by_month = {}
         for file in files:
-            defaults = requests.line_defaults(Parameters(self.query))
+            defaults = line_defaults(self.query)
             for entry in file.sample:
                 defaults.next_headers(entry.payload)
                 if defaults.month:
@@ -221,7 +221,7 @@ class _Import:
 
     def preview(self, files: Sequence[LogFile]) -> None:
         for file in files:
-            defaults = requests.line_defaults(Parameters(self.query))
+            defaults = line_defaults(self.query)
             sample = [
                 _parsed(entry.payload, {**entry.headers, **defaults.next_headers(entry.payload)})
                 for entry in file.sample

@@ -74,6 +74,7 @@ from replicad.gateway.timeline import timeline_page
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from replicad.ingest import HEC_EVENT_PATH, HEC_RAW_PATH, OTHER, SOURCES, WEBHOOK
 from replicad.ingest.entry import Entry, id_after_conflict, id_of
+from replicad.ingest.options import stream_to_post
 from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.streams import Streams, id_in_stream
 from replicad.process import exposition
@@ -190,7 +191,7 @@ class Api:
                 async with self._limits.admitted(request, token, peer):
                     principal = await self._logins.principal(token)
                     principal_name = principal.name
-            stream = requests.stream_to_post(request)
+            stream = stream_to_post(request.query)
             post.id = requests.message_id(request, stream=stream)
             token = requests.token_of(request)
             key = requests.fill_post(request, post)

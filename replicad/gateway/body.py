@@ -12,8 +12,8 @@ from aiohttp.http import HttpProcessingError
 from replicad.errors import TooLarge
 from replicad.gateway.problems import IncompleteBody, RequestTimeout, UnsupportedEncoding
 from replicad.ingest.compression import STEP_BYTES, Coding, Decompressor
+from replicad.ingest.stream import PART_BYTES
 
-PART_BYTES = 128 << 10  # maximum size of one read
 #: Maximum number of compressed members in a single message, since even empty members cost CPU time. bgzip writes one
 #: member per 64 KiB.
 MAX_MEMBERS = 1024

@@ -46,7 +46,7 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.ingest import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source
+from replicad.ingest import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source, options
 from replicad.ingest.compression import ZSTD_WINDOW_BYTES
 from replicad.ingest.journal import parse_journal
 from replicad.ingest.kubernetes import parse_events
@@ -110,7 +110,7 @@ class Ingest:
                     token,
                     sender=sender,
                     routing=routing,
-                    defaults=requests.line_defaults(request),
+                    defaults=options.line_defaults(request.query),
                     payload_bytes=self._payload_bytes,
                 )
                 with closing(delivery):
@@ -139,9 +139,9 @@ class Ingest:
     ) -> Routing:
         """Determine how to route a request's entries to streams. Raises ServiceError."""
         routing = (
-            requests.batch_routing(request)
+            options.batch_routing(request.query)
             if source in (BATCH, FILE, HEC)
-            else Routing(requests.stream_to_post(request))
+            else Routing(options.stream_to_post(request.query))
         )
         if routing.prefix and not Streams.of(principal.streams).includes(f"{routing.prefix}*"):
             # Bypass the cache, or entries for a newly granted stream would be permanently stored as unassigned.
@@ -184,11 +184,13 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
     if source in (BATCH, FILE):
         if request.content_type == "multipart/form-data":
             raise UnsupportedEncoding("form uploads are not supported; send the raw file with curl --data-binary @FILE")
-        return requests.batch_parser(request)
+        return options.batch_parser(request.query)
     if source is HEC:
-        return requests.hec_parser(request)
+        return options.hec_parser(request.query, is_raw=request.path.startswith(HEC_RAW_PATH))
     if source is OTLP:
-        return requests.otlp_parser(request)
+        if request.content_type not in FORMATS:
+            raise UnsupportedEncoding(f"Content-Type is {request.content_type[:32]!r}; send {' or '.join(FORMATS)}")
+        return options.otlp_parser(request.query, content_type=request.content_type)
     requests.only_stream(request)
     return parse_journal
 

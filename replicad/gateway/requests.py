@@ -3,13 +3,7 @@
 Unknown or repeated parameters are rejected so that a misspelled filter or condition is never silently ignored. Error
 messages quote at most 32 characters of client input.
 
-Webhook senders let users configure only the URL, so the query string selects values from the request:
-
-    /v1/messages?id=header:X-GitHub-Delivery&header=event:X-GitHub-Event
-
-The values selected by ``id=`` form the event key. The record ID is derived from this key, so retries are deduplicated.
-``header=KEY:NAME`` copies the HTTP header NAME into the record header KEY. Batch requests contain many events and use
-JSON pointers to select values from each one, as in ``id=/uuid``.
+The options of webhook and ingest requests are in :mod:`replicad.ingest.options`.
 """
 
 from __future__ import annotations
@@ -20,33 +14,30 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 from urllib.parse import unquote, urlencode
 
 from aiohttp import web
-from multidict import MultiMapping
 
 from replicad.client.cursor import Range
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.client.read import counting
 from replicad.client.settings import checked_concern, checked_level
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
 from replicad.gateway.logins import LOGIN_REQUIRED
-from replicad.gateway.problems import UnsupportedEncoding
-from replicad.ingest import HEC_RAW_PATH, hec
-from replicad.ingest.batch import Selection, parse_batch
-from replicad.ingest.entry import OWN_HEADERS, key_of, short_text, without_tokens
-from replicad.ingest.envelopes import parse_unwrapped
-from replicad.ingest.json_stream import Pointer, parse_pointer
-from replicad.ingest.otlp import FORMATS, parse_logs
-from replicad.ingest.routing import UNASSIGNED, Routing
-from replicad.ingest.stream import Parser
+from replicad.ingest.entry import key_of, short_text, without_tokens
+from replicad.ingest.options import (
+    checked_options,
+    header_pairs,
+    selectors_of,
+    stream_to_post,
+    timezone_option,
+    without,
+)
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
-from replicad.log.streams import MAX_STREAM_CHARS, SYSTEM_STREAM, id_in_stream, stream_fault
+from replicad.log.record import id_fault
+from replicad.log.streams import SYSTEM_STREAM, id_in_stream
 from replicad.log.voters import MAX_VOTERS
 from replicad.query.filters import Filter, zone_of
 from replicad.query.words import check_texts
@@ -57,10 +48,8 @@ from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 from replicad.wire.timeline import ORDERS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
-MAX_SELECTED = 16  # limit on id= selectors, and separately on header= selectors; each costs a lookup per entry
 MAX_COLUMNS = 64  # each CSV column adds work for every record
 MAX_SERIES = 1000  # limit on top= for Prometheus, which stores a time series for each group
-FILE_NAME_BYTES = 2048  # the file name plus a position must fit in an entry key
 #: The query parameters accepted by each consumer action.
 CONSUMER_ACTIONS = {
     "add": ("from", "owner", "warn_after_ms", "plain"),
@@ -75,21 +64,6 @@ _SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]{1,4096}")
 _FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "clock", "include_system", "extract")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
-
-
-class HasQuery(Protocol):
-    """A request, or the options of ``replicad-cli import``, which parses files as the gateway will."""
-
-    @property
-    def query(self) -> MultiMapping[str]: ...
-
-
-class _Selectors(NamedTuple):
-    """The parameters of a webhook or batch request that select event keys and record headers."""
-
-    ids: list[str]  # the values of id=
-    headers: dict[str, str]  # the values of header=KEY:VALUE, by key
-    options: dict[str, str]  # all other query parameters
 
 
 class TimelineOptions(NamedTuple):
@@ -148,24 +122,12 @@ def is_webhook(request: web.BaseRequest) -> bool:
     return any(name != "stream" for name in request.query)
 
 
-def stream_to_post(request: HasQuery) -> str:
-    """Return the ``stream`` parameter of a post or ingest request, or "" if it is absent."""
-    streams = request.query.getall("stream", None)
-    if not streams:
-        return ""
-    if len(streams) > 1:
-        raise BadRequest("the stream parameter is repeated; a record can belong to only one stream")
-    if fault := stream_fault(streams[0]):
-        raise BadRequest(f"stream: {fault}")
-    return streams[0]
-
-
 def id_to_read(request: web.BaseRequest, record_id: str) -> str:
     """Return the ID to look up, prefixed with the ``stream`` parameter if there is one.
 
     The caller must check for repeated parameters.
     """
-    stream = SYSTEM_STREAM if request.query.get("stream") == SYSTEM_STREAM else stream_to_post(request)
+    stream = SYSTEM_STREAM if request.query.get("stream") == SYSTEM_STREAM else stream_to_post(request.query)
     return id_in_stream(record_id, stream=stream)
 
 
@@ -192,14 +154,14 @@ def fill_post(request: web.BaseRequest, post: pb.PostRequest) -> str | None:
     """Populate a post's headers and options from the Replicad-* HTTP headers and any webhook parameters.
 
     Returns:
-        The event key from which the ID is derived (sources/entry.py), or None if ``id=`` does not select one.
+        The event key from which the ID is derived (ingest/entry.py), or None if ``id=`` does not select one.
     """
     our_headers = [(name.lower(), value.strip(" \t")) for name, value in request.headers.items() if _OURS.match(name)]
     if our_headers:
         _fill_from_headers(post, our_headers)
     if not is_webhook(request):
         return None
-    selectors = _selectors(request)
+    selectors = selectors_of(request.query)
     for key, http_name in selectors.headers.items():
         if value := _header_value(request, http_name):
             post.headers[key] = value
@@ -208,9 +170,9 @@ def fill_post(request: web.BaseRequest, post: pb.PostRequest) -> str | None:
 
 def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, str]]) -> None:
     """Apply the Replicad-* HTTP headers. Their names must be lowercase."""
-    options, header_lists = _options(http_headers, _POST_HEADERS, repeatable="replicad-headers")
+    options, header_lists = checked_options(http_headers, _POST_HEADERS, repeatable="replicad-headers")
     items = [item.strip(" \t") for item in ",".join(header_lists).split(",")]
-    for encoded_key, encoded_value in _pairs(item for item in items if item).items():
+    for encoded_key, encoded_value in header_pairs(item for item in items if item).items():
         key = percent_decoded(encoded_key)
         if key in post.headers:  # the same key encoded differently, such as a and %61
             raise BadRequest(f"header {key[:32]!r} is repeated; specify each key only once")
@@ -251,117 +213,6 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
     text = ", ".join(request.headers.getall(name, ())).strip(" \t")
     # Redact before truncating, because a truncated token would not be recognized.
     return short_text(without_tokens(text.encode(errors="replace")).decode())
-
-
-def batch_parser(request: HasQuery, *, is_strict: bool = False) -> Parser:
-    """Return the parser for a batch request or file upload. See :func:`parse_batch` for ``is_strict``."""
-    selectors = _selectors(request, "each", "file", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
-    options = selectors.options
-    selection = _selection(selectors)
-    array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
-    if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
-        raise BadRequest(
-            f"the file name is empty or exceeds {FILE_NAME_BYTES} bytes; set the `file` parameter to a unique name"
-        )
-    if "\ufffd" in options.get("file", ""):  # U+FFFD replaces invalid bytes, so distinct names could collide
-        raise BadRequest("the file name is not UTF-8; rename the file")
-    file = options.get("file", "")
-    parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=file, is_strict=is_strict)
-    return _with_unwrapping(parse, options)
-
-
-def _selection(selectors: _Selectors) -> Selection:
-    options = selectors.options
-    return Selection(
-        key=[_pointer("id", text) for text in selectors.ids],
-        headers={key: _pointer("header", text) for key, text in selectors.headers.items()},
-        stream=_pointer("stream_from", options["stream_from"]) if "stream_from" in options else (),
-    )
-
-
-def hec_parser(request: web.BaseRequest) -> Parser:
-    """Return the parser for an HTTP Event Collector request."""
-    # Senders add parameters of their own, such as channel=, and would discard their data after a 400.
-    selectors = _selectors(request, *hec.METADATA, *DEFAULT_OPTIONS, "stream_from", ignore_unknown=True)
-    options = selectors.options
-    return partial(
-        hec.parse_raw if request.path.startswith(HEC_RAW_PATH) else hec.parse_envelopes,
-        parse=partial(parse_batch, selection=_selection(selectors), is_streamed=True),
-        defaults={header: short_text(options[name]) for name, header in hec.METADATA.items() if options.get(name)},
-    )
-
-
-def otlp_parser(request: web.BaseRequest) -> Parser:
-    """Return the parser for an OTLP logs request."""
-    options, _ = _options(request.query.items(), ("stream", "unwrap", *DEFAULT_OPTIONS))
-    if request.content_type not in FORMATS:
-        raise UnsupportedEncoding(f"Content-Type is {request.content_type[:32]!r}; send {' or '.join(FORMATS)}")
-    return _with_unwrapping(partial(parse_logs, encoding=FORMATS[request.content_type]), options)
-
-
-def _with_unwrapping(parse: Parser, options: Mapping[str, str]) -> Parser:
-    if "unwrap" not in options:
-        return parse
-    return partial(parse_unwrapped, parse=parse, pointer=_pointer("unwrap", options["unwrap"]))
-
-
-def line_defaults(request: HasQuery) -> LineDefaults:
-    """Parse the time zone, year and program of an ingest request. The caller must check for repeated parameters."""
-    options = {name: request.query[name] for name in DEFAULT_OPTIONS if name in request.query}
-    if timezone := _timezone(options):
-        options["timezone"] = timezone
-    try:
-        return LineDefaults(**options)
-    except ValueError as exc:
-        raise BadRequest(str(exc)) from exc
-
-
-def _timezone(options: Mapping[str, str]) -> str | None:
-    # An unescaped plus sign, as in +01:00, is decoded as a space.
-    return options["timezone"].replace(" ", "+") if "timezone" in options else None
-
-
-def batch_routing(request: HasQuery) -> Routing:
-    """Parse the stream routing parameters of a batch request or file upload."""
-    query = request.query
-    if "stream_from" not in query and "stream_prefix" not in query:
-        return Routing(stream_to_post(request))
-    # Without a prefix, an entry could select any stream in the cluster.
-    if "stream" in query or not query.get("stream_from") or "stream_prefix" not in query:
-        raise BadRequest(
-            "invalid combination of parameters; specify either `stream`, or both `stream_from` and `stream_prefix`"
-        )
-    prefix = query["stream_prefix"]
-    if prefix == "." or not prefix.endswith(".") or stream_fault(prefix + UNASSIGNED):
-        raise BadRequest(
-            f"invalid stream_prefix {prefix[:32]!r}; expected a stream name followed by a dot, such as 'tenant.' (at "
-            f"most {MAX_STREAM_CHARS - len(UNASSIGNED)} characters in total)"
-        )
-    return Routing(default=prefix + UNASSIGNED, prefix=prefix)
-
-
-def _selectors(request: HasQuery, *known: str, ignore_unknown: bool = False) -> _Selectors:
-    """Parse a webhook or batch query string, accepting id, header, stream and the ``known`` parameters."""
-    ids = request.query.getall("id", [])
-    options, texts = _options(
-        _query_without(request, "id"), (*known, "stream", "id"), repeatable="header", ignore_unknown=ignore_unknown
-    )
-    headers = _pairs(texts, separator=":")
-    if max(len(ids), len(headers)) > MAX_SELECTED:
-        raise BadRequest(f"too many `id` or `header` parameters; specify at most {MAX_SELECTED} of each")
-    for key in headers:
-        # The gateway sets OWN_HEADERS itself (for example, part=2/3) and would overwrite a selected value. These
-        # headers are not trustworthy, since any writer can set them on a single-message post.
-        if key in OWN_HEADERS or len(key.encode()) > MAX_HEADER_KEY_BYTES:
-            raise BadRequest(f"header {key[:32]!r} is reserved or too long; choose another key")
-    return _Selectors(ids, headers, options)
-
-
-def _pointer(option: str, text: str) -> Pointer:
-    try:
-        return parse_pointer(text)
-    except ValueError as exc:
-        raise BadRequest(f"{option}: {exc}") from exc
 
 
 def list_options(request: web.BaseRequest) -> ListOptions:
@@ -524,7 +375,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         record_filter,
         by=request.query.getall("by", None),
         every=options.get("every"),
-        timezone=_timezone(options),
+        timezone=timezone_option(options),
         distinct=options.get("distinct"),
         sum=options.get("sum"),
         level=options.get("level", "committed"),
@@ -555,7 +406,7 @@ def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.Recei
     known = ["cosigners", "all_voters", "timeout_ms", "bare", "stream"]
     if record_id is None:
         known += ["id", "offset"]
-    options, _ = _options(request.query.items(), known)
+    options, _ = checked_options(request.query.items(), known)
     record_id = options.get("id", record_id)
     if record_id is not None and "offset" in options:
         raise BadRequest("id and offset are mutually exclusive; specify only one")
@@ -577,7 +428,7 @@ def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.Recei
 
 def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
     """Build a checkpoint request. If ``old_size`` is specified, also request a consistency proof from that size."""
-    options, _ = _options(request.query.items(), ("old_size", "cosigners", "all_voters", "timeout_ms"))
+    options, _ = checked_options(request.query.items(), ("old_size", "cosigners", "all_voters", "timeout_ms"))
     return pb.CheckpointRequest(
         old_size=_number(options, "old_size"),
         cosigners=_cosigners(options),
@@ -588,13 +439,13 @@ def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
 
 def policy_cosigners(request: web.BaseRequest) -> int:
     """Return the number of cosignatures that the policy should require, or 0 for a majority."""
-    options, _ = _options(request.query.items(), ("cosigners",))
+    options, _ = checked_options(request.query.items(), ("cosigners",))
     return _cosigners(options)
 
 
 def consumer_request(request: web.BaseRequest, name: str | None, action: str) -> Request:
     """Build the request for one of CONSUMER_ACTIONS, or a request to list consumers if ``action`` is empty."""
-    options, _ = _options(request.query.items(), CONSUMER_ACTIONS[action] if action else ())
+    options, _ = checked_options(request.query.items(), CONSUMER_ACTIONS[action] if action else ())
     name = "" if name is None else checked_name(percent_decoded(name))
     warn_after_ms = _number(options, "warn_after_ms", least=1)
     place_text = options.get("from" if action == "add" else "to")
@@ -643,7 +494,7 @@ def no_query(request: web.BaseRequest) -> None:
 
 def only_stream(request: web.BaseRequest) -> None:
     """Reject any query parameters other than ``stream``."""
-    _options(request.query.items(), ("stream",))
+    checked_options(request.query.items(), ("stream",))
 
 
 def no_post_headers(request: web.BaseRequest) -> None:
@@ -667,40 +518,6 @@ def percent_decoded(text: str) -> str:
         raise BadRequest(f"{text[:32]!r} is not UTF-8; encode the text as UTF-8 before percent-encoding it") from exc
 
 
-def _options(
-    pairs: Iterable[tuple[str, str]],
-    known: Sequence[str],
-    repeatable: str | None = None,
-    *,
-    ignore_unknown: bool = False,
-) -> tuple[dict[str, str], list[str]]:
-    """Validate name-value pairs. Return a dict of the ``known`` options and a list of the ``repeatable`` values."""
-    options = {}
-    values = []
-    for name, value in pairs:
-        if re.search("[\ud800-\udfff]", value):  # surrogates stand for bytes that aiohttp could not decode
-            raise BadRequest(f"the value of {name[:32]!r} is not UTF-8; encode it as UTF-8, then percent-encode it")
-        if name == repeatable:
-            values.append(value)
-        elif name in known and name not in options:
-            options[name] = value
-        elif name in known or not ignore_unknown:
-            names = ", ".join(filter(None, (*known, repeatable)))
-            raise BadRequest(f"option {name[:32]!r} is unknown or repeated; valid options: {names or 'none'}")
-    return options, values
-
-
-def _pairs(texts: Iterable[str], separator: str = "=") -> dict[str, str]:
-    """Parse KEY=VALUE strings into record headers."""
-    pairs = {}
-    for text in texts:
-        key, equals, value = text.partition(separator)
-        if not key or not equals or key in pairs:
-            raise BadRequest(f"header {text[:32]!r} is invalid; expected KEY{separator}VALUE with a unique key")
-        pairs[key] = value
-    return pairs
-
-
 def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int = MAX_INT64) -> int | None:
     """Parse an integer option and check its range. Return None if it is absent."""
     if (text := options.get(name)) is None:
@@ -717,14 +534,14 @@ def _options_and_filter(
     # aiohttp decodes invalid UTF-8 such as text=caf%E9 to "caf" plus U+FFFD, which would change the search term.
     for option in request.rel_url.raw_query_string.split("&"):
         percent_decoded(option)  # raises on invalid UTF-8
-    pairs = _query_without(request, "text", "stream", *repeatable)
-    options, headers = _options(pairs, (*known, *repeatable, *_FILTERS), repeatable="header")
+    pairs = without(request.query, "text", "stream", *repeatable)
+    options, headers = checked_options(pairs, (*known, *repeatable, *_FILTERS), repeatable="header")
     match = Filter.of(
         query=options.get("q"),
         stream=request.query.getall("stream", None),
         id=options.get("id"),
         author=options.get("author"),
-        headers=_pairs(headers),
+        headers=header_pairs(headers),
         text=request.query.getall("text", None),
         since=_time(options, "since"),
         until=_time(options, "until"),
@@ -736,15 +553,6 @@ def _options_and_filter(
     return options, match
 
 
-def _query_without(request: HasQuery, *repeatable: str) -> list[tuple[str, str]]:
-    """Return the query parameters, excluding those named in ``repeatable``.
-
-    The caller must parse the excluded parameters itself, because :func:`_options` allows only ``header`` to repeat. It
-    should still pass their names to :func:`_options`, so that error messages list them among the valid options.
-    """
-    return [(name, value) for name, value in request.query.items() if name not in repeatable]
-
-
 def _flag(options: Mapping[str, str], name: str) -> bool:
     text = options.get(name, "false")
     if text not in ("true", "false"):
@@ -753,7 +561,7 @@ def _flag(options: Mapping[str, str], name: str) -> bool:
 
 
 def _time(options: Mapping[str, str], name: str) -> datetime | None:
-    zone = zone_of(_timezone(options))
+    zone = zone_of(timezone_option(options))
     try:
         return parse_filter_time(options[name], now=datetime.now(UTC), zone=zone) if name in options else None
     except ValueError as exc:

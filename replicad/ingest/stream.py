@@ -18,6 +18,7 @@ from replicad.ingest.entry import Entry
 
 T = TypeVar("T")
 
+PART_BYTES = 128 << 10  # the most that a caller reads at once
 WINDOW_BYTES = 32 << 10  # approximate amount parsed between pauses
 
 #: A computation that can pause and eventually returns a T.

@@ -254,3 +254,8 @@ def join_blocks(blocks: Sequence[Block]) -> Block:
 def next_border(offset: int) -> int:
     """Return the first multiple of BLOCK_RECORDS above this offset."""
     return offset - offset % BLOCK_RECORDS + BLOCK_RECORDS
+
+
+def contents_bytes(blocks: Iterable[EncodedBlock]) -> int:
+    """Return the memory that these blocks' contents occupy."""
+    return sum(len(block.content) for block in blocks)

@@ -29,7 +29,9 @@ def parsers() -> Iterator[str]:
         try:
             module = importlib.import_module(module_info.name)
         except ImportError:
-            assert module_info.name.startswith(("replicad.process.journal", "replicad.archive."))  # need extras
+            assert module_info.name.startswith(
+                ("replicad.process.journal", "replicad.archive.", "replicad.cli.archive")
+            )  # need extras
             continue
         for name, function in inspect.getmembers(module, is_function):
             if function.__module__ == module.__name__ and not name.startswith("_") and _PARSER.match(name):

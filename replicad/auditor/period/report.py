@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from replicad import __version__
-from replicad.admin.console import Console
 from replicad.auditor.period.erasures import order_digest
 from replicad.auditor.period.result import AppliedOrder, AsOf, Completeness, Misdated, PeriodReport, Window
 from replicad.errors import CommandRejected, ExitCode, VerificationError
+from replicad.progress import Console
 from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.json_text import time_text
 

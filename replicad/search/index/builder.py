@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from replicad.errors import CorruptionError
-from replicad.log.block import BLOCK_BYTES, EncodedBlock
+from replicad.log.block import BLOCK_BYTES, EncodedBlock, contents_bytes
 from replicad.log.erasure import Orders
 from replicad.search.index import writer
 from replicad.search.index.catalog import SearchIndex
@@ -25,7 +25,6 @@ from replicad.search.index.documents import TermExtractor
 from replicad.search.index.extraction import ReadAhead
 from replicad.search.index.splits import Split, delete
 from replicad.search.process.pool import ProcessFailed, ProcessPool
-from replicad.server.services.reading.reader import contents_bytes
 from replicad.storage.store import Store, parsing_block
 
 MAX_FAILURES = 3  # consecutive failures at one offset before its step is added as opaque

@@ -77,9 +77,7 @@ def _seeds(pattern: str) -> list[bytes]:
 
 def _target(name: str, parser: Parser, covers: str, seeds: str, *, refuses: bool = True) -> Target:
     allowed = (ValueError,) if refuses else ()
-    return Target(
-        f"sources.{name}", partial(_parse, parser), allowed, (f"gateway.sources.{covers}",), partial(_seeds, seeds)
-    )
+    return Target(f"sources.{name}", partial(_parse, parser), allowed, (f"ingest.{covers}",), partial(_seeds, seeds))
 
 
 TARGETS = (
@@ -95,14 +93,14 @@ TARGETS = (
         "sources.framing",
         lambda data: check_nothing_lost(b"first\n" + data),
         (),
-        ("gateway.sources.batch.parse_batch",),
+        ("ingest.batch.parse_batch",),
         _framed,
     ),
     Target(
         "sources.file",
         partial(_parse, partial(BATCH, array_pointer=("Records",), file="name")),
         (ValueError,),
-        ("gateway.sources.batch.parse_batch",),
+        ("ingest.batch.parse_batch",),
         lambda: [FRAMINGS["Records in each file"](["{}", '{"id": 1}']).encode(encoding) for encoding in ENCODINGS],
     ),
     Target(
@@ -116,7 +114,7 @@ TARGETS = (
         "sources.hec",
         partial(_parse, HEC),
         (),
-        ("gateway.sources.hec.parse_envelopes",),
+        ("ingest.hec.parse_envelopes",),
         lambda: [
             *_seeds("hec-*"),
             rb'{"event":"a{"fields":{"part":[1],"replicad:":"\u00fc"},"event":{"_document_id":1}}',
@@ -131,7 +129,7 @@ TARGETS = (
         "sources.pointer",
         lambda data: parse_pointer(data.decode("latin-1")),
         (ValueError,),
-        ("gateway.sources.json_stream.parse_pointer",),
+        ("ingest.json_stream.parse_pointer",),
         lambda: [b"/user/a~1b~0/0"],
     ),
 )

@@ -364,7 +364,7 @@ TARGETS = (
         "wire.posts.parse_frame",
         allowed=(BadRequest, FrameError),
     ),
-    _target(audit_request, _audit_requests, "services.audit.events.decode_audit_request", allowed=(BadRequest,)),
+    _target(audit_request, _audit_requests, "server.services.audit.events.decode_audit_request", allowed=(BadRequest,)),
     _target(
         public_requests,
         _public_requests,

@@ -41,7 +41,7 @@ def test_clients_work_and_other_commands_name_the_extra(tmp_path: Path, env: dic
         ("replicad", "server"),
         ("replicad dev", "server"),
         ("replicad.gateway --address 127.0.0.1:1", "gateway"),
-        ("replicad.archive run archive", "archive"),
+        ("replicad.cli.archive run archive", "archive"),
     ],
 )
 def test_program_names_its_extra(tmp_path: Path, env: dict[str, str], command: str, extra: str) -> None:

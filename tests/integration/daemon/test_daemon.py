@@ -87,7 +87,7 @@ def test_check_config_fails_readably_if_it_cannot_print_its_result(worker: DevNo
     assert in_shell(f"--check-config --config {worker.config_file} >&-") == (EXIT_OK, "")
 
 
-@pytest.mark.parametrize("at", ["net.grpc_tuning.tune", "daemon.startup.load_all"])
+@pytest.mark.parametrize("at", ["net.grpc_tuning.tune", "server.daemon.startup.load_all"])
 def test_ctrl_c_while_a_node_starts_ends_it_without_a_traceback(at: str, worker: DevNode) -> None:
     module, _, function = f"replicad.{at}".rpartition(".")
     interrupted = (

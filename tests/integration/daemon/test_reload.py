@@ -170,7 +170,7 @@ async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_report_r
         assert not {"READY", "RELOADING"} & set(master.names())
 
 
-@pytest.mark.parametrize("at", ["net.grpc_tuning.tune", "daemon.startup.load_all", "net.event_loop.run"])
+@pytest.mark.parametrize("at", ["net.grpc_tuning.tune", "server.daemon.startup.load_all", "net.event_loop.run"])
 @pytest.mark.slow
 async def test_a_reload_requested_during_startup_is_performed(at: str, idle: DevCluster) -> None:
     """SIGHUP arrives before the imports, while the node reads its key, and before its loop runs."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 import json
 
 import pytest
-from aiohttp.test_utils import make_mocked_request
+from yarl import URL
 
-from replicad.gateway.requests import batch_parser, otlp_parser
 from replicad.ingest.entry import Entry, Flaw
+from replicad.ingest.options import batch_parser, otlp_parser
 from tests.packaging.user import readme_block
 from tests.support.sources import JSON, entries_of
 
 
 def unwrapped(body: bytes) -> list[Entry]:
-    return entries_of(batch_parser(make_mocked_request("POST", "/v1/batch?id=/id&header=h:/h&unwrap=/message")), body)
+    return entries_of(batch_parser(URL("/v1/batch?id=/id&header=h:/h&unwrap=/message").query), body)
 
 
 @pytest.mark.parametrize("line", ['{"id": "inner"}', "", "é\n\0", "[" * 300_000], ids=["json", "empty", "text", "long"])
@@ -33,7 +33,7 @@ def test_entry_without_one_valid_string_keeps_its_envelope(members: bytes) -> No
 
 def test_documented_collector_endpoint_stores_only_the_line() -> None:
     target = readme_block("logs_endpoint", page="docs/use/sources.md").partition(":8443")[2].split()[0]
-    parse = otlp_parser(make_mocked_request("POST", target, {"Content-Type": JSON}))
+    parse = otlp_parser(URL(target).query, content_type=JSON)
     uid = {"key": "log.record.uid", "value": {"stringValue": "audit.log/0"}}
     record = {"body": {"stringValue": '{"action": "refund"}'}, "attributes": [uid]}
     body = json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]})

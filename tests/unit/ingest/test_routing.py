@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from contextvars import copy_context
-from unittest.mock import Mock
 
 import pytest
-from aiohttp import web
 from yarl import URL
 
 from replicad.client.hints import Explanation
 from replicad.errors import BadRequest, Forbidden
-from replicad.gateway import requests
 from replicad.gateway.claims import CURRENT_PEER, ClaimingConnections
 from replicad.gateway.search_results import HEADER_BYTES, explanation_headers
 from replicad.ingest.entry import Entry, SenderIdentity, id_after_conflict, messages_of
+from replicad.ingest.options import Query, batch_parser, batch_routing
 from replicad.log.record import id_fault
 from replicad.log.streams import MAX_PATTERNS, Streams, stream_of
 from replicad.query.hints import Hint
@@ -25,12 +23,12 @@ BY_CUSTOMER = "stream_from=/customer&stream_prefix=tenant."
 UNASSIGNED = "tenant._unassigned"
 
 
-def request_with(query: str) -> web.BaseRequest:
-    return Mock(query=URL(f"/?{query}").query)
+def options_of(query: str) -> Query:
+    return URL(f"/?{query}").query
 
 
 def stream_for(query: str, token_streams: str, value: str = "acme") -> str:
-    return requests.batch_routing(request_with(query)).for_token(Streams.of(token_streams.split())).stream_for(value)
+    return batch_routing(options_of(query)).for_token(Streams.of(token_streams.split())).stream_for(value)
 
 
 def test_stream_comes_from_entry_query_or_token() -> None:
@@ -63,7 +61,7 @@ def test_invalid_options_are_rejected() -> None:
 
 def test_an_entry_of_any_size_selects_its_stream() -> None:
     body = b'{"customer": 7}\n{"pad": "%b", "customer": "acme"}\n{"customer": ["acme"]}\ntext' % (b"x" * 300_000)
-    entries = entries_of(requests.batch_parser(request_with(BY_CUSTOMER)), body)
+    entries = entries_of(batch_parser(options_of(BY_CUSTOMER)), body)
     assert [entry.stream_value for entry in entries] == ["7", "acme", "", ""]
 
 
@@ -71,7 +69,7 @@ def test_an_entry_of_any_size_selects_its_stream() -> None:
 def test_an_entry_that_could_be_of_two_customers_selects_no_stream(padding: int) -> None:
     def values_of(rest: bytes) -> list[str]:
         body = b'{"customer": "evil", "pad": "%b", %b' % (b"x" * padding, rest)
-        return [entry.stream_value for entry in entries_of(requests.batch_parser(request_with(BY_CUSTOMER)), body)]
+        return [entry.stream_value for entry in entries_of(batch_parser(options_of(BY_CUSTOMER)), body)]
 
     other = b'{"customer": "acme"}'
     for rest in b'"a":\n%b\n}', b'"a": [\r\n %b\r\n]}', b'"a":\n[%b]\n}', b'"a": "cut%b', b'"a": 1} and %b':

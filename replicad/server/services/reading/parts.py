@@ -9,10 +9,9 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from replicad.log.block import BLOCK_RECORDS, EncodedBlock
+from replicad.log.block import BLOCK_RECORDS, EncodedBlock, contents_bytes
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX
-from replicad.server.services.reading.reader import contents_bytes
 from replicad.storage.store import Readable, parsing_block
 
 ALL_TIMES = range(MAX_INT64)

@@ -29,7 +29,7 @@ from replicad.errors import (
 from replicad.limits.quota import Share
 from replicad.log.base import check_kept
 from replicad.log.batch import Batch
-from replicad.log.block import EncodedBlock
+from replicad.log.block import EncodedBlock, contents_bytes
 from replicad.log.limits import LEVELS
 from replicad.server.services.context import NodeContext
 from replicad.text.json_text import time_text
@@ -175,8 +175,3 @@ class LogReader:
 def bodies_bytes(batches: Iterable[Batch]) -> int:
     """Return the number of bytes charged to the RPC's memory quota for these batches."""
     return sum(len(batch.body) for batch in batches)
-
-
-def contents_bytes(blocks: Iterable[EncodedBlock]) -> int:
-    """Return the number of bytes charged to the RPC's memory quota for these blocks."""
-    return sum(len(block.content) for block in blocks)

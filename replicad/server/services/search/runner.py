@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.limits.quota import Quota, Share
-from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock
+from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, EncodedBlock, contents_bytes
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.query.compiler import NOT_SYSTEM
@@ -32,7 +32,7 @@ from replicad.search.index.splits import Split
 from replicad.search.offsets import covering_ranges, cut_at_multiples, part_within
 from replicad.search.process.pool import InstallationChanged, ProcessFailed, ProcessPool
 from replicad.server.node.runtime import Runtime
-from replicad.server.services.reading.reader import LogReader, contents_bytes
+from replicad.server.services.reading.reader import LogReader
 from replicad.server.services.search.backlog import MIN_RECORDS, BacklogAuthors, author_conditions
 from replicad.server.services.search.threads import in_thread
 

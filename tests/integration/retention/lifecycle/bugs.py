@@ -54,7 +54,7 @@ BUGS = {
     "retention_ignores_approval": Bug(
         "A",
         f"post archive destroy_file {_EXPIRED}",
-        {"services.retention.expiry._allowed_by": lambda state, *_: Consent(state.position)},
+        {"server.services.retention.expiry._allowed_by": lambda state, *_: Consent(state.position)},
     ),
     "verify_accepts_copies": Bug(
         "B",
@@ -72,7 +72,9 @@ BUGS = {
         f"post archive {_EXPIRED} archive erase conclude",
         {"archive.manifest.Rewrite.encode": lambda _: ""},
     ),
-    "early_deletion_unnoticed": Bug("C", "post archive time_passes drop_early", {"admin.observations.MARGIN_S": 10**9}),
+    "early_deletion_unnoticed": Bug(
+        "C", "post archive time_passes drop_early", {"auditor.observations.MARGIN_S": 10**9}
+    ),
     "rotation_reported_as_rewrite": Bug(
         "D", "rotate_key rotate_key rotate_key", {"errors.OutdatedPolicyError.exit_code": ExitCode.VERIFY_FAILED}
     ),
@@ -90,15 +92,15 @@ BUGS = {
     "any_key_trusted": Bug(
         "F", "steal_erasure_key", {"log.order_book.ErasureKeys.valid_signatures": lambda _, order: order.signatures}
     ),
-    "store_keeps_content": Bug("G", _ERASED, {"services.erasure.eraser.find_unerased": lambda *_: iter(())}),
+    "store_keeps_content": Bug("G", _ERASED, {"server.services.erasure.eraser.find_unerased": lambda *_: iter(())}),
     "wal_keeps_content": Bug("G", _ERASED, {"storage.sqlite.store.SqliteStore.empty_wal": lambda _: True}),
     "index_keeps_terms": Bug(
-        "G", f"post post {_ERASED}", {"services.search.index.catalog.SearchIndex._is_current": lambda *_: True}
+        "G", f"post post {_ERASED}", {"search.index.catalog.SearchIndex._is_current": lambda *_: True}
     ),
     "finishes_before_index": Bug(
         "G",
         f"post post {_ERASED}",
-        {"services.search.service.SearchService.has_deleted": lambda *_: True},
+        {"server.services.search.service.SearchService.has_deleted": lambda *_: True},
     ),
     "restore_keeps_content": Bug("G", "restore_from_backup", {"storage.restore._apply_orders": _nothing}),
     "status_ignores_archive": Bug(
@@ -116,10 +118,12 @@ BUGS = {
         {"archive.reading.ArchiveReader.order_book": lambda *_: OrderBook()},
     ),
     "reads_wait_for_erasure": Bug(
-        "H", "erase erase erase", {"services.reading.reader.LogReader.readable_size": _rejects_reads_while_pending}
+        "H",
+        "erase erase erase",
+        {"server.services.reading.reader.LogReader.readable_size": _rejects_reads_while_pending},
     ),
     "master_ignores_missing_key": Bug(
-        "H", "reload_late reload_late", {"services.erasure.orders.OrderKeeper._keys_of": _own_keys}
+        "H", "reload_late reload_late", {"server.services.erasure.orders.OrderKeeper._keys_of": _own_keys}
     ),
     "links_ignored": Bug(
         "I",
@@ -127,7 +131,7 @@ BUGS = {
         {"log.erasure.Order.encode": lambda order: _encode(replace(order, previous=""))},
     ),
     "peers_not_polled": Bug(
-        "I", "erase erase erase finish_erasures", {"services.erasure.orders.OrderKeeper._poll": _nothing_async}
+        "I", "erase erase erase finish_erasures", {"server.services.erasure.orders.OrderKeeper._poll": _nothing_async}
     ),
     "archiver_does_not_resubmit": Bug(
         "I",

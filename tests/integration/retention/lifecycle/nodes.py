@@ -72,17 +72,17 @@ SETTINGS = {
 PATCHES = {
     "archive.service.ArchiveService": partial(ArchiveService, retry_s=0.001),
     "client.proofs.RETRY_DELAY_S": 0.0,
-    "daemon.run.GIL_SWITCH_S": 0.005,
+    "server.daemon.run.GIL_SWITCH_S": 0.005,
     "storage.sqlite.database.WAL_BYTES": 0,  # do not preallocate 16 MiB that every check has to read
-    "transport.server.STOP_CALLS_S": 0.01,
-    "services.erasure.orders.POLL_S": 0.0,
-    "services.erasure.orders.BEHIND_POLL_S": POLL,
-    "services.erasure.orders.CHECK_S": COMMIT,
-    "services.erasure.service.CHECK_S": APPLY,
+    "server.transport.server.STOP_CALLS_S": 0.01,
+    "server.services.erasure.orders.POLL_S": 0.0,
+    "server.services.erasure.orders.BEHIND_POLL_S": POLL,
+    "server.services.erasure.orders.CHECK_S": COMMIT,
+    "server.services.erasure.service.CHECK_S": APPLY,
     # Index even a small log.
-    "services.search.index.indexer.MIN_BACKLOG": 0,
-    "services.search.service.IndexLimits": partial(IndexLimits, min_records=8),
-    "services.search.index.writer.HEAP_BYTES": 15_000_000,
+    "server.services.search.indexer.MIN_BACKLOG": 0,
+    "server.services.search.service.IndexLimits": partial(IndexLimits, min_records=8),
+    "search.index.writer.HEAP_BYTES": 15_000_000,
     # Negative levels leave literals as they are, so that a canary is visible in a compressed block.
     "storage.sqlite.blocks._ZSTD_LEVEL": -1,
 }
