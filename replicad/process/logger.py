@@ -27,6 +27,7 @@ from datetime import UTC, datetime
 from enum import Enum
 from typing import TextIO
 
+from replicad.limits.token_bucket import TokenBucket
 from replicad.process.events import EVENTS
 from replicad.process.journal import is_journal, journal_fields, send_entry
 
@@ -112,11 +113,10 @@ def set_up_logging(
 
 
 @dataclass(slots=True)
-class _Bucket:
-    """A token bucket that allows one more log line every REFILL_S seconds, up to the burst size."""
+class _Cause:
+    """One combination of event, peer and reason."""
 
-    lines: float  # currently available
-    refilled_at: float
+    lines: TokenBucket
     left_out: int = 0  # lines suppressed since the last logged line
 
 
@@ -131,7 +131,7 @@ class RepeatLimit(logging.Filter):
         super().__init__()
         self.burst = BURST
         self._clock = clock
-        self._buckets: dict[tuple[object, ...], _Bucket] = {}
+        self._causes: dict[tuple[object, ...], _Cause] = {}
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Return whether the record should be logged."""
@@ -142,19 +142,19 @@ class RepeatLimit(logging.Filter):
         # A principal has one bucket, however many connections it uses.
         key = (event, fields.get("principal") or fields.get("peer"), fields.get("reason"))
         now = self._clock()
-        if key not in self._buckets and len(self._buckets) >= CAUSES:
-            oldest = next(iter(self._buckets))
-            del self._buckets[oldest]
-        bucket = self._buckets.setdefault(key, _Bucket(self.burst, now))
-        bucket.lines = min(self.burst, bucket.lines + (now - bucket.refilled_at) / REFILL_S)
-        bucket.refilled_at = now
-        if bucket.lines < 1:
-            bucket.left_out += 1
+        cause = self._causes.get(key)
+        if cause is None:
+            if len(self._causes) >= CAUSES:
+                del self._causes[next(iter(self._causes))]  # the oldest
+            cause = _Cause(TokenBucket(rate=1 / REFILL_S, capacity=self.burst, now=now))
+            self._causes[key] = cause
+        if cause.lines.level(now) < 1:
+            cause.left_out += 1
             return False
-        bucket.lines -= 1
-        if bucket.left_out:
-            record.replicad_fields = {**fields, "left_out": bucket.left_out}
-            bucket.left_out = 0
+        cause.lines.take(1, now)
+        if cause.left_out:
+            record.replicad_fields = {**fields, "left_out": cause.left_out}
+            cause.left_out = 0
         return True
 
 

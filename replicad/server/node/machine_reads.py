@@ -32,8 +32,8 @@ from replicad.core.effects import (
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import CorruptionError
+from replicad.limits.token_bucket import TokenBucket
 from replicad.server.node.host import Host, Machine
-from replicad.server.node.rate_limit import Bucket
 from replicad.server.node.reads import perform_read
 
 CATCH_UP_BURST_S = 0.25  # a larger read is allowed, but delays subsequent reads
@@ -70,14 +70,15 @@ class MachineReads:
         self._retry_s = retry_s
         self._loop = asyncio.get_running_loop()
         self.batches_read = 0  # batches read for peers since startup
-        self._catch_up: Bucket | None = None  # None if unlimited
+        self._catch_up: TokenBucket | None = None  # None if unlimited
         self._corrupt_since: dict[int, float] = {}  # by ticket: when the post first hit a corrupt record
         self._lookups: dict[Master, LookupQueue] = {}  # present while a task is serving the queue
         self._tasks: set[asyncio.Task[None]] = set()  # strong references that prevent garbage collection
 
     def set_catch_up_rate(self, rate: int) -> None:
         """Limit reads for lagging workers to ``rate`` bytes per second; 0 means unlimited."""
-        self._catch_up = Bucket(rate, CATCH_UP_BURST_S, self._loop.time()) if rate else None
+        capacity = max(1.0, rate * CATCH_UP_BURST_S)
+        self._catch_up = TokenBucket(rate=rate, capacity=capacity, now=self._loop.time()) if rate else None
 
     def forget_posts(self) -> None:
         """Stop tracking the posts that are waiting for a repair. Call this when the state machine is replaced."""
@@ -151,7 +152,7 @@ class MachineReads:
             if isinstance(event, BatchesRead):
                 self.batches_read += len(event.batches)
                 if self._catch_up is not None:
-                    self._catch_up.take(sum(len(batch.body) for batch in event.batches))
+                    self._catch_up.take(sum(len(batch.body) for batch in event.batches), self._loop.time())
             if author:
                 # Comparing each message with the log is expensive, so do it in the author's time slice.
                 await host.cpu_scheduler.of(author).wait()

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from dataclasses import dataclass
 
+from replicad.limits.token_bucket import TokenBucket
 from replicad.log.record import Messages
 
 MAX_BUCKETS = 16_384  # four times the maximum number of principals; the least recently used are evicted
@@ -37,33 +38,6 @@ class Rate:
     size_bytes: int = 0
 
 
-class Bucket:
-    """A token bucket that refills at ``rate`` tokens per second, up to a capacity of ``rate * burst_s``.
-
-    A frame is admitted if there are enough tokens. If the bucket is full, it admits even a frame that exceeds its
-    capacity. The balance then goes negative, so the average rate is still enforced.
-    """
-
-    __slots__ = ("_filled_at", "_level", "burst", "burst_s", "rate")
-
-    def __init__(self, rate: float, burst_s: float, now: float) -> None:
-        self.rate = rate
-        self.burst_s = burst_s
-        self.burst = max(1.0, rate * burst_s)  # the bucket's capacity
-        self._level = self.burst
-        self._filled_at = now
-
-    def wait_s(self, amount: float, now: float) -> float:
-        """Return the number of seconds until the bucket can supply ``amount`` tokens, or 0 if it can do so now."""
-        self._level = min(self.burst, self._level + max(0.0, now - self._filled_at) * self.rate)
-        self._filled_at = now
-        return max(0.0, (min(amount, self.burst) - self._level) / self.rate)
-
-    def take(self, amount: float) -> None:
-        """Take ``amount``, even if the level goes below zero."""
-        self._level -= amount
-
-
 class Rates:
     """The token buckets of all principals. A frame is charged either to all applicable buckets or to none.
 
@@ -71,7 +45,7 @@ class Rates:
     """
 
     def __init__(self) -> None:
-        self._buckets: OrderedDict[tuple[str, str], Bucket] = OrderedDict()  # by principal and unit
+        self._buckets: OrderedDict[tuple[str, str], TokenBucket] = OrderedDict()  # by principal and unit
 
     def admit(
         self,
@@ -104,7 +78,7 @@ class Rates:
         Returns:
             (0, "") if the frame is admitted; otherwise the seconds to wait and the name of the limit that was reached.
         """
-        charges: list[tuple[Bucket, int]] = []  # applied only if the frame is admitted
+        charges: list[tuple[TokenBucket, int]] = []  # applied only if the frame is admitted
         waits = [(0.0, "")]  # (seconds to wait, limit name)
         for unit, amount, own_rate, total_rate in (
             ("messages", messages, individual.messages, total.messages),
@@ -128,15 +102,16 @@ class Rates:
             return longest_s, limit
         if take:
             for bucket, amount in charges:
-                bucket.take(amount)
+                bucket.take(amount, now)
         return 0.0, ""
 
-    def _bucket(self, principal: str, unit: str, rate: float, burst_s: float, now: float) -> Bucket:
+    def _bucket(self, principal: str, unit: str, rate: float, burst_s: float, now: float) -> TokenBucket:
         """Return a bucket and mark it as recently used, creating it if it is missing or its limit has changed."""
         key = (principal, unit)
+        capacity = max(1.0, rate * burst_s)
         bucket = self._buckets.get(key)
-        if bucket is None or bucket.rate != rate or bucket.burst_s != burst_s:
-            bucket = Bucket(rate, burst_s, now)
+        if bucket is None or bucket.rate != rate or bucket.capacity != capacity:
+            bucket = TokenBucket(rate=rate, capacity=capacity, now=now)
             self._buckets[key] = bucket
             if len(self._buckets) > MAX_BUCKETS:
                 self._buckets.popitem(last=False)

@@ -22,7 +22,7 @@ from replicad.dev import DevCluster
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.server.services.post.conflicts import BURST_S
+from replicad.server.services.post.conflicts import BURST
 from replicad.server.services.post.results import STREAM_FRAMES
 from replicad.server.transport.forwarding import FORWARDED
 from replicad.server.transport.trace import FROM_METADATA
@@ -216,7 +216,7 @@ async def test_guesses_through_id_conflicts_are_delayed_and_recorded(audited: De
         assert genuine.HasField("posted")
         right = await asyncio.gather(*(log.post(id=secret.id, payload=b"4711") for _ in range(5)))
         assert all(response.duplicate for response in right)
-        assert time.monotonic() - began > 54 * CONFLICT_S - BURST_S
+        assert time.monotonic() - began > (54 - BURST) * CONFLICT_S
     sums = {"PostStream calls": 1, "PostStream conflicts": 55, "Post calls": 5, "Post duplicates": 5}
     for entry in await expect(admin, "till", sums):
         assert (entry["ids"], entry["offsets"]) == ([secret.id], [[secret.offset, secret.offset]])

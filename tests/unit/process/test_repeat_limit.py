@@ -75,4 +75,4 @@ def test_any_number_of_peers_takes_a_limited_amount_of_memory() -> None:
     log = Log()
     for number in range(2 * CAUSES):
         log.event(peer=str(number))
-    assert len(log.limit._buckets) == CAUSES
+    assert len(log.limit._causes) == CAUSES

@@ -6,7 +6,7 @@ import pytest
 
 from replicad.core.guesses import CONFLICT_S
 from replicad.log.results import Comparison, FrameResult, Run
-from replicad.server.services.post.conflicts import BURST_S, MAX_DELAY_S, ConflictThrottle
+from replicad.server.services.post.conflicts import BURST, MAX_DELAY_S, ConflictThrottle
 
 WRONG = Comparison("reset", 7, is_conflict=True)
 RIGHT = WRONG._replace(is_conflict=False)
@@ -20,7 +20,7 @@ def last_delay_s(*frames: list[Comparison]) -> float:
 @pytest.mark.parametrize("last", [RIGHT, WRONG])
 def test_batched_and_concurrent_guesses_take_equally_long_right_or_wrong(last: Comparison) -> None:
     guesses = [*[WRONG] * 60, last]
-    expected_s = pytest.approx(60 * CONFLICT_S - BURST_S)
+    expected_s = pytest.approx((60 - BURST) * CONFLICT_S)
     assert last_delay_s(guesses) == expected_s
     assert last_delay_s(*([guess] for guess in guesses)) == expected_s
 
