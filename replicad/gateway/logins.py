@@ -1,9 +1,9 @@
 """Verify tokens so that failed logins delay only the offending address (docs/understand/adr/0034).
 
 To a node, all gateway clients appear to come from one address. A node delays its responses to invalid tokens, and
-rejects new connections from an address that has AUTH_WAITING delayed responses pending. A single client guessing tokens
-could therefore lock out the entire gateway. To prevent this, the gateway verifies fewer than AUTH_WAITING new tokens at
-a time and applies its own delays and lockouts to clients that send invalid tokens.
+locks out an address that has too many delayed responses pending. A single client guessing tokens could therefore lock
+out the entire gateway. To prevent this, the gateway verifies fewer new tokens than that at a time, and applies the
+nodes' :class:`~replicad.security.guard.Guard` to its own clients.
 
 Nothing is cached by principal name, because tokens that share a name can have different roles and streams.
 """
@@ -15,15 +15,16 @@ import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from replicad.config.role import Role
+from replicad.config.tuning import Tuning
 from replicad.errors import ErrorVariant, Forbidden, RateLimited, Unauthorized, Unavailable
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.tuning import REQUESTS, TIMEOUT_S, GatewayTuning
 from replicad.process.logger import get_logger
-from replicad.security.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
+from replicad.security.guard import Guard, host_of, remember
 from replicad.security.roles import LoginRejected, hash_of, is_generated
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
@@ -31,16 +32,13 @@ ADDRESS_CHECKS = 4  # concurrent token checks per address
 #: Generated tokens have their own, larger queue, because nodes reject them without delay and they need no lockout.
 ADDRESS_GENERATED_CHECKS = 12
 FAILED_CHECK_S = 0.4  # a failed check keeps its slot this long, so that the nodes see no flood of invalid tokens
-MAX_CHECKS = AUTH_WAITING // 4  # concurrent checks per pool: addresses with recent failures, and all others
+MAX_CHECKS = Tuning().auth_waiting // 4  # concurrent checks per pool: addresses with recent failures, and all others
 MAX_VERIFIED = 16_384  # cached (token, address) pairs, about 300 bytes each
 
 WRONG_TOKEN = "invalid token: it is wrong, revoked or expired, or belongs to another cluster"  # noqa: S105
 LOGIN_REQUIRED = (
     "missing or invalid token: send `Authorization: Bearer TOKEN`, or use the token as the Basic auth password"
 )
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 _log = get_logger("replicad.gateway")
 
@@ -68,7 +66,7 @@ class Logins:
     def __init__(self, cluster: ClusterClient, tuning: GatewayTuning) -> None:
         self._cluster = cluster
         self._tuning = tuning
-        self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=_log)
+        self._guard = Guard(Tuning(), _log)
         # LRU set of (token hash, address) pairs.
         self._verified: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._principals: OrderedDict[str, _CachedPrincipal] = OrderedDict()  # by the token's hash
@@ -93,7 +91,7 @@ class Logins:
                 async with self._slot_for_check(peer, timeout_s, is_guessable=is_guessable):
                     if key not in self._verified:  # another request may have verified it meanwhile
                         await self._cluster.verify_token(token, timeout_s=timeout_s)
-            _remember(self._verified, key, None)
+            remember(self._verified, key, None, limit=MAX_VERIFIED)
             yield
         except Unauthorized as exc:
             self._verified.pop(key, None)
@@ -122,7 +120,7 @@ class Logins:
                 principal = await self._cluster.principal(token, timeout_s=min(timeout_s, self._tuning.health_check_s))
             except Unavailable:
                 principal = cached.principal
-        _remember(self._principals, token_hash, _CachedPrincipal(principal, read_at=time.monotonic()))
+        remember(self._principals, token_hash, _CachedPrincipal(principal, time.monotonic()), limit=MAX_VERIFIED)
         return principal
 
     @asynccontextmanager
@@ -163,11 +161,3 @@ def require_role(principal: PrincipalResponse, role: Role) -> None:
     """Raise Forbidden unless the principal has the role."""
     if role not in principal.roles:
         raise Forbidden(f"{principal.name} does not have the {role} role, which this request requires")
-
-
-def _remember(known: OrderedDict[K, V], key: K, value: V) -> None:
-    """Insert into an LRU cache, evicting the oldest entry if the size exceeds MAX_VERIFIED."""
-    known[key] = value
-    known.move_to_end(key)
-    if len(known) > MAX_VERIFIED:
-        known.popitem(last=False)

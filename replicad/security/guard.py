@@ -4,7 +4,7 @@ The first few failures from an address receive an immediate response. After that
 doubles each time. Delays alone would not slow down parallel guessing, so an address with too many delayed responses is
 locked out: its requests are rejected with status 429 before their tokens are checked. If a connection has already
 presented a valid token, it is exempt, so an attacker at the same address cannot lock it out. Callers also exempt
-generated tokens, which cannot be guessed.
+generated tokens, which cannot be guessed. Nodes and the gateway each have one :class:`Guard`, with the same limits.
 
 ``peer`` is gRPC's identifier for a connection, such as ``ipv4:192.0.2.1:40000``. Unauthenticated clients can create any
 number of connections, so every table keyed by peer or address is limited in size.
@@ -19,6 +19,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import TypeVar
 from urllib.parse import unquote
 
 from replicad.config.tuning import Tuning
@@ -26,11 +27,9 @@ from replicad.errors import ErrorVariant, RateLimited
 from replicad.process.logger import Logger
 from replicad.security.roles import LoginRejected
 
-# A production node's limits. The gateway enforces the same limits and must stay within them itself.
-AUTH_FAILURES = Tuning().auth_failures
-AUTH_WAITING = Tuning().auth_waiting
-AUTH_DELAY_S = Tuning().auth_delay_s
-FIRST_DELAY_S = Tuning().auth_first_delay_s
+K = TypeVar("K")
+V = TypeVar("V")
+
 FORGET_S = 60.0  # an address's failure count resets after this long without a failure
 WAITING = 1024  # maximum delayed responses across all addresses; each uses about 30 KiB
 ADDRESSES = 4096  # maximum number of addresses tracked
@@ -54,30 +53,9 @@ class Guard:
     Call :meth:`check` before verifying a token, and :meth:`succeeded` or :meth:`failed` afterwards.
     """
 
-    def __init__(
-        self,
-        *,
-        free: int,
-        waiting: int,
-        longest_s: float,
-        log: Logger,
-        first_s: float = FIRST_DELAY_S,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        """Configure the limits.
-
-        Args:
-            free: The number of failures per address before responses are delayed.
-            waiting: The number of concurrently delayed responses that locks an address out.
-            longest_s: The maximum delay.
-            log: Receives a warning for each failure.
-            first_s: The initial delay, which doubles with each failure.
-            clock: Returns the time in seconds.
-        """
-        self._free = free
-        self._waiting_max = waiting
-        self._first_s = first_s
-        self._longest_s = longest_s
+    def __init__(self, tuning: Tuning, log: Logger, *, clock: Callable[[], float] = time.monotonic) -> None:
+        """Apply the ``auth_*`` limits of ``tuning``, and warn of each failure in ``log``."""
+        self._tuning = tuning
         self._log = log
         self._clock = clock
         self._failures: OrderedDict[str, _Failures] = OrderedDict()  # by address, least recent first
@@ -92,7 +70,7 @@ class Guard:
         address = host_of(peer)
         # Once the global limit is reached, lock out every address with a recorded failure, but no others.
         is_full = self._waiting.total() >= WAITING and address in self._failures
-        if is_full or self._waiting[address] >= self._waiting_max:
+        if is_full or self._waiting[address] >= self._tuning.auth_waiting:
             raise RateLimited(LOCKED_OUT, retry_after_s=1.0, variant=ErrorVariant.LOCKED_OUT)
 
     def has_failed(self, peer: str) -> bool:
@@ -100,15 +78,15 @@ class Guard:
 
         The gateway checks tokens from such addresses in a separate queue.
         """
-        failures = self._failures.get(host_of(peer))
+        return self._is_recent(host_of(peer))
+
+    def _is_recent(self, address: str) -> bool:
+        failures = self._failures.get(address)
         return failures is not None and self._clock() - failures.latest_at <= FORGET_S
 
     def succeeded(self, peer: str) -> None:
         """Record that this connection has presented a valid token."""
-        self.trusted[peer] = None
-        self.trusted.move_to_end(peer)
-        if len(self.trusted) > TRUSTED:
-            self.trusted.popitem(last=False)
+        remember(self.trusted, peer, None, limit=TRUSTED)
 
     async def failed(self, peer: str, rejection: LoginRejected, *, is_guess: bool = True) -> None:
         """Log a failed authentication, then sleep for its address's delay unless the token was unguessable."""
@@ -136,20 +114,23 @@ class Guard:
 
     def _count_failure(self, address: str) -> float:
         """Count a failure from this address and return the response delay in seconds."""
-        now = self._clock()
-        failures = self._failures.setdefault(address, _Failures())
-        self._failures.move_to_end(address)
-        if len(self._failures) > ADDRESSES:
-            self._failures.popitem(last=False)
-        if now - failures.latest_at > FORGET_S:
-            failures.count = 0
+        failures = self._failures[address] if self._is_recent(address) else _Failures()
+        remember(self._failures, address, failures, limit=ADDRESSES)
         failures.count += 1
-        failures.latest_at = now
-        beyond_free = failures.count - self._free
+        failures.latest_at = self._clock()
+        beyond_free = failures.count - self._tuning.auth_failures
         if beyond_free <= 0:
             return 0.0
         doublings = min(beyond_free - 1, _MAX_DOUBLINGS)
-        return min(self._longest_s, self._first_s * 2.0**doublings)
+        return min(self._tuning.auth_delay_s, self._tuning.auth_first_delay_s * 2.0**doublings)
+
+
+def remember(table: OrderedDict[K, V], key: K, value: V, *, limit: int) -> None:
+    """Make this the most recent entry of an LRU table, and evict the oldest if there are more than ``limit``."""
+    table[key] = value
+    table.move_to_end(key)
+    if len(table) > limit:
+        table.popitem(last=False)
 
 
 @lru_cache(maxsize=ADDRESSES)

@@ -82,13 +82,7 @@ class Gate:
         self.post_memory = PostMemory()
         self._read_quota = Quota(PRINCIPAL_READ_BYTES)
         tuning = live.tuning
-        self._guard = Guard(
-            free=tuning.auth_failures,
-            waiting=tuning.auth_waiting,
-            first_s=tuning.auth_first_delay_s,
-            longest_s=tuning.auth_delay_s,
-            log=logger,
-        )
+        self._guard = Guard(tuning, logger)
         self.open_streams = OpenStreams(self.access.recheck, self.limits.has_room, stalled_s=tuning.stalled_client_s)
 
         live.on_replaced(self.open_streams.check)  # a reload may have revoked a token

@@ -13,7 +13,6 @@ from replicad.config.model import parse
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.config.tuning import Tuning
-from replicad.security import guard
 from replicad.security.roles import hash_of
 from tests.integration.access.gated_server import IssuedCertificate, TestCa, gated_server
 from tests.support.waiting import PATIENCE_S, eventually
@@ -103,7 +102,7 @@ async def test_a_node_is_admitted_despite_failed_logins_from_its_address() -> No
         async with aio.secure_channel(address, credentials) as channel:
             status: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(STATUS)
             guesses = [
-                status(b"", metadata=(("authorization", "Bearer guess"),)) for _ in range(guard.AUTH_WAITING + 20)
+                status(b"", metadata=(("authorization", "Bearer guess"),)) for _ in range(tuning.auth_waiting + 20)
             ]
 
             async def full() -> bool:

@@ -12,10 +12,11 @@ import pytest
 
 from replicad.client import AsyncClient
 from replicad.config.role import Role
+from replicad.config.tuning import Tuning
 from replicad.dev import DevCluster
 from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
-from replicad.security.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
+from replicad.security.guard import LOCKED_OUT
 from replicad.security.roles import new_token
 from tests.support.gateway import TOKEN, HttpClient, add_token, running_gateway
 from tests.support.nodes import PATIENT, edit_config, reload
@@ -108,7 +109,7 @@ async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevClu
             await asyncio.sleep(0.5)  # bounds the load
 
     async def is_slowed_down() -> bool:
-        return answers[401] > AUTH_FAILURES + 2
+        return answers[401] > Tuning().auth_failures + 2
 
     async def all_get_in(proven: HttpClient, new_address: str) -> None:
         assert (await proven.post(headers=PATIENT_POST)).status in (200, 201)
@@ -123,7 +124,7 @@ async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevClu
         async with gateway.client("127.0.0.9") as stranger:
             assert (await stranger.post()).status == 201  # this token is now proven at the stranger's address
             async with asyncio.TaskGroup() as tasks:
-                flood = [tasks.create_task(guess(stranger)) for _ in range(3 * AUTH_WAITING)]
+                flood = [tasks.create_task(guess(stranger)) for _ in range(3 * Tuning().auth_waiting)]
                 await eventually(is_slowed_down, what="answers to wrong tokens are delayed")
                 await all_get_in(stranger, "127.0.0.2")
                 await asyncio.to_thread(cluster.kill, "node-1")
@@ -153,7 +154,7 @@ async def test_a_token_that_only_one_node_knows_locks_out_no_other_client(
             tokens_file.remove(tokens, "revoked")
             await reload(cluster, "node-1")
             await reload(cluster, "node-2")
-            flood = asyncio.gather(*(ask_three_times(holder) for _ in range(2 * AUTH_WAITING)))
+            flood = asyncio.gather(*(ask_three_times(holder) for _ in range(2 * Tuning().auth_waiting)))
             notes: set[str] = set()
             while not flood.done():
                 notes |= {node["note"] for node in (await other.get("/v1/status", token=valid)).json["nodes"]}

@@ -11,6 +11,7 @@ import pytest
 from replicad.client.availability import LOGGER_NAME
 from replicad.client.connection import Connection
 from replicad.client.nodes import Nodes
+from replicad.config.tuning import Tuning
 from replicad.errors import RateLimited
 from replicad.gateway.cluster import ClusterClient, should_retry
 from replicad.gateway.tuning import GatewayTuning
@@ -22,7 +23,7 @@ from replicad.wire.v1.log_pb2 import PostFrame
 
 
 async def test_a_lockout_is_retried_and_a_rate_limit_is_not() -> None:
-    guard = Guard(free=0, waiting=1, longest_s=1.0, log=get_logger("test"))
+    guard = Guard(Tuning(auth_failures=0, auth_waiting=1), get_logger("test"))
     delayed = asyncio.create_task(guard.failed("ipv4:192.0.2.1:1", LoginRejected("wrong")))
     await asyncio.sleep(0)
     with pytest.raises(RateLimited) as lockout:

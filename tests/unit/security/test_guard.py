@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from replicad.config.tuning import Tuning
 from replicad.errors import RateLimited
 from replicad.process.logger import get_logger
 from replicad.security.guard import ADDRESSES, FORGET_S, TRUSTED, Guard, host_of
@@ -23,7 +24,8 @@ class Clock:
 
 
 def guard(*, free: int = 2, longest_s: float = 1.0, clock: Clock | None = None) -> Guard:
-    return Guard(free=free, waiting=WAITING, longest_s=longest_s, log=get_logger("test"), clock=clock or Clock())
+    tuning = Tuning(auth_failures=free, auth_waiting=WAITING, auth_delay_s=longest_s)
+    return Guard(tuning, get_logger("test"), clock=clock or Clock())
 
 
 def test_the_delay_doubles_after_the_free_failures_up_to_a_maximum() -> None:
