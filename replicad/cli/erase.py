@@ -199,7 +199,7 @@ def command(
                 selection = await planner.select(filters, terms if has_query else None, offsets, pairs)
                 plan = planner.plan_new(selection, reason, is_search=has_query)
             free_bytes = planner.nodes.master.erasure_free_bytes
-            if free_bytes is not None:  # release 0.7 does not report it
+            if free_bytes is not None:  # hidden from stream-limited tokens
                 plan.capacity = free_bytes // ORDER_BYTES_PER_RECORD
             return plan
 

@@ -73,14 +73,14 @@ class Uploader:
             raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
 
     async def _is_denied(self, stream: str, timeout_s: float) -> bool:
-        """Return whether the token is invalid or may not write to ``stream``. A 0.7 gateway reports only its name."""
+        """Return whether the token is invalid or may not write to ``stream``."""
         try:
             principal = await self._request("GET", "/v1/principal", timeout_s=timeout_s)
         except UploadFailed as exc:
             return exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
         if stream and not Streams.of(principal.get("streams", ())).includes(stream):
             return True
-        return "roles" in principal and Role.WRITER not in principal["roles"]
+        return Role.WRITER not in principal.get("roles", ())
 
     async def upload(
         self, file: LogFile, options: MultiMapping[str], *, on_bytes: OnBytes, on_retry: Callable[[str], None]

@@ -33,8 +33,6 @@ ERASED_QUERY = "@erased:true"
 ENCRYPTED_QUERY = "@encrypted:true"
 _UNPARSED_QUERY = "@unparsed:true"
 
-_FIELDS_SINCE_0_8 = ("@maybe_program", "@line_time")
-
 #: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
 _DERIVED_FIELDS = (
     "@event_time",
@@ -241,26 +239,12 @@ def check_explained(match: pb.Filter, response: Response) -> None:
 
     A node that runs an older release may ignore part of the filter and return the wrong records.
     """
-    if response.explanation.query_version < 2:  # before release 0.7
+    # Tail reports an older version if the difference does not matter; see Explanation.query_version in log.proto.
+    is_plain_tail = isinstance(response, pb.TailResponse) and not Filter.decode(match).inspects_payloads
+    if response.explanation.query_version < (2 if is_plain_tail else 3):
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
-    if response.explanation.query_version < 3:
-        for name in _FIELDS_SINCE_0_8:
-            # The node took it for an ordinary field that no record has.
-            if name in response.explanation.fields or f"{name}:" in match.query:
-                raise Unavailable(
-                    f"{name} requires release 0.8; upgrade the nodes, or remove it from the query",
-                    variant=ErrorVariant.OLD_RELEASE,
-                )
-
-
-def check_calendar(request: pb.CountRequest, response: pb.CountResponse) -> None:
-    """Raise Unavailable if the node has ignored the count's months or time zone."""
-    if (request.every_months or request.timezone) and not response.calendar:
-        raise Unavailable(
-            "counting by month or time zone requires release 0.8; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE
-        )
 
 
 def old_release_error() -> Unavailable:
@@ -269,7 +253,7 @@ def old_release_error() -> Unavailable:
     The error is retryable, because another node may already have been upgraded.
     """
     return Unavailable(
-        "the node or its master runs a release older than 0.7, which matches queries differently; upgrade the nodes",
+        "the node or its master runs a release older than 0.8, which matches queries differently; upgrade the nodes",
         variant=ErrorVariant.OLD_RELEASE,
     )
 
@@ -369,7 +353,7 @@ async def _erased_hint(match: Filter, explanation: Explanation, run_probe: Probe
 async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe: Probe) -> Hint | None:
     """Return a hint if the offset range contains, or may contain, records whose content cannot be searched."""
     if not all(field.startswith("@header.") for field in explanation.fields):
-        query = f"{ENCRYPTED_QUERY} OR {_unparsed_query(match, explanation)}"
+        query = f"{ENCRYPTED_QUERY} OR {_unparsed_query(match)}"
         records = "encrypted or unparsed records, whose fields cannot be searched"
     elif explanation.has_words or match.extract:
         query = ENCRYPTED_QUERY
@@ -389,10 +373,9 @@ async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe:
     return None
 
 
-def _unparsed_query(match: Filter, explanation: Explanation) -> str:
+def _unparsed_query(match: Filter) -> str:
     """Return a query for the unparsed records that concern this search."""
-    has_maybe_program = explanation.query_version >= 3  # since release 0.8
-    if has_maybe_program and ("program:" in match.query or "event.action:" in match.query):
+    if "program:" in match.query or "event.action:" in match.query:
         from replicad.query.programs import unparsed_query_for  # noqa: PLC0415 - would slow down startup
 
         with suppress(BadRequest):  # a newer node may accept more syntax

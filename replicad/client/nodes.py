@@ -19,7 +19,7 @@ from typing import TypeVar
 from replicad.client.availability import Availability
 from replicad.client.connection import Connection, Connections, ResponseStream, first_ready, read_response
 from replicad.client.cursor import Cursor
-from replicad.client.hints import check_calendar, check_explained, old_release_error
+from replicad.client.hints import check_explained, old_release_error
 from replicad.client.principal import KnownPrincipal
 from replicad.client.results import outcomes_of
 from replicad.client.retry import MIN_WAIT_S, Route, expects_master, may_retry, next_delay
@@ -224,8 +224,6 @@ class Nodes:
                     raise old_release_error() from error
                 raise
             check_explained(request.filter, response)
-            if isinstance(request, pb.CountRequest) and isinstance(response, pb.CountResponse):
-                check_calendar(request, response)
             return response
 
         while True:

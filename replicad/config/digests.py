@@ -38,7 +38,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
             entry.rate,
             entry.rate_bytes,
             *entry.streams.patterns,
-            # Omitted by default, so that the digest matches that of release 0.7.
+            # Omitted by default, as in earlier releases, whose digests must match.
             *([(entry.burst_s, entry.unrestrained)] if entry.burst_s or entry.unrestrained else []),
         )
         for entry in config.principals

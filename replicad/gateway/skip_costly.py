@@ -7,8 +7,7 @@ An author can exhaust three things, so the nodes attribute their work and their 
 - **Memory.** If there are too many groups, the author with the most is skipped.
 - **Series.** Besides the largest groups overall, each author's own largest groups are returned.
 
-If that is not enough, the count ends just before its timeout with what it has. Nodes of release 0.7 attribute nothing,
-so all of their rows belong to the author "".
+If that is not enough, the count ends just before its timeout with what it has.
 """
 
 from __future__ import annotations
@@ -23,8 +22,7 @@ from dataclasses import dataclass, field
 from heapq import nlargest
 
 from replicad.client.hints import explanation_of
-from replicad.client.read.counting import Counts, ResultTooLarge, check_advance, count_all, following_request
-from replicad.errors import Unavailable
+from replicad.client.read.counting import Counts, check_advance, count_all, following_request
 from replicad.gateway.search_results import MAX_VALUE_CHARS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import MAX_SKIPPED_AUTHORS
@@ -146,9 +144,7 @@ class _AuthorTotals:
         return [*self.deferred, *self._dropped][:MAX_SKIPPED_AUTHORS]
 
     def add(self, response: pb.CountResponse) -> list[str]:
-        """Add a response, and return its costliest authors. Raises ResultTooLarge or Unavailable."""
-        if self.excluded and not response.skip_costly:
-            raise Unavailable("the count moved to a node that cannot skip authors; upgrade all nodes to release 0.8")
+        """Add a response, and return its costliest authors."""
         self.overall.total += response.total
         self.overall.skipped_authors.update(response.skipped_authors)
         costs_s = defaultdict(float, response.author_cpu_seconds)
@@ -166,13 +162,11 @@ class _AuthorTotals:
 
         for author, cost_s in costs_s.items():
             self.costs_s[author] += cost_s
-        authors = nlargest(DEFERRED_PER_PAGE, costs_s.keys() - {"", *self.excluded}, key=costs_s.__getitem__)
+        authors = nlargest(DEFERRED_PER_PAGE, costs_s.keys() - self.excluded, key=costs_s.__getitem__)
         return [author for author in authors if self.costs_s[author] >= MIN_COST_S]
 
     def _drop_largest_author(self) -> None:
         [(author, _)] = self._chars.most_common(1)
-        if not author:
-            raise ResultTooLarge("the result has too many groups; narrow the query or time range")
         self._dropped.add(author)
         self.deferred.pop(author, None)
         del self._chars[author]

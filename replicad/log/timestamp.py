@@ -14,8 +14,8 @@ from replicad.log.record import RESERVED_HEADER_PREFIX, TIMESTAMP_PREFIX, TYPE_H
 TIME_HEADER = f"{RESERVED_HEADER_PREFIX}time_ms"
 AUTHORITY_HEADER = f"{RESERVED_HEADER_PREFIX}authority"
 
-#: For tokens whose certificate the master did not trust. Verifiers read them like any other. Masters, including those
-#: of release 0.7, look for the newest timestamp only among the IDs that sort before this prefix.
+#: For tokens whose certificate the master did not trust. Verifiers read them like any other. Masters look for the
+#: newest timestamp only among the IDs that sort before this prefix.
 UNTRUSTED_PREFIX = f"{TIMESTAMP_PREFIX}~untrusted:"
 
 

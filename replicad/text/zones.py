@@ -17,8 +17,6 @@ from zoneinfo import ZoneInfo
 
 import tzdata
 
-ZONE_DATA_VERSION: str = tzdata.IANA_VERSION
-
 _UNKNOWN_ZONE = "*/*"
 _ZONE_DATA = Path(tzdata.__file__).parent
 _OFFSET = re.compile(r"([+-])(0\d|1[0-4])(?::?([0-5]\d))?", re.ASCII)

@@ -8,7 +8,6 @@ import ssl
 from hashlib import sha256
 
 FINGERPRINT = re.compile("sha256:[0-9a-f]{64}")
-REVOCATION_RELEASE = "0.8"  # older nodes reject a configuration that contains the setting
 _SETTING = re.compile(r"(?m)^revoked_tls_keys:.*(\n([ #\]-].*)?)*")
 _HANDSHAKE_S = 5
 

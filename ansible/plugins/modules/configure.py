@@ -14,7 +14,7 @@ from pathlib import Path
 from ..module_utils import tls
 from ..module_utils.credentials import HISTORY, installed_credentials
 from ..module_utils.data_dir import data_dir_of
-from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, is_supported, run_module
+from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, run_module
 from ..module_utils.paths import data_dir_problem
 from ..module_utils.reload import reload as reload_node
 from ..module_utils.shapes import Json
@@ -123,8 +123,7 @@ def _with_revocations(host: Host, config: str, keys: Sequence[str]) -> str:
     revoked = tls.revoked_keys_in(host.text(CONFIG)).union(keys)
     if not revoked:
         return config
-    _, version = host.packages(["replicad"]).get("replicad", ("", tls.REVOCATION_RELEASE))
-    return tls.with_revoked_keys(config, revoked) if is_supported(version, since=tls.REVOCATION_RELEASE) else config
+    return tls.with_revoked_keys(config, revoked)
 
 
 def _extend_history(host: Host, revoked: Iterable[str] = ()) -> None:

@@ -15,7 +15,7 @@ import unicodedata
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from tantivy import tantivy
 
@@ -25,12 +25,11 @@ from replicad.errors import ReplicadError
 from replicad.files import is_dir, write_new
 from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
-from replicad.text.zones import ZONE_DATA_VERSION, zone_fingerprints
+from replicad.text.zones import zone_fingerprints
 
 FORMAT = 8  # splits in any other format are rebuilt
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
-_ANY_ZONE = "tzdata"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,20 +81,14 @@ class Manifest:
     size_bytes: int
     checksums: dict[str, str]  # by file name
     erasures: str = ""  # needed because erasure does not change the root
-    #: The fingerprints of the zones that the records name, or "" if there are none. Release 0.7 stored tzdata's version
-    #: instead, and rebuilds a split with any other value.
-    zone_data: dict[str, str] | str = ""
+    #: The fingerprints of the zones that the records name. Release 0.8 writes "" if there are none.
+    zone_data: dict[str, str] | Literal[""] = ""
 
     def zones(self) -> dict[str, str]:
-        """Return the zone fingerprints. Records that release 0.7 indexed may depend on any zone."""
-        if isinstance(self.zone_data, dict):
-            return dict(self.zone_data)
-        return {_ANY_ZONE: self.zone_data} if self.zone_data else {}
+        return dict(self.zone_data or {})
 
     def has_current_zones(self) -> bool:
-        zones = self.zones()
-        current = zone_fingerprints(zones) | {_ANY_ZONE: ZONE_DATA_VERSION}
-        return zones.items() <= current.items()
+        return self.zones().items() <= zone_fingerprints(self.zones()).items()
 
     def split_at(self, path: Path) -> Split:
         return Split(
@@ -132,7 +125,7 @@ def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
     verify_file(directory / MANIFEST_NAME, checksum)
     try:
         values = json.loads((directory / MANIFEST_NAME).read_bytes())
-        if values["format"] != expected_format or "zone_data" not in values:
+        if values["format"] != expected_format:
             return None
         manifest = Manifest(**values)
         return manifest if manifest.has_current_zones() else None

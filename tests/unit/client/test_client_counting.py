@@ -40,7 +40,7 @@ class Log:
         counts = Counter((offset - offset % every, self.values[offset]) for offset in range(start, stop))
         rows = [pb.CountRow(time_ms=time_ms, value=value, count=count) for (time_ms, value), count in counts.items()]
         return pb.CountResponse(
-            explanation=pb.Explanation(query_version=2),
+            explanation=pb.Explanation(query_version=3),
             rows=rows,
             total=stop - start,
             next_offset=stop,
@@ -136,7 +136,7 @@ async def test_deleted_records_that_might_match_produce_hint(
 async def test_a_node_that_stalls_or_ends_elsewhere_fails_the_count(next_offset: int, has_more: bool) -> None:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
         return pb.CountResponse(
-            explanation=pb.Explanation(query_version=2), size=6, next_offset=next_offset, has_more=has_more
+            explanation=pb.Explanation(query_version=3), size=6, next_offset=next_offset, has_more=has_more
         )
 
     with pytest.raises(PeerError):
@@ -176,7 +176,7 @@ async def test_fields_are_added_up_to_the_limit_with_the_newest_example() -> Non
         offset = (request.before_offset or 9) - 1
         fields = [pb.Field(name="n", count=1, example=str(offset))]
         return pb.FieldsResponse(
-            explanation=pb.Explanation(query_version=2),
+            explanation=pb.Explanation(query_version=3),
             fields=fields,
             total=1,
             next_offset=offset,
@@ -202,7 +202,7 @@ async def test_years_and_weeks_follow_the_calendar(every: str, expected: dict[st
     async def count(request: pb.CountRequest) -> pb.CountResponse:
         times_ms = [1000 * int(datetime.fromisoformat(time).timestamp()) for time in times]
         return pb.CountResponse(
-            explanation=pb.Explanation(query_version=2),
+            explanation=pb.Explanation(query_version=3),
             rows=[pb.CountRow(time_ms=Periods(request.every_ms).start_at(ms), count=1) for ms in times_ms],
         )
 

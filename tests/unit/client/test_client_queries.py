@@ -21,7 +21,7 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.v1 import log_pb2
 from tests.support.scripted_server import ScriptedServer, soon
 
-EXPLAINED = pb.Explanation(query_version=2, query="a query that makes even an empty response large" * 9)
+EXPLAINED = pb.Explanation(query_version=3, query="a query that makes even an empty response large" * 9)
 UNFILTERED = [pb.Record(offset=0), pb.Record(offset=1)]
 MATCHES = UNFILTERED[1:]
 Servers = tuple[ScriptedServer, ScriptedServer, AsyncClient]
@@ -106,7 +106,7 @@ async def test_after_a_failover_the_next_node_counts_the_rest_of_the_same_log(tw
         grpc.StatusCode.UNAVAILABLE,
     ]
     one.unary = lambda _: answers.pop(0)
-    undated = pb.Explanation(query_version=2, has_undated=True)
+    undated = pb.Explanation(query_version=3, has_undated=True)
     other.unary = lambda _: pb.CountResponse(total=2, size=20, next_offset=9, explanation=undated)
     counts = await client.count()
     assert (counts.total, counts.explanation.has_undated) == (5, True)
@@ -117,7 +117,7 @@ async def test_after_a_failover_the_next_node_counts_the_rest_of_the_same_log(tw
 async def test_later_page_can_add_a_hint(two: Servers) -> None:
     one, _, client = two
     first = page(records=UNFILTERED[:1], next_offset=1, has_more=True, explanation=EXPLAINED)
-    one.scripts = [[first], [page(next_offset=2, explanation=pb.Explanation(query_version=2, has_undated=True))]]
+    one.scripts = [[first], [page(next_offset=2, explanation=pb.Explanation(query_version=3, has_undated=True))]]
     reported: list[Explanation] = []
     assert [len(reported) async for _ in client.list(query="*", explained=reported.append)] == [1]
     assert [len(explanation.notes) for explanation in reported] == [0, 1]
@@ -125,7 +125,7 @@ async def test_later_page_can_add_a_hint(two: Servers) -> None:
 
 def test_a_similar_name_cannot_control_a_terminal() -> None:
     unknown = pb.UnknownField(name="usr", similar=["us\x1b[2J\n\u202er"])
-    [note] = explanation_of(pb.Explanation(query_version=2, unknown_fields=[unknown])).notes
+    [note] = explanation_of(pb.Explanation(query_version=3, unknown_fields=[unknown])).notes
     assert note.isprintable()
 
 
@@ -156,8 +156,8 @@ async def test_an_empty_list_says_if_all_nodes_are_stale(two: Servers) -> None:
 
 async def test_event_time_results_fail_if_event_time_settings_change(two: Servers) -> None:
     one, _, client = two
-    before = pb.Explanation(query_version=2, uses_event_time=True, event_time_fields=["created"])
-    after = pb.Explanation(query_version=2, uses_event_time=True)
+    before = pb.Explanation(query_version=3, uses_event_time=True, event_time_fields=["created"])
+    after = pb.Explanation(query_version=3, uses_event_time=True)
     one.scripts = [[page(next_offset=1, has_more=True, explanation=before)], [page(next_offset=2, explanation=after)]]
     with pytest.raises(Unavailable, match="started with"):
         await soon(anext(client.list(clock="event")))
@@ -177,8 +177,8 @@ async def test_event_time_results_fail_if_event_time_settings_change(two: Server
 
 
 def test_other_results_continue_if_event_time_settings_change() -> None:
-    earlier = Explanation("a:b", "arrival", query_version=2)
-    assert explanation_of(pb.Explanation(query_version=2, event_time_fields=["created"]), earlier) == earlier
+    earlier = Explanation("a:b", "arrival", query_version=3)
+    assert explanation_of(pb.Explanation(query_version=3, event_time_fields=["created"]), earlier) == earlier
 
 
 async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,7 +191,7 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
     explainer = reading.Explainer(read_page, cursor, reported.append)
     for seconds, offset in (0, 1), (9, 2), (10, 3), (609, 4), (610, 5), (9999, 5):
         clock.return_value = seconds
-        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(query_version=2, fields=["a"])))
+        cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(query_version=3, fields=["a"])))
         await explainer.after_response([])
     ranges = [[note.partition(": the range contains")[0] for note in explanation.notes] for explanation in reported]
     assert ranges == [[], ["offsets 1 to 2"], ["offsets 3 to 4"]]
@@ -202,11 +202,11 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
 @pytest.mark.parametrize(
     ("match", "message", "codes"),
     [
-        (Filter(query="a:>1"), pb.Explanation(query_version=2, fields=["a"]), []),
-        (Filter(query="a:1"), pb.Explanation(query_version=2, has_exact_values=True), ["exact_values"]),
+        (Filter(query="a:>1"), pb.Explanation(query_version=3, fields=["a"]), []),
+        (Filter(query="a:1"), pb.Explanation(query_version=3, has_exact_values=True), ["exact_values"]),
         (
             Filter(query="a:1", since_ms=5, until_ms=5),
-            pb.Explanation(query_version=2, has_exact_values=True),
+            pb.Explanation(query_version=3, has_exact_values=True),
             ["empty_time_range"],
         ),
     ],
@@ -217,7 +217,7 @@ async def test_empty_result_gets_only_relevant_hints(match: Filter, message: pb.
     assert [hint.code for hint in hints] == codes
 
 
-@pytest.mark.parametrize(("first", "later", "variant"), [(2, 3, "QUERY_VERSION_DIFFERS"), (3, 2, "OLD_RELEASE")])
+@pytest.mark.parametrize(("first", "later", "variant"), [(3, 4, "QUERY_VERSION_DIFFERS"), (4, 3, "OLD_RELEASE")])
 def test_search_never_combines_releases(first: int, later: int, variant: str) -> None:
     cursor = Search(Range(0, filter=Filter(query="a:b")))
     cursor.take(page(next_offset=1, has_more=True, explanation=pb.Explanation(fields=["a"], query_version=first)))
@@ -228,7 +228,7 @@ def test_search_never_combines_releases(first: int, later: int, variant: str) ->
 
 def test_tail_continues_after_an_upgrade_and_a_downgrade() -> None:
     cursor = Search(Range(0, filter=Filter(query="a:b"), follow=True))
-    for offset, version in ((1, 2), (2, 3), (3, 2)):
+    for offset, version in ((1, 3), (2, 4), (3, 3)):
         cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(fields=["a"], query_version=version)))
     assert cursor.next_offset == 3
 
@@ -236,6 +236,12 @@ def test_tail_continues_after_an_upgrade_and_a_downgrade() -> None:
 @pytest.mark.parametrize("name", [MAYBE_PROGRAM, LINE_TIME])
 def test_tail_does_not_advance_on_a_node_that_ignores_a_built_in_field(name: str) -> None:
     cursor = Search(Range(0, filter=Filter(query=f"a:b OR {name}:*"), follow=True))
-    with pytest.raises(Unavailable, match=f"{name} requires release 0.8"):
+    with pytest.raises(Unavailable, match=r"older than 0\.8"):
         cursor.take(tailed(next_offset=1, explanation=pb.Explanation(query_version=2)))
     assert cursor.next_offset == 0
+
+
+def test_tail_accepts_version_2_unless_its_filter_depends_on_payloads() -> None:
+    cursor = Search(Range(0, filter=Filter(author="shop"), follow=True))
+    cursor.take(tailed(next_offset=1, explanation=pb.Explanation(query_version=2)))
+    assert cursor.next_offset == 1

@@ -52,7 +52,7 @@ def page(*records: tuple[int, str], next_offset: int, has_more: bool = False, si
         next_offset=next_offset,
         has_more=has_more,
         size=size,
-        explanation=public.Explanation(query_version=2),
+        explanation=public.Explanation(query_version=3),
     ).SerializeToString()
 
 

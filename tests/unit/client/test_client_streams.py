@@ -39,7 +39,7 @@ async def client(node: ScriptedServer) -> AsyncIterator[AsyncClient]:
 
 def tailed(streams: list[str] | None) -> bytes:
     """Return an empty response of Tail; for None, one of release 0.4."""
-    explanation = None if streams is None else pb.Explanation(query_version=2, streams=streams)
+    explanation = None if streams is None else pb.Explanation(query_version=3, streams=streams)
     return pb.TailResponse(explanation=explanation).SerializeToString()
 
 
@@ -67,7 +67,7 @@ def test_response_for_other_streams_is_rejected(streams: list[str] | None) -> No
     with pytest.raises(Unavailable, match="upgrade"):
         check_explained(pb.Filter(streams=["billing"]), response)
     with pytest.raises(Unavailable, match="have changed"):
-        explanation_of(response.explanation, explanation_of(pb.Explanation(query_version=2, streams=["billing"])))
+        explanation_of(response.explanation, explanation_of(pb.Explanation(query_version=3, streams=["billing"])))
 
 
 @pytest.mark.parametrize(("before", "after"), [(["hr"], ["billing", "hr"]), (["hr"], []), ([], ["hr"])])
@@ -89,7 +89,7 @@ async def test_new_limit_causes_one_rejection_and_loses_no_response(node: Script
     await client.principal()
     node.principal.streams.append("hr")
     page = pb.ListResponse(
-        records=[pb.Record(offset=3)], next_offset=4, size=4, explanation=pb.Explanation(query_version=2)
+        records=[pb.Record(offset=3)], next_offset=4, size=4, explanation=pb.Explanation(query_version=3)
     ).SerializeToString()
     node.scripts = [[LIMITED], [page], [page], [page]]
     for _ in range(3):

@@ -23,7 +23,7 @@ async def scrape(query: str, groups: dict[str | None, int], *, stale: bool = Fal
     async def call(request: pb.CountRequest) -> pb.CountResponse:
         rows = [pb.CountRow(value=value, count=count) for value, count in groups.items() if request.by]
         return pb.CountResponse(
-            explanation=pb.Explanation(query_version=2), total=sum(groups.values()), rows=rows, stale=stale
+            explanation=pb.Explanation(query_version=3), total=sum(groups.values()), rows=rows, stale=stale
         )
 
     options = count_options(make_mocked_request("GET", f"/v1/count?format=prometheus&{query}"))
@@ -55,7 +55,7 @@ async def test_slow_grouping_falls_back_to_the_total() -> None:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
         if request.by:
             await asyncio.Event().wait()
-        return pb.CountResponse(explanation=pb.Explanation(query_version=2), total=7)
+        return pb.CountResponse(explanation=pb.Explanation(query_version=3), total=7)
 
     options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=ip"))
     text = await count_metrics(call, options, deadline=math.inf, grouping_s=0)
@@ -85,7 +85,7 @@ async def test_sums_rank_the_groups_and_survive_an_ungroupable_record() -> None:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
         tally = Tally(Grouping(tuple(request.by), sum=request.sum))
         assert all(map(tally.add, events))
-        response = pb.CountResponse(explanation=pb.Explanation(query_version=2))
+        response = pb.CountResponse(explanation=pb.Explanation(query_version=3))
         tally.write(response)
         return response
 

@@ -50,7 +50,7 @@ async def test_only_reported_progress_extends_the_timeout(monkeypatch: pytest.Mo
 
 async def test_cursor_pins_size_times_and_streams() -> None:
     sent: list[pb.ListRequest] = []
-    explanation = pb.Explanation(query_version=2, streams=["billing"])
+    explanation = pb.Explanation(query_version=3, streams=["billing"])
 
     async def read(_: str, cursor: Search) -> AsyncIterator[list[Record]]:
         while not cursor.is_done:

@@ -47,7 +47,7 @@ async def test_buckets_that_widen_during_a_count_are_exact(size: int) -> None:
         buckets = by_bucket(times_ms[request.from_offset : stop], request.every_ms)
         rows = [pb.CountRow(time_ms=start_ms, count=count) for start_ms, count in buckets]
         return pb.CountResponse(
-            explanation=pb.Explanation(query_version=2), rows=rows, size=size, next_offset=stop, has_more=stop < size
+            explanation=pb.Explanation(query_version=3), rows=rows, size=size, next_offset=stop, has_more=stop < size
         )
 
     counts = await count_in_buckets(pb.CountRequest(), call, buckets=50)
@@ -59,7 +59,7 @@ async def test_buckets_that_widen_during_a_count_are_exact(size: int) -> None:
 
 async def test_the_values_of_a_count_are_bounded() -> None:
     response = pb.CountResponse(
-        explanation=pb.Explanation(query_version=2), rows=[pb.CountRow(value="x" * (MAX_VALUE_CHARS + 1), count=1)]
+        explanation=pb.Explanation(query_version=3), rows=[pb.CountRow(value="x" * (MAX_VALUE_CHARS + 1), count=1)]
     )
     options = CountOptions(pb.CountRequest(by=["a"]), top=1, buckets=None)
     with pytest.raises(BadRequest, match="characters of field values"):
@@ -93,9 +93,9 @@ async def test_empty_page_gets_hint_only_if_entire_result_is_empty(
         size=9,
         next_offset=next_offset,
         has_more=next_offset == 5,
-        explanation=pb.Explanation(query_version=2, has_words=True),
+        explanation=pb.Explanation(query_version=3, has_words=True),
     )
-    finds_nothing = AsyncMock(return_value=pb.ListResponse(explanation=pb.Explanation(query_version=2)))
+    finds_nothing = AsyncMock(return_value=pb.ListResponse(explanation=pb.Explanation(query_version=3)))
     explanation = await page_explanation(pb.ListRequest(**options), page, finds_nothing)
     assert explanation is not None
     assert bool(explanation.notes) == is_whole
@@ -111,7 +111,7 @@ def test_any_explanation_fits_into_headers() -> None:
 
 
 async def test_the_headers_of_a_stale_page_say_so() -> None:
-    page = pb.ListResponse(stale=True, explanation=pb.Explanation(query_version=2))
+    page = pb.ListResponse(stale=True, explanation=pb.Explanation(query_version=3))
     explanation = await page_explanation(pb.ListRequest(), page, AsyncMock())
     assert "not in sync" in explanation_headers(explanation)["Replicad-Notes"]
     assert explanation_headers(explanation)["Replicad-Hints"] == "stale"
@@ -119,7 +119,7 @@ async def test_the_headers_of_a_stale_page_say_so() -> None:
 
 def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:
     records = [pb.Record(payload=b'{"created": "2023-07-10"}'), pb.Record(payload=b"{}")]
-    page = pb.ListResponse(records=records, explanation=pb.Explanation(query_version=2, event_time_fields=["created"]))
+    page = pb.ListResponse(records=records, explanation=pb.Explanation(query_version=3, event_time_fields=["created"]))
     assert len(list(_csv_chunks(RecordPage.of(page, explanation_of(page.explanation)), ["created"]))) == 1 + len(
         records
     )

@@ -1,6 +1,5 @@
 """Test which splits survive an update of tzdata."""
 
-import json
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -45,7 +44,6 @@ def test_only_a_change_to_its_zones_discards_a_split(
     index_half_splits(log, "-05:00", "UTC", "America/New_York", "Asia/Tokyo", "Asia/Tokyo", "UTC", "Asia/New", "UTC")
     update = shutil.copytree(zones._ZONE_DATA, tmp_path / "tzdata")
     monkeypatch.setattr(zones, "_ZONE_DATA", update)
-    monkeypatch.setattr(splits, "ZONE_DATA_VERSION", "2999a")
     shutil.copy(update / "zoneinfo/UTC", update / "zoneinfo/Europe/Paris")
     assert surviving_splits(log) == [0, 1, 2, 3]
 
@@ -54,17 +52,3 @@ def test_only_a_change_to_its_zones_discards_a_split(
 
     (update / "zones").write_text((update / "zones").read_text() + "\nAsia/New\n")
     assert surviving_splits(log) == [0, 2]
-
-
-def test_split_of_release_0_7_lasts_until_tzdata_changes(log: SearchedLog, monkeypatch: pytest.MonkeyPatch) -> None:
-    index_half_splits(log, "UTC", "UTC", "America/New_York")
-    file = Path(log.index.splits[1].path, splits.MANIFEST_NAME)
-    values = json.loads(file.read_text()) | {"zone_data": zones.ZONE_DATA_VERSION}
-    file.unlink()
-    splits.seal(file.parent, splits.Manifest(**values))
-    assert surviving_splits(log) == [0, 1]
-
-    index_half_splits(log, "Asia/Tokyo")  # extending it must not hide its unrecorded zones
-    assert surviving_splits(log) == [0, 1]
-    monkeypatch.setattr(splits, "ZONE_DATA_VERSION", "2999a")
-    assert surviving_splits(log) == [0]

@@ -219,7 +219,7 @@ class SearchService(Service):
             page.next_offset = offset
             page.stale = self._reader.is_stale(request.level)
             if not request.filter.inspects_payloads:
-                # A 0.7 client stops following if the version changes, and the rules for this filter have not.
+                # A gRPC client may stop following if the version changes, and the rules for this filter have not.
                 page.explanation.query_version = 2
             _trace_page(call, page)
             yield page.SerializeToString()
