@@ -26,8 +26,7 @@ from replicad.search.index.catalog import SearchIndex
 from replicad.search.index.extraction import process_count
 from replicad.search.process.pool import ProcessFailed, ProcessPool
 from replicad.server.node.runtime import Runtime
-from replicad.server.services.search.lag import IndexLag
-from replicad.server.services.search.pacing import PacedThread
+from replicad.server.services.search.pacing import IndexLag, PacedThread
 from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts

@@ -29,8 +29,7 @@ from replicad.search.explanation import (
     similar_names,
 )
 from replicad.server.node.runtime import Runtime
-from replicad.server.services.search.runner import SearchRunner
-from replicad.server.services.search.threads import in_thread
+from replicad.server.services.search.runner import SearchRunner, in_thread
 
 RECENT_RECORDS = 1 << 18  # fewer are checked if they are unindexed, because each search does bounded work
 MAX_REMEMBERED = 3072  # cached preconditions; each condition has up to three

@@ -32,8 +32,7 @@ from replicad.search.scan import arrival_times
 from replicad.server.node.runtime import Runtime
 from replicad.server.services.reading.reader import LogReader
 from replicad.server.services.search.hints import HintFinder, Response
-from replicad.server.services.search.runner import SearchRunner
-from replicad.server.services.search.threads import in_thread
+from replicad.server.services.search.runner import SearchRunner, in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
 

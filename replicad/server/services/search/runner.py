@@ -6,9 +6,11 @@ holds a database snapshot open. See :mod:`replicad.search.engine.execution` for 
 
 from __future__ import annotations
 
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent.futures import CancelledError
 from contextlib import closing, suppress
 from functools import partial
 from typing import TypeVar
@@ -21,6 +23,7 @@ from replicad.log.streams import Streams
 from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import And, Condition, During, HasId, HasValue, Leaf, Or, leaves_of, required_parts
 from replicad.query.event import TIME
+from replicad.query.scanning import AFTER_STEP
 from replicad.query.values import Equals
 from replicad.search.engine.collectors import Aggregate, PageFiller
 from replicad.search.engine.execution import CollectorT, SearchLimits, SearchState
@@ -34,13 +37,33 @@ from replicad.search.process.pool import InstallationChanged, ProcessFailed, Pro
 from replicad.server.node.runtime import Runtime
 from replicad.server.services.reading.reader import LogReader
 from replicad.server.services.search.backlog import MIN_RECORDS, BacklogAuthors, author_conditions
-from replicad.server.services.search.threads import in_thread
 
 T = TypeVar("T")
 
 MAX_IDS = 16  # the maximum number of IDs that a search looks up in the ID index
 EVALUATION_ATTEMPTS = 3  # the first attempt does not report offsets, and blaming a record takes two that agree
 LOOP_SHARE = 1 / 5  # the fraction of SearchLimits.pause_s for a step that runs on the event loop
+
+
+async def in_thread(runtime: Runtime, work: Callable[[], T], principal: str) -> T:
+    """Return ``work()``, which must not use the store. After a cancellation, its next ``end_step()`` raises."""
+    is_abandoned = threading.Event()
+
+    def raise_if_abandoned() -> None:
+        if is_abandoned.is_set():
+            raise CancelledError
+
+    def run() -> T:
+        token = AFTER_STEP.set(raise_if_abandoned)
+        try:
+            return work()
+        finally:
+            AFTER_STEP.reset(token)
+
+    try:
+        return await runtime.disk.compute(run, principal)
+    finally:
+        is_abandoned.set()
 
 
 class SearchRunner:

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from replicad.server.services.post.gathering import CHECK_S, GATHER_S, HOLD_S, MAX_POSTS, Round
+from replicad.server.services.post.unary import CHECK_S, GATHER_S, HOLD_S, MAX_POSTS, Round
 
 
 @pytest.mark.parametrize(("expected", "posts"), [(0, 1), (1, 1), (4, 4), (1000, MAX_POSTS)])

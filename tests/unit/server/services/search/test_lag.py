@@ -15,8 +15,7 @@ from replicad.core.health import is_warning
 from replicad.log.erasure import NO_ORDERS
 from replicad.search.index.splits import IndexLimits
 from replicad.server.services.search.indexer import BUSY_SHARE, Indexer, hurried_share
-from replicad.server.services.search.lag import IndexLag
-from replicad.server.services.search.pacing import PacedThread
+from replicad.server.services.search.pacing import IndexLag, PacedThread
 from tests.support.waiting import eventually_true
 
 HURRIED_SHARE = hurried_share(1)
