@@ -107,8 +107,8 @@ class UnaryPosts:
         round_number = self._round_number
         self._in_progress[round_number] += 1
         try:
-            is_alone = max(self._concurrency, self._expected) == 1
-            result = None if is_alone else await self._gather(call)
+            choice = await self._choose_group(call)
+            result = None if choice is None else await self._gather(call, *choice)
             return result or await self._post_individually(call)
         finally:
             if round_number in self._in_progress:
@@ -142,19 +142,35 @@ class UnaryPosts:
 
     # --- rounds ---
 
-    async def _gather(self, call: Call) -> FrameResult | None:
-        """Add a post to the round. Return its result, or None if it must now be submitted individually."""
-        time_slice = self._node.runtime.cpu_scheduler.of(call.principal.name)
+    async def _choose_group(self, call: Call) -> tuple[PostFrame, Hashable] | None:
+        """Return the decoded post and the key of its group, or None if it should not wait for a round."""
+        if max(self._concurrency, self._expected) == 1:  # a single caller has nobody to wait for
+            return None
+        principal = call.principal
+        time_slice = self._node.runtime.cpu_scheduler.of(principal.name)
         await time_slice.wait()
         with time_slice:
             try:
                 frame = self._decode(call)
                 if self._is_urgent(frame):
                     return None
-            except ServiceError:
+            except ServiceError:  # the individual path rejects it
                 return None
+        can_share_frame = (
+            frame.expected_size is None
+            and len(call.request) < WEIGHT_BYTES
+            and principal.streams.includes_id(frame.messages.ids[0])
+            and not self._intake.rate_limits.apply_to(principal.name)  # a disbanded group would be charged twice
+        )
+        if not can_share_frame:
+            return frame, call  # a group of its own, so that it still shares the round's batch
+        # Tokens with one name can have different streams.
+        return frame, (id(principal), frame.write_concern, frame.timeout_ms)
+
+    async def _gather(self, call: Call, frame: PostFrame, group_key: Hashable) -> FrameResult | None:
+        """Add a post to the round. Return its result, or None if it must now be submitted individually."""
         member = _Member(call, frame, self._loop.create_future())
-        group = self._groups[_group_key(call, frame)]
+        group = self._groups[group_key]
         group.members.append(member)
         if self._round is None:
             self._round = Round(expected=self._expected, now=self._loop.time())
@@ -192,9 +208,7 @@ class UnaryPosts:
         del self._in_progress[self._round_number - 1]
         self._round_number += 1
         for group in self._groups.values():
-            members = group.waiting
-            # A rate limit would charge a disbanded group's posts twice.
-            if len(members) > 1 and not self._intake.rate_limits.apply_to(members[0].call.principal.name):
+            if len(group.waiting) > 1:
                 group.task = asyncio.create_task(self._post_group(group, has_more=len(self._groups) > 1))
             else:
                 group.disband()
@@ -228,14 +242,6 @@ class UnaryPosts:
         for future, part in zip(futures, _split(result, len(futures)), strict=True):
             if not future.cancelled():
                 future.set_result(part)
-
-
-def _group_key(call: Call, frame: PostFrame) -> Hashable:
-    """Return a key that is equal for posts that can share a frame."""
-    is_plain = frame.expected_size is None and len(call.request) < WEIGHT_BYTES
-    if not (is_plain and call.principal.streams.includes_id(frame.messages.ids[0])):
-        return call
-    return id(call.principal), frame.write_concern, frame.timeout_ms  # tokens with one name can have different streams
 
 
 def _joined(frames: list[PostFrame]) -> PostFrame:
