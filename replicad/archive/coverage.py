@@ -94,15 +94,23 @@ class FileSelection:
         self._has_explained_backlog = False
 
     def _window_by_name(self) -> range:
-        """Return the offsets at which the files in the window start. It extends to every saved checkpoint."""
+        """Return the offsets at which the files in the window start."""
         names = self._names
         first_day = day_of(min(max(self._times.start, 0), LAST_DAY_MS))
         last_day = day_of(min(max(self._times.stop - 1, 0), LAST_DAY_MS))
+        # Days need not increase with offsets, because a master's clock can be wrong. The window therefore spans all
+        # files whose day could be in the period, along with any between them.
         start = min((name.first for name in names if name.day >= first_day), default=names[-1].first + 1)
         stop = max((name.first + 1 for name in names if name.day <= last_day), default=0)
+
+        # Narrow it to the requested offsets. The file that contains the first of them becomes the neighbor.
+        start = max(start, self._offsets.start + 1)
+        stop = min(stop, self._offsets.stop)
+
+        # A saved checkpoint can be compared only with files that link up to it, even if it is outside the period.
         sizes = [kept.size for kept in self._kept.values()]
-        stop = max([min(stop, self._offsets.stop), *sizes])
-        return range(min(max(start, self._offsets.start + 1), stop, *sizes), stop)
+        stop = max([stop, *sizes])
+        return range(min(start, stop, *sizes), stop)
 
     def read(self) -> Coverage:
         """Read and verify the files. Raises ArchiveRejected, or CommandRejected if the user must choose a history."""
