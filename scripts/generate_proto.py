@@ -1,7 +1,9 @@
 """Generate the *_pb2.py and .pyi from proto/, or check that the committed files are up to date.
 
-Generated code does not run on a protobuf older than its protoc, so protoc is as old as the minimum in pyproject.toml
-(docs/understand/adr/0003). Its package conflicts with the node's protobuf, so this script installs it under build/.
+Generated code does not run on a protobuf older than its protoc, so protoc is as old as the minimum in pyproject.toml.
+Its package conflicts with the node's protobuf, so this script installs it under build/.
+
+There are no *_pb2_grpc.py stubs, because the table in replicad/wire/rpcs.py lets us send bytes without parsing them.
 """
 
 from __future__ import annotations

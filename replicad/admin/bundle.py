@@ -1,4 +1,4 @@
-"""Bundles: single files that contain everything a host of a new cluster needs (docs/understand/adr/0048).
+"""Bundles: single files that contain everything a host of a new cluster needs.
 
 The first line contains MAGIC and the SHA-256 of the body. The body is a JSON object that maps file names to contents.
 Only the names in FILES are allowed, so a bundle cannot control paths, owners or modes.
@@ -6,6 +6,9 @@ Only the names in FILES are allowed, so a bundle cannot control paths, owners or
 :func:`create` runs on the operator's machine and writes one bundle per host. The operator copies each bundle to its
 host and runs :func:`install` as root. The node's config is written last, so an interrupted installation can be
 recognized and safely retried.
+
+The checksum detects corruption but not forgery, so bundles must travel over a trusted channel such as SSH. The
+operator's machine sees every signing key once, which saves a second round to distribute the public keys.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Signing key rotation: the steps of ``replicad-cli keys rotate`` and the operator instructions between them.
 
-A node rejects a batch unless the signing key is listed in its config, so the steps must run in this order
-(docs/understand/adr/0021):
+A node rejects a batch unless the signing key is listed in its config, so the steps must run in this order:
 
 1. ``prepare`` generates the new key. The operator then adds the public key to every node's config.
 2. ``activate`` checks that the nodes have loaded the public key and moves the private key into the key file. The

@@ -144,8 +144,8 @@ class Auditor:
         try:
             return self._cluster.checkpoint(since=saved)
         except OffsetExpired as error:
-            # Treat a missing proof as an alarm (docs/understand/adr/0051). Otherwise a cluster could hide a rewrite by
-            # claiming to have deleted the records needed for the proof.
+            # Treat a missing proof as an alarm. Otherwise a cluster could hide a rewrite by claiming to have deleted
+            # the records needed for the proof.
             text = (
                 f"the log cannot be compared with {self.state_file}: the cluster has deleted records that are newer "
                 f"than that checkpoint ({error.message})"

@@ -3,7 +3,10 @@
 Reloadable keys are declared ``live`` in :mod:`replicad.config.model`; all others require a restart.
 
 :func:`plan` merges the two configs, taking live keys from the file and all other keys from the running config. The
-merged config can be invalid even if both inputs are valid, so it is validated too (docs/understand/adr/0014).
+merged config can be invalid even if both inputs are valid, so it is validated too.
+
+A key that needs a restart does not block the others. As in PostgreSQL, an operator who changes ``listen`` for the next
+maintenance window and the log level for now gets the new level at once.
 """
 
 from __future__ import annotations

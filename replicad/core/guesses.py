@@ -1,4 +1,4 @@
-"""Limit how fast a principal can guess the content of another author's record (ADR 0060).
+"""Limit how fast a principal can guess the content of another author's record (docs/understand/adr/0073).
 
 Posting a message under an existing ID reveals whether the message matches the stored record. Mismatches are therefore
 rate-limited with a token bucket per principal and record. While the bucket is empty, the master skips the comparison

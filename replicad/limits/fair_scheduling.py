@@ -9,7 +9,7 @@ requests wait, leaving the loop free for others. The cooldown is stored as its e
 
 Threads are simpler: :class:`FairThreads` limits each caller to one at a time.
 
-See docs/understand/adr/0042.
+See docs/understand/adr/0073.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The event loop for the daemon and benchmarks: uvloop if it is installed, otherwise asyncio's default.
 
-uvloop uses less CPU (docs/understand/adr/0028), but only the ``server`` extra installs it.
+uvloop uses less CPU, which makes posts about 10% faster, but only the ``server`` extra installs it. The CLI does not
+use it, because uvloop leaves the file descriptors that it watches non-blocking for every process that shares them.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from collections.abc import MutableMapping
 WITHOUT_EVENT_ENGINE = "-event_engine_client,-event_engine_listener"
 
 #: With fork support enabled, gRPC keeps its pollers in a static list. exit() destroys the list while a gRPC thread may
-#: still be using it, which can cause a SIGSEGV after a clean shutdown (1.51.1; docs/understand/adr/0033).
+#: still be using it, which can cause a SIGSEGV after a clean shutdown (seen with grpcio 1.51.1).
 FORK_SUPPORT = "GRPC_ENABLE_FORK_SUPPORT"
 
 

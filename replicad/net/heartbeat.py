@@ -2,6 +2,9 @@
 
 Anyone who knows the URL can hide an outage, so it is never an argument and never printed. With ``--optional``, an unset
 variable is not an error.
+
+An outside service reports silence, because a host cannot report its own failure. Only one node sends the cluster's
+heartbeat, since several would spread the secret and let a node with outdated settings hide a fault.
 """
 
 from __future__ import annotations

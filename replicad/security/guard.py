@@ -1,4 +1,4 @@
-"""Throttle token guessing and log failed authentications (docs/understand/adr/0020).
+"""Throttle token guessing and log failed authentications.
 
 The first few failures from an address receive an immediate response. After that, responses are delayed, and the delay
 doubles each time. Delays alone would not slow down parallel guessing, so an address with too many delayed responses is

@@ -8,9 +8,9 @@ DIR/.lock       an empty lock file, held during changes
 
 DIR/retired-keys.yaml lists the replaced keys of nodes, for the operator to copy into the nodes' configuration.
 
-Rotating the CA without downtime takes three steps (docs/understand/adr/0018): :meth:`Authority.add_ca` adds a new CA
-alongside the old one, :meth:`Authority.renew` reissues each certificate, and :meth:`Authority.drop_old_cas` removes the
-old CA from the bundle. After each step, the operator copies the files to the hosts.
+Rotating the CA without downtime takes three steps: :meth:`Authority.add_ca` adds a new CA alongside the old one,
+:meth:`Authority.renew` reissues each certificate, and :meth:`Authority.drop_old_cas` removes the old CA from the
+bundle. After each step, the operator copies the files to the hosts.
 """
 
 from __future__ import annotations

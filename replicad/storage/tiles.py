@@ -2,7 +2,7 @@
 
 Level 0 tiles contain leaf hashes, and each hash at a higher level covers one full tile of the level below
 (:mod:`replicad.log.tree`). All tiles above level 0 are stored. Level 0 tiles that are not stored are recomputed from
-the records.
+the records. That includes the last, partial one, which would otherwise have to be written with every batch.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ var Scorer = {
   objPrioDefault: 0,
 
   score([page, _title, _anchor, _description, score, _file, kind]) {
-    // Most readers are looking for current behavior, so rank historical pages and source files last.
+    // Most readers are looking for the manual, so rank the changelog, decision records and source files last.
     if (/^(CHANGELOG|docs\/understand\/adr\/|files\/)/.test(page)) {
       return score / 4;
     }

@@ -4,8 +4,8 @@ All paths are relative to the repository root, and the site mirrors the reposito
 
 Navigation is derived from links. Each section of docs/README.md becomes a sidebar group containing the pages that it
 links to. If one of those pages is a README.md, any unlisted pages that it links to within its own directory tree are
-nested under it. Decision records are historical, so they are built and can be linked to, but are omitted from the
-navigation.
+nested under it. Decision records are only for contributors, so they are built and can be linked to, but are omitted
+from the navigation.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 Each host is a systemd-nspawn container whose root is an overlay on the base image for its Debian release. A host keeps
 its state in a directory, so other processes can control it too (see labctl.py). This module requires root but no
 third-party Python packages.
+
+Docker and Podman would silently drop parts of the units' sandbox, and virtual machines need nested virtualization.
 """
 
 from __future__ import annotations

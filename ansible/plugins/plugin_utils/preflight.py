@@ -8,6 +8,9 @@ master, majority or valid token. Two records make the comparison possible:
   from a newer copy. If it uses a listed one that is no longer current, it has merely missed a rotation.
 - Each node remembers revoked credentials (module_utils/credentials.py), which also catches a stale inventory.
 
+A cluster is identified by its signing keys and addresses, because staging often uses the same names as production.
+Staleness is judged by fingerprints rather than a version counter, which two diverged copies could both reach.
+
 A secret is recorded before any node receives it, so an interrupted run never makes the directory look stale.
 
 A playbook with preconditions of its own runs the check twice: first without recording anything, so that any refusal

@@ -1,6 +1,6 @@
 """Reload the config on SIGHUP, applying reloadable settings and reporting changes that require a restart.
 
-:mod:`replicad.config.diff` determines which settings are reloadable; see docs/understand/adr/0014 for the rationale.
+:mod:`replicad.config.diff` determines which settings are reloadable.
 
 The node's signing key (``signer``) is also reloaded, because a key rotation replaces the key file. If only the key file
 is rejected, the new config is still applied and the node keeps signing with its previous key.

@@ -1,6 +1,7 @@
 """Node liveness and readiness, exposed through the standard gRPC health service (grpc/doc/health-checking.md).
 
-The service is unauthenticated because health checkers do not send a token.
+The service is unauthenticated because health checkers do not send a token. We do not use the servicer of
+grpcio-health-checking, because readiness is computed for each request and the node's RPC limits must apply.
 
 The service name in a request selects the check. POSTS checks whether a post sent to this node can commit, directly or
 through forwarding. MASTER is the same but fails on a worker. SYNC checks whether this node is in sync, so that another

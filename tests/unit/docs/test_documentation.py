@@ -135,6 +135,20 @@ def test_every_decision_is_in_the_list_of_decisions() -> None:
     assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/understand/adr/README.md").read_text()))
 
 
+def test_every_cited_decision_exists() -> None:
+    numbers = {path.name[:4] for path in ROOT.glob("docs/understand/adr/[0-9]*.md")}
+    directories = ("ansible", "benchmarks", "docs", "packaging", "proto", "replicad", "scripts", "tests")
+    files = [*ROOT.glob("*.*"), *(file for name in directories for file in (ROOT / name).rglob("*"))]
+    dangling = [
+        f"{file.relative_to(ROOT)}: {number.decode()}"
+        for file in files
+        if file.is_file() and file.suffix != ".pyc"
+        for number in re.findall(rb"(?:ADR |adr/)(\d{4})", file.read_bytes())
+        if number.decode() not in numbers
+    ]
+    assert dangling == []
+
+
 @pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/docs.txt"])
 def test_every_requirement_is_pinned(file: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
