@@ -7,8 +7,6 @@ import pytest
 from tests.support.programs import ROOT
 
 PATTERNS = ("*.md", "docs/**/*.md", "ansible/**/README.md", "proto/**/*.proto", "replicad/**/*.py", "replicad/**/*.js")
-# These predate the glossary.
-EXEMPT = ("CHANGELOG.md", "docs/understand/adr/")
 REPLACEMENTS = {
     "the begin": "the start offset",
     "a retain record": "a retention record",
@@ -24,7 +22,7 @@ REPLACEMENTS = {
 def contents() -> dict[str, str]:
     """The text of each checked file, keyed by its path in the repository."""
     paths = [str(file.relative_to(ROOT)) for pattern in PATTERNS for file in ROOT.glob(pattern)]
-    return {path: (ROOT / path).read_text(encoding="utf-8") for path in paths if not path.startswith(EXEMPT)}
+    return {path: (ROOT / path).read_text(encoding="utf-8") for path in paths}
 
 
 @pytest.mark.parametrize(("retired", "replacement"), REPLACEMENTS.items())
