@@ -12,9 +12,10 @@ import pytest
 
 from replicad import __version__
 from replicad.dev import DevCluster
+from replicad.search.index.splits import SPLIT_NAME
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
-from tests.faults.release import on_previous_release, previous_release
+from tests.faults.release import ROOT, on_previous_release, previous_release
 from tests.support.commandline import CommandLine, read_lines
 from tests.support.nodes import PATIENT, TOKEN, edit_config, reload, running_cluster, verify_node
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -48,6 +49,10 @@ def check_mixed_queries(cluster: DevCluster, *clis: CommandLine) -> None:
             assert "stream typo contains no" in cli.run("count", "--stream", "typo", *options).err
 
         assert count_in_parts(node.address, pb.Filter(query="user:anna", checks_query_version=True)) == 1
+
+
+def splits_of(cluster: DevCluster) -> set[str]:
+    return {path.name for path in cluster.master.data_dir.glob("*/*") if SPLIT_NAME.fullmatch(path.name)}
 
 
 def test_rolling_upgrade(tmp_path: Path) -> None:
@@ -87,6 +92,33 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             assert "upgraded" in read_lines(tail.stdout, 1)[0]
         assert len(old_cli.objects("list", "user:anna", "--last", "1")) == 1
     assert verify_node(cluster, cluster.node("node-1")).ok
+
+
+def test_running_node_keeps_its_index_when_its_code_is_replaced(tmp_path: Path) -> None:
+    """A package upgrade replaces the modules that a running node starts by name, and may have moved them."""
+    installed = tmp_path / "installed"
+    if why := previous_release(installed):
+        pytest.skip(why)
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=PATIENT, start=[]) as cluster:
+        old_cluster = on_previous_release(cluster, installed)
+        old_cluster.start("node-1", timeout_s=PATIENCE_S)
+        cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
+        cli = CommandLine.of(cluster)
+        cli.succeeds("post", "--lines", stdin=b"user=Anna\n" * 5000)
+        eventually_true(lambda: splits_of(cluster), what="the records are indexed")
+        cluster.stop("node-1")
+        old_cluster.start("node-1", timeout_s=PATIENCE_S)  # without search processes, which start on demand
+        cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
+        splits = splits_of(cluster)
+
+        (installed / "replicad").rename(installed / "replaced")
+        (installed / "replicad").symlink_to(ROOT / "replicad")
+
+        assert cli.objects("count", "user:anna")[0]["total"] == 5000
+        assert "if replicad was upgraded, restart the node" in cluster.master.log_file.read_text()
+        cli.succeeds("post", "user=Anna")
+        assert cli.objects("count", "user:anna")[0]["total"] == 5001
+        assert splits_of(cluster) == splits
 
 
 def test_client_that_could_mix_matching_rules_is_rejected(tmp_path: Path) -> None:
