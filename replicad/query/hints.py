@@ -18,7 +18,7 @@ class Hint:
     The codes and their values are listed in docs/reference/search.md.
 
     Attributes:
-        code: A stable name, such as "unknown_field". Later releases may add codes.
+        code: A name such as "unknown_field". Later releases may add, change or remove codes.
         text: A human-readable message. Its wording may change between releases.
         values: Machine-readable details, such as the "field" of an "unknown_field" hint.
     """
