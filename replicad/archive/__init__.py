@@ -1,6 +1,7 @@
 """The archive: a queryable, verifiable and restorable copy of the log in Parquet files (docs/use/archive.md).
 
-As on the command line, TARGET refers to the directory or bucket that holds the archive.
+The commands are in :mod:`replicad.cli.archive`. As there, TARGET refers to the directory or bucket that holds the
+archive.
 
 - Storage: layout.py (paths and footers); parquet.py, structure.py and thrift.py (file format); manifest.py (manifest
   entries); keys.py (public keys); target.py and s3.py (storage backends).

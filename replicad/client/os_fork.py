@@ -95,6 +95,7 @@ def _load_grpc() -> None:
     if not grpc.__version__.startswith("1.83."):
         # 1.86 does not read it until the core is first initialized. Creating a channel would trigger that, but its
         # threads would force every forked child to use a helper. This private object leaves no threads behind.
+        # See docs/develop/grpcio.md.
         try:
             grpc._cython.cygrpc.CallDetails()
         except AttributeError:  # a later release has removed it

@@ -376,7 +376,7 @@ class Posts:
     # --- responses ---------------------------------------------------------------------------------
 
     def reached(self, sizes: Sequence[int]) -> list[Effect]:
-        """Respond to the posts whose write concern is met."""
+        """Acknowledge the posts whose write concern is met, given the log size that each voter has on disk."""
         responses: list[Effect] = []
         for ticket in self._waiting.reached(sizes):
             post = self._admitted.pop(ticket)

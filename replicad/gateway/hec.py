@@ -1,4 +1,4 @@
-"""Paths and responses of Splunk's HTTP Event Collector (HEC) protocol. sources/hec.py parses the request bodies."""
+"""Paths and responses of Splunk's HTTP Event Collector (HEC) protocol. ingest/hec.py parses the request bodies."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Check the gateway's ID key against the key fingerprint in the nodes' config.
 
 All gateways must use the same key; otherwise they would derive different IDs for the same event. The nodes store only
-the fingerprint, never the key itself. See sources/entry.py for how IDs are derived.
+the fingerprint, never the key itself. See ingest/entry.py for how IDs are derived.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Log shipper endpoints, which parse and post a request body as it arrives (docs/understand/adr/0044).
 
-The parsers in sources/ split the body into entries, and delivery.py posts them. Three rules apply:
+The parsers in :mod:`replicad.ingest` split the body into entries, and delivery.py posts them. Three rules apply:
 
 1. A request succeeds only once all of its entries are committed.
 2. Failures that are transient or that an operator can fix return 503 or 429, because senders discard their data on any

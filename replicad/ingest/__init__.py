@@ -1,7 +1,12 @@
-"""Parsers for log shipper formats (docs/use/sources.md). This package performs no I/O.
+"""Parsers for log shipper formats (docs/use/sources.md), used by the gateway and by ``replicad-cli import``.
 
-A parser reads a request body from a :class:`~replicad.ingest.stream.Stream` and yields one *entry* per event.
-entry.py converts entries to messages. The program that makes the request is called the *sender*.
+A parser reads a request body from a :class:`~replicad.ingest.stream.Stream` and yields one *entry* per event. Each
+format has a module: batch.py (JSON and lines), hec.py (Splunk), journal.py, kubernetes.py and otlp.py (OpenTelemetry).
+options.py selects and configures a parser, and entry.py converts entries to messages. The program that makes the
+request is called the *sender*. The fields *inside* a log line are extracted later, by :mod:`replicad.query.formats`.
+
+This package performs no I/O. It imports no program, and neither the store nor the search engine. Start with stream.py,
+and then read kubernetes.py, the shortest parser.
 
 Parser output must not change between releases, or a request retried after an upgrade would be stored twice. The
 expected output is pinned in tests/vectors/sources.

@@ -184,7 +184,7 @@ def test_the_version_is_printed() -> None:
 
 @pytest.mark.parametrize("check", [["--check-config"], []])
 def test_an_invalid_key_is_reported_with_a_remedy(worker: DevNode, check: list[str]) -> None:
-    """All key errors are tested in unit/security/test_signing_key.py and unit/daemon/test_startup.py."""
+    """All key errors are tested in unit/security/test_signing_key.py and unit/server/daemon/test_startup.py."""
     (worker.directory / "key").chmod(0o644)
     status, out, err = run("--config", str(worker.config_file), *check)
     assert (status, out) == (EXIT_CONFIG, "")
