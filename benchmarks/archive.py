@@ -28,7 +28,8 @@ FILES = 24
 #: of the largest. The process's own ru_maxrss would include that of this benchmark.
 MEASURED = """
 import re, resource, sys, time
-from replicad.archive import command, search
+from replicad.archive import search
+from replicad.cli.archive import command
 imported_s = time.process_time()
 assert command.main(sys.argv[1:]) == 0
 own_s, workers = time.process_time(), resource.getrusage(resource.RUSAGE_CHILDREN)

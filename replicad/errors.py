@@ -102,10 +102,19 @@ class CommandRejected(ReplicadError):
 
     Attributes:
         remedy: The suggested fix, or an empty string.
+        facts: Additional fields for JSON output.
     """
 
-    def __init__(self, message: str, *, remedy: str = "", exit_code: ExitCode = ExitCode.TRY_AGAIN) -> None:
+    def __init__(
+        self,
+        message: str,
+        *,
+        remedy: str = "",
+        exit_code: ExitCode = ExitCode.TRY_AGAIN,
+        facts: dict[str, object] | None = None,
+    ) -> None:
         super().__init__(message)
+        self.facts = facts or {}
         self.remedy = remedy
         self.exit_code = exit_code
 

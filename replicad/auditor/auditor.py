@@ -38,6 +38,7 @@ from replicad.errors import (
 from replicad.files import replace_atomically, take_lock
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy
+from replicad.text.human import count_text
 from replicad.text.units import period_text
 
 _MODE = 0o644  # checkpoints contain no secrets
@@ -85,7 +86,7 @@ class Auditor:
         policy: The policy that ``cluster`` uses to verify checkpoints.
         keep_s: The required retention period, in seconds. If None, the auditor cannot tell whether a deletion was
             early, so deletions remain in the result's ``observations.drops`` until a later audit specifies a period.
-            :mod:`replicad.cli.checkpoint` reports these unchecked deletions with a dedicated exit code.
+            :func:`check_removals` reports these unchecked deletions with a dedicated exit code.
     """
 
     def __init__(self, cluster: AuditedCluster, state_file: Path, policy: Policy, *, keep_s: float | None) -> None:
@@ -227,3 +228,31 @@ class Auditor:
         """
         with contextlib.suppress(OSError):  # a full disk must not mask the alarm
             replace_atomically(self.evidence_file, checkpoint_text.encode(), mode=_MODE)
+
+
+def check_removals(observations: Observations, *, accepted_erasures: int) -> None:
+    """Raise CommandRejected if records were erased or deleted without the auditor's consent."""
+    erasures = observations.erasures
+    if erasures > accepted_erasures:
+        raise CommandRejected(
+            f"record content was erased: the cluster has reported {count_text(erasures, 'erasure')}, and you have "
+            f"accepted {accepted_erasures}; the log was not rewritten",
+            exit_code=ExitCode.ERASED,
+            remedy=f"review the erasure orders with the cluster operator, then specify --erased {erasures}",
+            facts={"erasures": erasures},
+        )
+    if erasures < accepted_erasures:
+        raise CommandRejected(
+            f"--erased {accepted_erasures} would hide future erasures, because the cluster has reported only "
+            f"{erasures}",
+            exit_code=ExitCode.USAGE,
+            remedy=f"specify --erased {erasures}; it counts erasure orders, not records",
+        )
+    if observations.drops:
+        raise CommandRejected(
+            f"offsets {observations.begin} to {observations.last_begin - 1} were deleted; the log was not rewritten",
+            exit_code=ExitCode.DROPPED,
+            remedy="if the cluster is meant to delete old records, specify the agreed retention period with --keep; "
+            "otherwise contact the cluster operator",
+            facts={"begin": observations.last_begin},
+        )

@@ -9,16 +9,15 @@ from pathlib import Path
 import click
 
 from replicad.admin.status import fetch_statuses
-from replicad.auditor.auditor import AuditAlarm, Auditor, AuditResult, Removals
+from replicad.auditor.auditor import AuditAlarm, Auditor, AuditResult, Removals, check_removals
 from replicad.auditor.exported import compare_with_cluster, read_exported
 from replicad.auditor.proof_files import read_policy
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_sync_client, node_addresses, run_with_client
-from replicad.cli.errors import Failure, verification_failure
+from replicad.cli.errors import verification_failure
 from replicad.cli.options import OutputPath, Session, common_options, epilog, period, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import cosigners_option, policy_option, proof_option
 from replicad.client import AsyncClient, Checkpoint, Status
-from replicad.errors import ExitCode
 from replicad.log.policy import Cosigned
 from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.units import DAY_S
@@ -127,7 +126,8 @@ def command(
         result = _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s))
         compare_proofs(result.checkpoint)
         cosigned = trusted.policy.verify(result.checkpoint)
-        _show_audit(result, cosigned, output, accepted_erasures=erased or 0)
+        check_removals(result.observations, accepted_erasures=erased or 0)
+        _show_audit(result, cosigned, output)
 
 
 def _keep_from_environment() -> float | None:
@@ -200,18 +200,8 @@ def _audit(auditor: Auditor) -> AuditResult:
         raise verification_failure(alarm, remedy=remedy) from alarm
 
 
-def _show_audit(result: AuditResult, cosigned: Cosigned, output: Output, *, accepted_erasures: int) -> None:
-    """Print the result. Raises Failure if records were deleted or erased without the user's consent."""
+def _show_audit(result: AuditResult, cosigned: Cosigned, output: Output) -> None:
     observations = result.observations
-    _check_erasures(observations.erasures, accepted=accepted_erasures)
-    if observations.drops:
-        raise Failure(
-            f"offsets {observations.begin} to {observations.last_begin - 1} were deleted; the log was not rewritten",
-            exit_code=ExitCode.DROPPED,
-            remedy="if the cluster is meant to delete old records, specify the agreed retention period with --keep; "
-            "otherwise contact the cluster operator",
-            facts={"begin": observations.last_begin},
-        )
     fields = {
         **_fields(result.checkpoint),
         "begin": observations.begin,
@@ -220,24 +210,6 @@ def _show_audit(result: AuditResult, cosigned: Cosigned, output: Output, *, acce
         "old_begin": result.old_begin,
     }
     output.show_completed(_result_text(result, cosigned), fields)
-
-
-def _check_erasures(erasures: int, *, accepted: int) -> None:
-    """Raise Failure unless the user has accepted exactly the erasures that the auditor has seen."""
-    if erasures > accepted:
-        raise Failure(
-            f"record content was erased: the cluster has reported {count_text(erasures, 'erasure')}, and you have "
-            f"accepted {accepted}; the log was not rewritten",
-            exit_code=ExitCode.ERASED,
-            remedy=f"review the erasure orders with the cluster operator, then specify --erased {erasures}",
-            facts={"erasures": erasures},
-        )
-    if erasures < accepted:
-        raise Failure(
-            f"--erased {accepted} would hide future erasures, because the cluster has reported only {erasures}",
-            exit_code=ExitCode.USAGE,
-            remedy=f"specify --erased {erasures}; it counts erasure orders, not records",
-        )
 
 
 def _result_text(result: AuditResult, cosigned: Cosigned) -> str:

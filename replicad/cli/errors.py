@@ -284,7 +284,7 @@ def expected_failure(exc: BaseException) -> Failure | None:
         case ServiceError():
             failure = service_failure(exc)
         case CommandRejected():
-            failure = Failure(str(exc), exit_code=exc.exit_code, remedy=exc.remedy)
+            failure = Failure(str(exc), exit_code=exc.exit_code, remedy=exc.remedy, facts=exc.facts)
         case VerificationError():
             failure = verification_failure(exc)
         case PeerError():
