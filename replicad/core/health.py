@@ -42,6 +42,7 @@ class Reason(StrEnum):
     DISK_SLOW = "disk_slow"
     CERTIFICATE_EXPIRED = "certificate_expired"
     NO_FILE_DESCRIPTORS = "no_file_descriptors"
+    FIREWALL_OUTDATED = "firewall_outdated"
     NOT_CALLABLE = "not_callable"
     CLIENT_PORT_CLOSED = "client_port_closed"
     LINK_DOWN = "link_down"

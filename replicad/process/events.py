@@ -81,6 +81,11 @@ EVENTS: dict[str, EventKind] = {
         "42e9fd6ecff54dc0b018aff6ce43f0c0",
         "This node's certificate has expired, so peers and clients cannot connect to it.",
     ),
+    "firewall_outdated": EventKind(
+        "e13a79dba1fe4a90bc7a9afce1570574",
+        "The firewall rules that Ansible has written do not admit the current address of another node.",
+        repeats=True,
+    ),
     "not_callable": EventKind(
         "157f5f9874e840438dc07571cc96227f",
         "This node cannot serve as master because too many voters cannot reach it.",

@@ -72,7 +72,7 @@ def _no_master(rows: Sequence[Row]) -> Verdict:
 def _remedy_without_master(rows: Sequence[Row], fullest: Status, *, is_master_heard: bool) -> str:
     """Return the remedy for a cluster without a master. ``fullest`` is the node with the longest log."""
     for problem in fullest.problems:
-        if problem.reason == Reason.NOT_LISTED:
+        if problem.reason in (Reason.NOT_LISTED, Reason.FIREWALL_OUTDATED):
             return problem.remedy
     if remedy := _remedy_for_fork(rows) or _remedy_after_rollback(rows):
         return remedy

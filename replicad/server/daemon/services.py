@@ -18,6 +18,7 @@ from replicad.server.services.context import NodeContext
 from replicad.server.services.control import ControlService
 from replicad.server.services.disk import DiskService
 from replicad.server.services.erasure.service import ErasureService
+from replicad.server.services.firewall import FirewallService
 from replicad.server.services.health import HealthService
 from replicad.server.services.id_filters import IdFilterService
 from replicad.server.services.keys import KeyService
@@ -75,6 +76,7 @@ class Services:
             reloader,
             self.keys,
             self.audit,
+            FirewallService(node),
             IdFilterService(node, store),
             DiskService(node, space_changed=space_changed),
             self.monitoring,
