@@ -48,7 +48,7 @@ def one_round(lab: Path, collections: Path, debs: Path) -> dict[str, tuple[float
         found = {
             "first deploy": play(lab, collections, debs, 3, "replicad.cluster.deploy"),
             "deploy without a change": play(lab, collections, debs, 3, "replicad.cluster.deploy"),
-            "add_worker": play(lab, collections, debs, 4, "replicad.cluster.add_worker", "-e", "worker=time-4"),
+            "add a node": play(lab, collections, debs, 4, "replicad.cluster.deploy"),
         }
         if (collections / "ansible_collections/replicad/cluster/playbooks/tokens.yml").exists():
             tokens = {"replicad_tokens": [{"name": "shop", "roles": ["writer"], "hash": f"sha256:{'0' * 64}"}]}

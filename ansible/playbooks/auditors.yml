@@ -44,5 +44,5 @@
         name: replicad.cluster.replicad
         tasks_from: check_tokens
 
-- name: Report what is left to do
-  ansible.builtin.import_playbook: parts/report.yml
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml

@@ -28,3 +28,6 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: backup
+
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml

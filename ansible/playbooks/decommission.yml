@@ -5,11 +5,13 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: decommission
-    replicad_playbook_groups: [replicad_gateways, replicad_archivers]
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_journals]
     _replicad_checks_only: true
 
 - name: Confirm
-  hosts: &hosts "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
+  hosts: >-
+    {{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers', 'replicad_journals']
+       | select('in', groups) or '!all' }}
   any_errors_fatal: true
   gather_facts: false
   vars_prompt:
@@ -31,15 +33,33 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: decommission
-    replicad_playbook_groups: [replicad_gateways, replicad_archivers]
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_journals]
+
+- name: Stop the journal uploaders
+  hosts: "{{ 'replicad_journals' if 'replicad_journals' in groups else '!all' }}"
+  any_errors_fatal: true
+  gather_facts: false
+  become: true
+  tasks:
+    - &skip_unreachable
+      name: Leave an unreachable host to the summary
+      ansible.builtin.meta: end_host
+      when: "'error' in replicad_host"
+
+    - name: Remove the uploader's settings from this host
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad_journal
+        tasks_from: decommission
 
 - name: Remove the nodes
-  hosts: *hosts
+  hosts: "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
   any_errors_fatal: true
   serial: 1
   gather_facts: false
   become: true
   tasks:
+    - *skip_unreachable
+
     - name: Remove the archiver from this host
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_archive
@@ -76,3 +96,22 @@
       when:
         - replicad_decommission_purge | default('') != ''
         - replicad_decommission_fleet | replicad.cluster.current_nodes is subset(replicad_decommission_nodes)
+
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml
+  vars:
+    _replicad_is_gone: true
+    _replicad_unreachable: >-
+      {{ ansible_play_hosts_all | map('extract', hostvars) | selectattr('replicad_host.error', 'defined')
+         | map(attribute='inventory_hostname') | join(',') }}
+    _replicad_is_whole: "{{ groups['replicad'] is subset(ansible_play_hosts_all) }}"
+    _replicad_next_steps:
+      - >-
+        {{ 'These hosts were unreachable, so their services still run and keep their tokens. When they are back, run this'
+           ~ ' playbook with --limit ' ~ _replicad_unreachable if _replicad_unreachable else '' }}
+      - >-
+        {{ 'Run systemctl disable --now replicad-checkpoint.timer on ' ~ _replicad_auditor_hosts | join(', ')
+           if _replicad_auditor_hosts and _replicad_is_whole else '' }}
+      - >-
+        {{ 'Remove the jobs for this cluster from prometheus.yml on ' ~ groups['replicad_scrapers'] | join(', ')
+           if groups['replicad_scrapers'] | default([]) and _replicad_is_whole else '' }}

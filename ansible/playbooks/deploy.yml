@@ -1,5 +1,6 @@
 ---
-# Deploy a new cluster, or apply changed variables to an existing one. If a run fails, run it again.
+# Make the hosts match the inventory: deploy a new cluster, apply changed variables, and add newly listed nodes and other
+# hosts. It never removes or replaces a node. If a run fails, run it again.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
@@ -12,6 +13,10 @@
   gather_facts: true
   gather_subset: [network]
   become: true
+  pre_tasks: &skip_new_nodes
+    - name: Leave a new node until the other changes have been applied
+      ansible.builtin.meta: end_host
+      when: _replicad_stage | default('') != ''
   tasks:
     - name: Create the CA on the controller
       ansible.builtin.import_role:
@@ -40,6 +45,7 @@
   become: true
   vars:
     replicad_has_passed_preflight: true
+  pre_tasks: *skip_new_nodes
   roles:
     - role: replicad.cluster.replicad_worker
 
@@ -50,23 +56,34 @@
   become: true
   vars:
     replicad_has_passed_preflight: true
+  pre_tasks: *skip_new_nodes
   roles:
     - role: replicad.cluster.replicad_master
+
+- name: Add the new nodes
+  hosts: replicad
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Add the new nodes
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: grow
 
 - name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Update everything that connects to the nodes
   ansible.builtin.import_playbook: parts/dependents.yml
-
-- name: Show the client connection settings
-  ansible.builtin.import_playbook: parts/connect.yml
-
-- name: Show the step for the auditor hosts
-  ansible.builtin.import_playbook: parts/auditor_step.yml
   vars:
-    replicad_auditor_step: To give the auditor hosts the new addresses, run replicad.cluster.auditors
-  when: replicad_new_hosts | default(false) | bool
+    _replicad_replaced_hosts: "{{ replicad_preflight.additions }}"
 
-- name: Report what is left to do
-  ansible.builtin.import_playbook: parts/report.yml
+- name: Check the gateways' addresses
+  ansible.builtin.import_playbook: parts/check_gateways.yml
+
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml
+  vars:
+    _replicad_lists_safeguards: true
+    _replicad_auditor_step: >-
+      {{ 'policy' if replicad_preflight.additions and not ansible_check_mode else 'addresses' if replicad_new_hosts | bool else '' }}

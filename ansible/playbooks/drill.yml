@@ -16,3 +16,6 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: drill
+
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml

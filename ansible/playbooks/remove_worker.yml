@@ -18,9 +18,7 @@
     - name: Check that the worker can be removed now
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
-        tasks_from: check_change
-      vars:
-        replicad_change: remove
+        tasks_from: check_removal
 
     - name: Note that the worker's host is lost
       ansible.builtin.add_host:
@@ -72,23 +70,13 @@
 - name: Update everything that connects to the nodes
   ansible.builtin.import_playbook: parts/dependents.yml
 
-- name: Show the remaining steps
-  hosts: "replicad:!{{ worker | default('none') }}"
-  any_errors_fatal: true
-  gather_facts: false
-  tasks:
-    - name: Show the remaining steps
-      ansible.builtin.debug:
-        msg: >-
-          {{ worker }} has been removed from the cluster. Its log, keys and any tokens are still on its host. Take it out
-          of the inventory now, and if it was a gateway or an archiver, run replicad.cluster.deploy.
-          To remove its packages, first run replicad.cluster.decommission --limit {{ worker }}. To add it
-          again, run replicad.cluster.add_worker. Keep {{ replicad_fleet_dir | default(inventory_dir ~ '/fleet') }}/nodes:
-          its public keys are needed to verify the log.
-      run_once: true
-
-- name: Show the step for the auditor hosts
-  ansible.builtin.import_playbook: parts/auditor_step.yml
-
-- name: Report what is left to do
-  ansible.builtin.import_playbook: parts/report.yml
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml
+  vars:
+    _replicad_auditor_step: policy
+    _replicad_next_steps:
+      - >-
+        {{ worker }} has been removed from the cluster. Its log, keys and any tokens are still on its host. To remove its
+        packages, run replicad.cluster.decommission --limit {{ worker }}
+      - Take it out of the inventory now, and if it had another role, run replicad.cluster.deploy
+      - Keep {{ replicad_fleet_dir }}/nodes, because its public keys are needed to verify the log

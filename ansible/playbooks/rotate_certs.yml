@@ -84,22 +84,20 @@
 - name: Update the CA certificate for Prometheus
   ansible.builtin.import_playbook: parts/prometheus.yml
 
-- name: Report what is left to do
-  ansible.builtin.import_playbook: parts/report.yml
-
-- name: Show the next step
+- name: Finish the CA stage
   hosts: replicad[0]
   any_errors_fatal: true
   gather_facts: false
   tasks:
-    - name: Show the next step
+    - name: Finish the CA stage
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_pki
         tasks_from: renew_finish
-      when: replicad_pki_ca_stage | default('') | length > 0
+      when:
+        - replicad_pki_ca_stage | default('') | length > 0
+        - groups['all'] | map('extract', hostvars) | selectattr('_replicad_failures', 'defined') | length == 0
 
-- name: Show the step for the auditor hosts
-  ansible.builtin.import_playbook: parts/auditor_step.yml
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml
   vars:
-    replicad_auditor_step: To copy ca.crt to the auditor hosts, run replicad.cluster.auditors now
-  when: replicad_pki_ca_stage | default('') in ['trust', 'drop']
+    _replicad_auditor_step: "{{ 'ca' if replicad_pki_ca_stage | default('') in ['trust', 'drop'] else '' }}"

@@ -147,5 +147,7 @@
 - name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
-- name: Show the step for the auditor hosts
-  ansible.builtin.import_playbook: parts/auditor_step.yml
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml
+  vars:
+    _replicad_auditor_step: policy

@@ -36,7 +36,7 @@
         replicad_hosts: "{{ groups['replicad_reachable'] }}"
         replicad_states: "{{ replicad_hosts | map('extract', hostvars, 'replicad_host') | map('default', {}) }}"
 
-    - name: Show the status
+    - name: Summary
       ansible.builtin.debug:
         msg: "{{ replicad_report.lines }}"
 

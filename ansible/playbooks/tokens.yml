@@ -26,3 +26,6 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: check_tokens
+
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml

@@ -104,15 +104,5 @@
         name: replicad.cluster.replicad
         tasks_from: save_policy
 
-    - name: Read the cluster status
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: status
-
-    - name: Show the version of each node
-      ansible.builtin.debug:
-        msg: "{{ replicad_status.nodes | items2dict('node', 'version') }}"
-      run_once: true
-
-- name: Report what is left to do
-  ansible.builtin.import_playbook: parts/report.yml
+- name: Show the summary
+  ansible.builtin.import_playbook: parts/summary.yml

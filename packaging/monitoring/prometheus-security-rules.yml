@@ -141,7 +141,7 @@ groups:
           summary: Some SSH scrape jobs are missing from prometheus.yml, so their alerts cannot fire.
           description: >-
             Run `systemctl reload prometheus` after replacing all SSH jobs with those in prometheus-count-scrape.yml, or with
-            those that the prometheus playbook prints.
+            those that the deploy playbook prints.
 
       # The range keeps the alert firing if a sender floods only some of the scrapes.
       - alert: ReplicadCountIncomplete

@@ -127,7 +127,7 @@ def test_the_guides_continue_where_the_readme_ends(lab: Lab, authority: Authorit
     shutil.copytree(ROOT / "build/deb", clone / "build/deb")
     access = prepare(lab, authority, clone, readme_block("ansible_host", page="README.md"), releases=["bookworm"] * 3)
     deployed = run(f"cd clone; {access}\n{readme_block('ansible-playbook', page='README.md')}", tmp_path)
-    assert not WARNING.search(deployed.partition("PLAY [")[2]), deployed
+    assert not WARNING.search(deployed.partition("Run the preflight check")[2]), deployed
     check_that_all_hosts_store_a_post(lab, clone)
     setup = "\n".join(["cd clone", access, ". .venv-ansible/bin/activate", *re.findall("export .*", deployed)])
 
@@ -153,7 +153,6 @@ def test_the_guides_continue_where_the_readme_ends(lab: Lab, authority: Authorit
     inventory |= {group: {"hosts": {"node-1": None}} for group in ("replicad_gateways", "replicad_journals")}
     (clone / "hosts.yml").write_text(yaml.safe_dump(inventory))
     follow(readme_command("    ansible-playbook replicad.cluster.deploy", page=COLLECTION))
-    follow(readme_command("    ansible-playbook replicad.cluster.journals", page=COLLECTION))
     eventually_true(lambda: follow("replicad-cli list --author journal-node-1 --limit 1"), what="a journal entry")
 
     assert "verified up to offset" in follow(readme_block("replicad.cluster.backup", page="docs/operate/backup.md"))

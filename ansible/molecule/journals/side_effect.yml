@@ -13,7 +13,7 @@
     - name: Run the playbook again
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: journals
+        playbook: deploy
 
     - name: Check that nothing has changed
       ansible.builtin.assert:
@@ -25,7 +25,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         mistyped: {replicad_tokens: [{name: anna, roles: [reader], certificate: anna, stream: [billing]}]}
-        playbook: journals
+        playbook: deploy
         playbook_arguments: ["--extra-vars={{ mistyped | to_json }}"]
         playbook_fails: true
 
@@ -62,13 +62,13 @@
     - name: Run the playbook without the node
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: journals
+        playbook: deploy
         playbook_arguments: ["--limit=web-1"]
         playbook_fails: true
 
     - name: Check that the skipped node is reported
       ansible.builtin.assert:
-        that: "'log-1: not included in this run' in played.words"
+        that: "'This run changes tokens, but excludes log-1' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -80,7 +80,7 @@
     - name: Run the playbook for the new token
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: journals
+        playbook: deploy
         playbook_arguments: ["--limit=web-1,replicad"]
 
 - name: Send to a node whose disk is full

@@ -19,7 +19,7 @@
     - name: Check that the playbook says what to install
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: journals
+        playbook: deploy
         playbook_fails: true
         expected_texts: [web-2 has neither apt nor dnf]
 
@@ -30,7 +30,7 @@
     - name: Enroll the host with the CAs that it trusts
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: journals
+        playbook: deploy
         playbook_arguments: ["--extra-vars={{ {'replicad_journal_ca': ca_template} | to_json }}"]
         ca_template: !unsafe "{{ '' if inventory_hostname == 'web-2' else replicad_fleet_dir ~ '/ca.crt' }}"
 
@@ -54,4 +54,4 @@
     - name: Return to the cluster's CA
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: journals
+        playbook: deploy

@@ -10,24 +10,15 @@
   hosts: log-1
   gather_facts: false
   tasks:
-    - name: Deploy with an additional host
+    - name: Deploy with one node added and another omitted
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
         playbook: deploy
-        fleet: four
+        fleet: moved
         playbook_fails: true
+        unchanged: true
         expected_texts:
-          - "Use replicad.cluster.add_worker or replicad.cluster.remove_worker"
-
-    - name: Add a host that is not in the inventory
-      ansible.builtin.include_tasks: tasks/change.yml
-      vars:
-        playbook: add_worker
-        fleet: four
-        worker: log-9
-        playbook_fails: true
-        expected_texts:
-          - "log-9 is not a node in the inventory"
+          - "The cluster has the nodes log-1, log-2, log-3, but the inventory has log-1, log-3, log-4"
 
     - name: Remove the master of a cluster with manual failover
       ansible.builtin.include_tasks: tasks/change.yml
@@ -92,13 +83,13 @@
     - name: Add it
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
-        playbook: add_worker
+        playbook: deploy
         fleet: moved
-        worker: log-4
         playbook_fails: true
         expected_texts:
           - "log-4 cannot reach a master at 198.18.70.11:50052, 198.18.70.13:50052"
           - "so it is not a voter yet"
+          - THE CLUSTER IS LEFT WITH TWO VOTERS
 
     - name: Check that it is not a voter
       ansible.builtin.include_tasks: tasks/nodes.yml
@@ -116,9 +107,8 @@
     - name: Add it again
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
-        playbook: add_worker
+        playbook: deploy
         fleet: moved
-        worker: log-4
         expected_texts:
           - "is on log-1, log-3, log-4"
 
@@ -142,12 +132,21 @@
       vars:
         nodes: {log-1: true, log-3: true, log-4: true}
 
+    - name: Deploy with an outdated inventory that still lists it
+      ansible.builtin.include_tasks: tasks/change.yml
+      vars:
+        playbook: deploy
+        fleet: four
+        playbook_fails: true
+        unchanged: true
+        expected_texts: [log-2 was removed from the cluster]
+
     - name: Add the removed worker
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
-        playbook: add_worker
+        playbook: deploy
         fleet: four
-        worker: log-2
+        more: [--extra-vars=replicad_reinstate=log-2]
         expected_texts:
           - "is on log-1, log-2, log-3, log-4"
 
@@ -257,9 +256,9 @@
     - name: Add it again
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
-        playbook: add_worker
+        playbook: deploy
         fleet: first
-        worker: log-1
+        more: [--extra-vars=replicad_reinstate=log-1]
         expected_texts:
           - "is on log-1, log-2, log-3"
 

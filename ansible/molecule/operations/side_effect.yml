@@ -21,7 +21,7 @@
         - playbook: rotate_keys
         - playbook: rotate_certs
         - {playbook: remove_worker, arguments: [--extra-vars=worker=log-3]}
-        - {playbook: add_worker, arguments: [--extra-vars=worker=log-3]}
+        - {playbook: deploy, arguments: [--extra-vars=replicad_reinstate=log-3]}
         - playbook: status
 
     - name: Check that no post failed and every acknowledged post is in every log exactly once

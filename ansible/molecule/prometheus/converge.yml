@@ -1,3 +1,6 @@
 ---
 - name: Write the Prometheus files
-  ansible.builtin.import_playbook: replicad.cluster.prometheus
+  hosts: replicad_scrapers
+  gather_facts: false
+  roles:
+    - role: replicad.cluster.replicad_prometheus

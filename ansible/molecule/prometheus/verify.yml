@@ -2,12 +2,12 @@
 - name: Check the Prometheus files
   hosts: replicad_scrapers
   gather_facts: false
-  roles:
-    - role: replicad.cluster.replicad_prometheus
+  vars:
+    snippet: "{{ lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.snippet') }}"
   tasks:
-    - name: Create prometheus.yml from the printed snippet
+    - name: Create prometheus.yml from the snippet
       ansible.builtin.copy:
-        content: "{{ replicad_prometheus_lines.msg }}"
+        content: "{{ snippet }}"
         dest: "{{ lab_dir }}/prometheus.yml"
         mode: "0644"
 
@@ -28,6 +28,6 @@
           - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.token') is search('of-prometheus')
           - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.count.token') is search('for-counts')
           - verify_config.stdout is search('security-rules.yml')
-          - (replicad_prometheus_lines.msg | from_yaml).scrape_configs[1].params.by == ['source.ip', 'event.action']
-          - (replicad_prometheus_lines.msg | from_yaml).scrape_configs[3].params.by == ['user.name', 'event.action']
+          - (snippet | from_yaml).scrape_configs[1].params.by == ['source.ip', 'event.action']
+          - (snippet | from_yaml).scrape_configs[3].params.by == ['user.name', 'event.action']
         quiet: true

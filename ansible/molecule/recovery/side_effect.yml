@@ -431,7 +431,7 @@
     - name: Resend them
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
-        playbook: journals
+        playbook: deploy
         options: replicad_journal_resend=true
 
     - name: Check that the lost line is back

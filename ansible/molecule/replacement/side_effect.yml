@@ -90,8 +90,8 @@
     - name: Add it as a new host
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
-        playbook: add_worker
-        playbook_arguments: [--extra-vars=worker=log-3]
+        playbook: deploy
+        playbook_arguments: [--extra-vars=replicad_reinstate=log-3]
         expected_texts: [log-3 was seeded from]
 
     - name: Check that no post failed and every acknowledged post is in every log exactly once

@@ -3,6 +3,3 @@
   ansible.builtin.import_playbook: replicad.cluster.deploy
   vars:
     replicad_tls_days: 365
-
-- name: Collect a journal
-  ansible.builtin.import_playbook: replicad.cluster.journals

@@ -39,12 +39,12 @@
 
     - name: Replace it
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      loop: [remove_worker, add_worker]
+      loop: [remove_worker, deploy]
       loop_control:
         loop_var: playbook
       vars:
         playbook_inventories: "{{ fleet_inventories }}"
-        playbook_arguments: [--extra-vars=worker=log-3]
+        playbook_arguments: ["--extra-vars={{ 'replicad_reinstate' if playbook == 'deploy' else 'worker' }}=log-3"]
 
     - name: Check that the journal arrives through the new host's gateway
       ansible.builtin.shell: logger moved && replicad-cli list --author journal-log-2 moved

@@ -54,7 +54,6 @@
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
         commands: |
-          sed -i 's/# {{ item }}:/{{ item }}:/' hosts.yml
-          {{ guide['Grow to three nodes'] | replace('node-2', item) }}
-          echo REPLICAD_ADDRESS+=,{{ hostvars[item].ansible_host }}:50052 >>env
-      loop: [node-2, node-3]
+          sed -i 's/# node-/node-/' hosts.yml
+          {{ guide['Grow to three nodes'] }}
+          echo REPLICAD_ADDRESS+=,{{ hostvars['node-2'].ansible_host }}:50052,{{ hostvars['node-3'].ansible_host }}:50052 >>env

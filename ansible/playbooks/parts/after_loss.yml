@@ -3,22 +3,28 @@
 - name: Update everything that connects to the nodes
   ansible.builtin.import_playbook: dependents.yml
 
-- name: Check the cluster
+- name: Wait until the cluster is healthy
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
   become: true
   tasks:
-    - name: Check the status, and show the remaining steps
+    - name: Wait until the cluster is healthy
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: after_loss
 
-- name: Show the step for the auditor hosts
-  ansible.builtin.import_playbook: auditor_step.yml
-
-- name: Report what is left to do
-  ansible.builtin.import_playbook: report.yml
+- name: Show the summary
+  ansible.builtin.import_playbook: summary.yml
+  vars:
+    _replicad_auditor_step: "{{ 'history' if _replicad_has_new_history else 'policy' }}"
+    _replicad_next_steps:
+      - The cluster accepts posts. Give your own clients the addresses above, and back up {{ replicad_fleet_dir }}
+      - If a lost host held S3 credentials, client tokens or a heartbeat URL, replace them
+      - >-
+        {{ 'The hosts can resend lost journal entries, but this also brings back erased entries that are no longer in the log:
+            ansible-playbook replicad.cluster.deploy -e replicad_journal_resend=true' | split | join(' ')
+           if _replicad_has_new_history and groups['replicad_journals'] | default([]) else '' }}
 
 # Until now, the same playbook can be run again.
 - name: Mark the recovery as complete

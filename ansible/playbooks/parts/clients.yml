@@ -1,6 +1,6 @@
 ---
 # Deploy the HTTP gateways, archivers and heartbeats, or update their node lists and certificates. Requires a later
-# report.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
+# summary.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
 - name: Deploy the gateways one at a time
   hosts: "{{ 'replicad_gateways' if 'replicad_gateways' in groups else '!all' }}"
   gather_facts: false

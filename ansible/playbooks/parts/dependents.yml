@@ -1,6 +1,6 @@
 ---
 # After a change of hosts or addresses, update everything that connects to the nodes, except for the auditor hosts.
-# Requires a later report.yml.
+# Requires a later summary.yml.
 - name: Deploy the gateways, the archivers and the heartbeats
   ansible.builtin.import_playbook: clients.yml
 
@@ -10,7 +10,7 @@
   become: true
   tasks:
     # With the nodes in the play, the playbook continues even if every sender disconnects.
-    - name: Update a host that the journals playbook has set up
+    - name: Set up or update a host
       when: "'replicad_journals' in group_names and '_replicad_lost' not in group_names"
       block:
         - name: Check whether the host can be updated

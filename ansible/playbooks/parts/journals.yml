@@ -1,5 +1,5 @@
 ---
-# Set up the hosts that send their journals. Imported by other playbooks.
+# Update the CA certificate of the hosts that send their journals. Unlike dependents.yml, this fails if it misses one.
 - name: Check that each host has a gateway
   # The group is optional, and Ansible warns about patterns with unknown groups.
   hosts: "{{ 'replicad_journals' if 'replicad_journals' in groups else '!all' }}"

@@ -1,5 +1,5 @@
 ---
-# Write the Prometheus files. Requires a later report.yml.
+# Write the Prometheus files. Requires a later summary.yml.
 - name: Write the Prometheus files
   hosts: "{{ 'replicad_scrapers' if 'replicad_scrapers' in groups else '!all' }}"
   gather_facts: false

@@ -39,9 +39,10 @@ class ActionModule(ActionBase):
                 hostvars=task_vars["hostvars"],
                 surveys=json.loads(json.dumps(options["hosts"])),  # PyYAML cannot parse Ansible's string types
                 in_run=task_vars["ansible_play_batch"],
-                worker=task_vars.get("worker", ""),
+                worker=task_vars.get("worker", "") if options["playbook"] == "remove_worker" else "",
                 lost=options["lost"],
                 read=self._read,
+                variables={host: task_vars["hostvars"].raw_get(host) for host in options["hosts"]},
             )
             outcome = preflight(site, options["playbook"], check_mode=self._task.check_mode or options["checks_only"])
         except (OSError, ValueError) as error:
@@ -60,6 +61,8 @@ class ActionModule(ActionBase):
             "installs_tokens": bool(POLICIES[options["playbook"]].generates),
             "lost_hosts": list(outcome.lost_hosts),
             "recovery": outcome.recovery,
+            "additions": list(outcome.additions),
+            "stages": outcome.stages,
             "unlisted_nodes": site.unlisted_nodes,
         }
 

@@ -157,18 +157,18 @@ def journal_problems(groups: Groups, hostvars: HostVars) -> list[str]:
     return []
 
 
-def worker_problems(groups: Groups, worker: str, *, change: str, reachable: list[str], failover: str) -> list[str]:
-    """Check that ``worker`` can be added or removed (``change``), and that the hosts to reconfigure are reachable."""
+def worker_problems(groups: Groups, worker: str, *, reachable: list[str], failover: str) -> list[str]:
+    """Check that ``worker`` can be removed, and that the hosts to reconfigure are reachable."""
     masters = groups.get(MASTER, [])
     hosts = [*masters, *groups.get(WORKERS, [])]
     if worker not in hosts:
         problem = f"{worker} is not a node in the inventory" if worker else "The worker variable is not set"
-        return [f"{problem}. Specify the host to {change} with -e worker=HOST"]
+        return [f"{problem}. Specify the host to remove with -e worker=HOST"]
     if hosts == [worker]:
         return [f"{worker} is the only node in the inventory"]
-    if worker in masters and change == "remove" and failover == "manual":
+    if worker in masters and failover == "manual":
         return [f"{worker} is the master, and replicad_failover is manual. First swap its group with another host's"]
-    if missing := [host for host in hosts if host not in reachable and (change, host) != ("remove", worker)]:
+    if missing := [host for host in hosts if host not in reachable and host != worker]:
         return [
             f"Cannot reach {listed(missing)} over SSH, but every node needs the new configuration. Start the host. If"
             " it is permanently lost, first replace it with replicad.cluster.recover, or run"
@@ -177,10 +177,8 @@ def worker_problems(groups: Groups, worker: str, *, change: str, reachable: list
     return []
 
 
-def membership_problems(
-    peers: list[Peer], node: str, *, change: str, configured: list[str], info: Json, anyway: bool
-) -> list[str]:
-    """Check that the cluster is ready for a membership ``change``. ``info`` is the cluster_info module's result."""
+def removal_problems(peers: list[Peer], node: str, *, configured: list[str], info: Json) -> list[str]:
+    """Check that the cluster can do without ``node``. ``info`` is the cluster_info module's result."""
     if not configured:
         return [
             "No cluster is configured on one of the other hosts. Run replicad.cluster.deploy first, or"
@@ -190,23 +188,35 @@ def membership_problems(
     # Only one node may change at a time, so that an interrupted run can be finished.
     if others := (set(configured) ^ {peer["name"] for peer in peers}) - {node}:
         return [
-            f"The inventory and the cluster also differ in {listed(others)}. Add or remove that node first, with"
-            " replicad.cluster.add_worker or replicad.cluster.remove_worker"
+            f"The inventory and the cluster also differ in {listed(others)}. Until {node} has been removed, list"
+            f" exactly these nodes in the inventory: {listed({*configured, node})}"
         ]
     if not status.has_master:
-        return [f"There is no active master. {status}. If most nodes are lost, run replicad.cluster.recover"]
-    if change == "add" and status.behind and not (anyway or node in status.voters):
-        return [
-            f"Every node must be restarted, so all voters must be in sync. {status}. Repair the node, or remove a lost"
-            " one with replicad.cluster.remove_worker. To accept delayed posts, add -e replicad_roll_anyway=true"
-        ]
+        return [_no_master(status)]
     # The node's vote counts until the new voter list takes effect. An earlier run may already have removed the node.
-    if change == "remove" and status.of(node) and not status.of(node).get("can_remove"):
+    if status.of(node) and not status.of(node).get("can_remove"):
         return [
             f"A majority of the voters must be in sync both with and without {node}. {status}. Start the missing nodes."
             " If they are permanently lost, run replicad.cluster.recover"
         ]
     return []
+
+
+def growth_problems(info: Json, node: str, *, anyway: bool) -> list[str]:
+    """Check that the cluster is ready to add ``node``. ``info`` is the cluster_info module's result."""
+    status = Status(info["nodes"], info["error"])
+    if not status.has_master:
+        return [_no_master(status)]
+    if status.behind and not (anyway or node in status.voters):
+        return [
+            f"Every node must be restarted, so all voters must be in sync. {status}. Repair the node, or remove a lost"
+            " one with replicad.cluster.remove_worker. To accept delayed posts, add -e replicad_roll_anyway=true"
+        ]
+    return []
+
+
+def _no_master(status: Status) -> str:
+    return f"There is no active master. {status}. If most nodes are lost, run replicad.cluster.recover"
 
 
 def token_problems(peers: list[Peer], results: Mapping[str, Json], unlisted: Iterable[str] = ()) -> list[str]:
@@ -238,7 +248,8 @@ class FilterModule:
             principal_problems,
             journal_problems,
             worker_problems,
-            membership_problems,
+            removal_problems,
+            growth_problems,
             token_problems,
         )
         return {check.__name__: check for check in checks}

@@ -35,19 +35,21 @@ EXAMPLE = "+PUT-THE-LINE-OF-"  # the placeholder key in packaging/examples
 def peers(groups: Groups, hostvars: HostVars, fleet_dir: str | Path) -> list[Peer]:
     """Return a dict for each node, master first, including hosts that are down or excluded with --limit.
 
-    The less obvious keys are:
+    A newly listed node is left out until deploy begins to add it. The less obvious keys are:
 
     - ``public_key``: empty if the key is not in the fleet directory.
     - ``stage``: "joining" or "leaving" while the node is being added or removed, during which it does not vote.
+    - ``is_new``: whether the node is joining, or has become a voter that not all nodes know of yet.
     - ``rotating``: whether its signing key is being rotated.
     - ``source_addresses``: the addresses from which it connects to other nodes.
     - ``metrics_address``: empty if its metrics are not reachable from other hosts.
     """
-    return [peer for peer in inventory_nodes(groups, hostvars, fleet_dir) if peer["stage"] != "left"]
+    nodes = inventory_nodes(groups, hostvars, fleet_dir)
+    return [node for node in nodes if node["stage"] != "left" and not node["is_waiting"]]
 
 
 def inventory_nodes(groups: Groups, hostvars: HostVars, fleet_dir: str | Path) -> list[Peer]:
-    """Like ``peers``, but including removed nodes that are still in the inventory."""
+    """Like ``peers``, but including the removed and the newly listed nodes in the inventory."""
     return [
         _peer(host, role, hostvars[host], Path(fleet_dir))
         for role, group in (("master", MASTER), ("worker", WORKERS))
@@ -72,6 +74,8 @@ def _peer(host: str, role: str, variables: Variables, fleet_dir: Path) -> Peer:
         "public_key": known.get("public_key", ""),
         "former_keys": known.get("former_keys", []),
         "stage": known.get("stage", ""),
+        "is_waiting": variables.get("_replicad_stage") == "waiting",
+        "is_new": known.get("stage") == "joining" or known.get("promoting", False),
         "rotating": known.get("rotating", False),
         "source_addresses": known.get("source_addresses", []),
     }
@@ -80,6 +84,36 @@ def _peer(host: str, role: str, variables: Variables, fleet_dir: Path) -> Peer:
 def rolling_order(groups: Groups, without: str = "") -> list[str]:
     """Return the hosts in rolling order, inventory master last, or ["!all"] because Ansible rejects an empty list."""
     return [host for group in (WORKERS, MASTER) for host in groups.get(group, ()) if host != without] or ["!all"]
+
+
+def growth_steps(groups: Groups, additions: Sequence[str], hosts: Sequence[str]) -> list[Json]:
+    """Return the steps that add these hosts to the cluster, one at a time. ``hosts`` are the nodes in the run.
+
+    Each step has the ``new_host``, a task file (``tasks``) and the ``hosts`` that run it. A node becomes a voter only
+    after catching up, so the required majority does not grow while it copies the log.
+    """
+    steps = []
+    for index, new_host in enumerate(additions):
+        members = [host for host in rolling_order(groups) if host in hosts and host not in additions[index + 1 :]]
+        others = [host for host in members if host != new_host]
+        plan = [
+            ("grow_check", others[:1]),
+            ("grow_prepare", [new_host]),
+            ("source_addresses", others),
+            # The others must list the node before it starts, or it would exit if it has a log.
+            *(("roll", [host]) for host in others),
+            ("grow_start", [new_host]),
+            *(("roll", [host]) for host in members),
+            ("grow_finish", [new_host]),
+        ]
+        steps += [{"new_host": new_host, "tasks": tasks, "hosts": step_hosts} for tasks, step_hosts in plan]
+    return steps
+
+
+def is_small_growth(peers_list: list[Peer]) -> bool:
+    """Return whether a node is being added to one or two voters, which cannot restart without blocking posts."""
+    voters = [peer for peer in peers_list if peer["voter"] and not peer["is_new"]]
+    return any(peer["is_new"] for peer in peers_list) and len(voters) <= 2
 
 
 def leading_host(groups: Groups, hostvars: HostVars, without: str) -> str:
@@ -240,6 +274,8 @@ class FilterModule:
         return {
             "peers": peers,
             "rolling_order": rolling_order,
+            "growth_steps": growth_steps,
+            "is_small_growth": is_small_growth,
             "leading_host": leading_host,
             "gateways": gateways,
             "gateway_urls": gateway_urls,

@@ -29,7 +29,7 @@ def status_report(
         table.append((name, *_cells(host, node)))
         problems += [f"{name}: {problem}" for problem in _host_problems(host, node)]
         if nodes and not node:
-            remedy = "set replicad_node to the old name if you renamed the host, or run replicad.cluster.add_worker"
+            remedy = "set replicad_node to the old name if you renamed the host, or run replicad.cluster.deploy"
             problems.append(f"{name}: missing from the cluster configuration; {remedy}")
     if not nodes:
         problems.append(f"cluster: {error or 'no node responded'}")

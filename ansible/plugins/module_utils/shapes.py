@@ -68,6 +68,8 @@ class Peer(TypedDict, total=False):
     public_key: str
     former_keys: list[Json]
     stage: str
+    is_waiting: bool
+    is_new: bool
     rotating: bool
     source_addresses: list[str]
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import fcntl
+import re
 from contextlib import suppress
 
 from ..module_utils.cluster import ACCESS, Cluster, Status
@@ -41,6 +42,12 @@ options:
     type: str
     choices: [required, preserved, preferred, ignored]
     default: ignored
+  small_growth:
+    description: >-
+      Whether a node is being added to one or two voters. A restart for the list of nodes alone then cannot keep a
+      majority, so V(preferred) applies.
+    type: bool
+    default: false
   new_cluster:
     description: The names of all nodes. If all of them report an empty log, this node initializes the log.
     type: list
@@ -81,6 +88,7 @@ OPTIONS = {
     },
     "majority": {"type": "str", "choices": ["required", "preserved", "preferred", "ignored"], "default": "ignored"},
     "accept_data_loss": {"type": "bool", "default": False},
+    "small_growth": {"type": "bool", "default": False},
     "had_master": {"type": "bool", "default": False},
     "new_cluster": {"type": "list", "elements": "str", "default": []},
     "lead": {"type": "bool", "default": False},
@@ -89,6 +97,7 @@ OPTIONS = {
     "sync_timeout": {"type": "int", "default": 600},
     **RESUME,
 }
+NODE_LIST_CHANGED = re.compile(r"(former_)?nodes\b\S* needs a restart")
 ENVIRONMENT = "/etc/replicad/node.env"  # systemd reads it only when the unit starts
 
 
@@ -105,6 +114,7 @@ def node(
     lead: bool,
     resume: Json | None,
     accept_data_loss: bool = False,
+    small_growth: bool = False,
     **timeouts: int,
 ) -> Json:
     if host.check_mode and state not in ("restartable", "drained"):
@@ -126,7 +136,10 @@ def node(
             had_master = own.drain(majority)
         else:
             if "had_master" not in waiter.state:  # a resumed run must not restart the node again
-                waiter.state["had_master"] = own.apply(majority, restart=state == "restarted") or had_master
+                restart = state == "restarted"
+                waiter.state["had_master"] = (
+                    own.apply(majority, restart=restart, small_growth=small_growth) or had_master
+                )
             had_master = waiter.state["had_master"]
             status = own.wait_in_sync(needs_master=had_master)
             status = own.initialize_log(status, new_cluster) if new_cluster else status
@@ -204,7 +217,7 @@ class _Node:
                 self.actions.append("handed over to another node")
         return status.has_master
 
-    def apply(self, majority: str, *, restart: bool) -> bool:
+    def apply(self, majority: str, *, restart: bool, small_growth: bool = False) -> bool:
         """Start, reload or restart the unit. Return whether there was a master before a restart."""
         unit, had_master, reasons = self._host.unit(), False, ["explicitly requested"] if restart else []
         if unit["NeedDaemonReload"] == "yes":
@@ -218,6 +231,8 @@ class _Node:
             if self._host.has_changed(ENVIRONMENT, since_s=unit["started_s"]):
                 reasons.append(f"{ENVIRONMENT} has changed")
         if reasons:
+            if small_growth and majority != "ignored" and all(map(NODE_LIST_CHANGED.fullmatch, reasons)):
+                majority = "preferred"
             had_master = self.drain(majority)
             self._start("restart", f"restarted: {'; '.join(reasons)}")
         elif unit["ActiveState"] not in RUNNING:

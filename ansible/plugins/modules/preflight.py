@@ -37,6 +37,8 @@ recovery:
     data_loss: {description: Whether this run or an interrupted one lacked a majority., type: bool}
     unreplaced: {description: The lost hosts that still need new keys., type: list}
     newly_lost: {description: The names of the nodes that no earlier run has begun to replace., type: list}
+additions: {description: "The hosts that deploy adds to the cluster, in order.", type: list}
+stages: {description: "For each node that is not a voter yet, whether it is C(waiting) or C(joining).", type: dict}
 unlisted_nodes: {description: The cluster's nodes that are missing from the inventory., type: list}
 revoked: {description: Fingerprints of the credentials that the cluster no longer uses after this run., type: list}
 """

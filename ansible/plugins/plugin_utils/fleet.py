@@ -240,10 +240,15 @@ def _joining(known: Json, public_key: str) -> Json:
     return {"public_key": public_key, "former_keys": known.get("former_keys", []), "stage": "joining"}
 
 
+def _voting(known: Json, _: None) -> Json:
+    """Make a joining node a voter. It is ``promoting`` until all nodes have restarted with the new list of voters."""
+    return {**_without(known, "stage"), "promoting": True} if known.get("stage") == "joining" else known
+
+
 def _leaving(known: Json, size: int, stage: str = "leaving") -> Json:
     """Record the removal stage and the log size at which the node's keys expire. A rerun never moves back a stage."""
     is_later = STAGES.index(stage) > STAGES.index(known.get("stage", ""))
-    return {**known, "stage": stage, "left_at": size} if is_later else known
+    return {**_without(known, "promoting"), "stage": stage, "left_at": size} if is_later else known
 
 
 def _rotated(known: Json, result: Json) -> Json:
@@ -261,7 +266,8 @@ EVENTS: dict[str, Callable[[Json, Any], Json]] = {
     "replaced": _replaced,
     "keys_end": _keys_end,
     "joining": _joining,
-    "voting": lambda known, _: _without(known, "stage") if known.get("stage") == "joining" else known,
+    "voting": _voting,
+    "joined": lambda known, _: _without(known, "promoting"),
     "leaving": _leaving,
     "left": lambda known, size: _leaving(known, size, "left"),
     "rotating": lambda known, _: {**known, "rotating": True},

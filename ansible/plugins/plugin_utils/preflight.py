@@ -22,8 +22,8 @@ the log, so a missing log must not delay a revocation.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 
 from ..filter.checks import listed
 from ..filter.journals import journal_name
@@ -40,7 +40,7 @@ Rule = Callable[[Site], Iterable[str]]
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens)
 _FLEET = (rules.stale_ca, rules.stale_signing_keys)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
-_VARIABLES = (rules.renamed_nodes, rules.unusable_directories)
+_VARIABLES = (rules.misspelled_variables, rules.renamed_nodes, rules.unusable_directories)
 _KEYS = (rules.changed_id_key, rules.changed_erasure_keys)
 _NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.revoked_hosts, rules.old_releases)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
@@ -67,16 +67,32 @@ class Policy:
     lost_hosts: Callable[[Site], list[str]] = lambda _: []
     writes_config: bool = False
     enables_erasure: bool = False
+    adds_nodes: bool = False
     updates_fleet: bool = True
 
 
+_DEPLOY = Policy(
+    (
+        *(rule for rule in _ROLLING if rule is not rules.removed_nodes),
+        rules.readmitted_nodes,
+        rules.omitted_nodes,
+        rules.unfit_additions,
+        rules.blank_nodes,
+    ),
+    warns=(rules.unsigned_orders, recovery.unfinished_recovery),
+    generates=("operator", "archiver", HEARTBEAT, "journals", "id_key"),
+    writes_config=True,
+    enables_erasure=True,
+    adds_nodes=True,
+)
 POLICIES = {
-    "deploy": Policy(
-        (*_ROLLING, rules.changed_nodes, rules.blank_nodes),
-        warns=(rules.unsigned_orders, recovery.unfinished_recovery),
+    "deploy": _DEPLOY,
+    # A role in the user's own playbook, which neither adds nodes nor sets up journal hosts.
+    "role": replace(
+        _DEPLOY,
+        rejects=(*_ROLLING, rules.changed_nodes, rules.blank_nodes),
         generates=("operator", "archiver", HEARTBEAT, "id_key"),
-        writes_config=True,
-        enables_erasure=True,
+        adds_nodes=False,
     ),
     "restore": Policy(
         (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes),
@@ -105,12 +121,6 @@ POLICIES = {
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes), writes_config=True),
     "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
     "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
-    "add_worker": Policy(
-        (*_NODES, rules.wrong_log),
-        warns=(rules.unsigned_orders,),
-        generates=("archiver", HEARTBEAT),
-        writes_config=True,
-    ),
     "remove_worker": Policy(
         (*_NODES, rules.wrong_log),
         warns=(rules.irrevocable_key,),
@@ -119,11 +129,9 @@ POLICIES = {
         writes_config=True,
     ),
     "tokens": Policy(_TOKENS, warns=(*_FLEET, rules.renamed_nodes), generates=("operator",)),
-    "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "auditors": Policy(
         (*_CLIENTS, rules.undeployed_cluster, rules.misplaced_auditors), generates=("operator", AUDITOR)
     ),
-    "prometheus": Policy((*_FLEET, rules.revoked_tokens), updates_fleet=False),
     "decommission": Policy(
         (
             rules.unreachable_nodes,
@@ -156,6 +164,8 @@ class Outcome:
     unused_tls_keys: Sequence[str] = ()
     lost_hosts: Sequence[str] = ()
     recovery: Json | None = None
+    additions: Sequence[str] = ()
+    stages: Json = field(default_factory=dict)
 
 
 def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome:
@@ -177,7 +187,7 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         problems = list(rules.missing_tokens(site, generated))
     if problems:
         raise ValueError("\n".join(problems))
-    warnings = _apply(site, policy.warns)
+    warnings = _apply(site, (rules.unused_variables, *policy.warns))
     if policy.writes_config:
         warnings += rules.dropped_timestamps(site)
     warnings += [
@@ -208,10 +218,7 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     # Spreading the revocation of a key before its node has a new one could cost the cluster its majority.
     unused_tls_keys = revoked_tls_keys.difference(*map(keys_in_use, site.configured.values()))
 
-    wanted = site.wanted_principals()
-    removed = {name for key, name in site.installed_principals.items() if key not in wanted}
-    if removed and policy.generates:
-        warnings.append(f"Tokens revoked by this run: {listed(removed)}")
+    warnings += _token_warnings(site, policy)
     warnings += rules.unencrypted_secrets(site)
     return Outcome(
         warnings,
@@ -223,7 +230,25 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         unused_tls_keys=tuple(sorted(unused_tls_keys)),
         lost_hosts=tuple(policy.lost_hosts(site)),
         recovery=recovery.plan(site) if site.lost else None,
+        additions=tuple(site.additions) if policy.adds_nodes else (),
+        stages=_stages(site) if policy.adds_nodes else {},
     )
+
+
+def _token_warnings(site: Site, policy: Policy) -> Iterator[str]:
+    wanted = site.wanted_principals()
+    removed = {name for key, name in site.installed_principals.items() if key not in wanted}
+    if removed and policy.generates:
+        yield f"Tokens revoked by this run: {listed(removed)}"
+    excluded = [host for host in site.nodes if host not in site.in_run and host not in site.waiting]
+    if policy.adds_nodes and excluded and wanted.keys() != site.installed_principals.keys():
+        yield f"This run changes tokens, but excludes {listed(excluded)}. Run replicad.cluster.tokens next"
+
+
+def _stages(site: Site) -> Json:
+    """Return the hosts that are not voters yet: "waiting" if no configuration may list them, or else "joining"."""
+    joining = {host: "joining" for host, node in site.nodes.items() if node["stage"] == "joining"}
+    return joining | dict.fromkeys(site.waiting, "waiting")
 
 
 def _revoked(site: Site, policy: Policy) -> list[str]:
@@ -244,7 +269,11 @@ def _generated_principals(site: Site, policy: Policy) -> set[str]:
     """Return the principals whose tokens this run can deliver, and therefore may create."""
     names = set(policy.generates)
     if "journals" in names:
-        names.update(map(journal_name, site.in_run))
+        # A host that has never been reached needs no token. For one that has a token, a deleted file revokes it.
+        enrolled = set(site.installed_principals.values())
+        names.update(
+            journal_name(host) for host in site.in_run if host in site.reached or journal_name(host) in enrolled
+        )
     return names & set(site.token_files)
 
 

@@ -71,7 +71,7 @@ def abandoned_logs(site: Site) -> Iterator[str]:
         if site.members[host]["unit"] == "active" and site.members[host]["log_id"]:
             yield (
                 f"{host} is running and has its log, so it is not lost. Check its address in the inventory. To move a"
-                " working node, run replicad.cluster.remove_worker and then add_worker"
+                " working node, run replicad.cluster.remove_worker, and then deploy to add its replacement"
             )
     if _has_majority(site):
         return

@@ -43,6 +43,7 @@ class Settings:
     new_id_key: bool = False
     roll_anyway: bool = False
     reinstate: list[str] = field(default_factory=list)
+    own_variables: list[str] = field(default_factory=list)
 
 
 class Site:
@@ -54,9 +55,10 @@ class Site:
         hostvars: Ansible's variable of that name.
         surveys: The survey result of every node, and of the other hosts in the run.
         in_run: The hosts that the playbook may change.
-        worker: The host that is being added or removed, if any.
+        worker: The host that is being removed, if any.
         lost: The hosts that the operator has declared lost.
         read: Returns the text of a file, decrypted if necessary.
+        variables: The untemplated variables of each host in the run.
 
     Raises:
         ValueError: A file in the fleet directory is malformed.
@@ -73,7 +75,9 @@ class Site:
         read: Callable[[str | Path], str],
         worker: str = "",
         lost: Sequence[str] = (),
+        variables: HostVars | None = None,
     ) -> None:
+        self.variables = variables or {}
         self.settings = settings
         self.groups = groups
         self.hostvars = hostvars
@@ -119,8 +123,25 @@ class Site:
     @cached_property
     def configured(self) -> dict[str, Survey]:
         """The surveys of the members that have been deployed, except for nodes that are joining, leaving or lost."""
-        excluded = (self.worker, *self.unreplaced)
+        joining = [host for host, node in self.nodes.items() if node["stage"] == "joining"]
+        excluded = (self.worker, *joining, *self.unreplaced)
         return {host: survey for host, survey in self.members.items() if host in self.configs and host not in excluded}
+
+    @cached_property
+    def waiting(self) -> list[str]:
+        """The hosts whose nodes the inventory adds to an existing cluster, and that no run has begun to add."""
+        names = {node["name"] for host in self.configured for node in self.configs[host]["nodes"]}
+        return [
+            host
+            for host, node in self.nodes.items()
+            if self.configured and node["name"] not in names and node["stage"] in ("", "left")
+        ]
+
+    @property
+    def additions(self) -> list[str]:
+        """The hosts in the run that have yet to become full members. One whose addition was interrupted is first."""
+        interrupted = [host for host, node in self.nodes.items() if node["is_new"]]
+        return [host for host in dict.fromkeys([*interrupted, *self.waiting]) if host in self.in_run]
 
     @cached_property
     def recovery(self) -> Json:

@@ -15,10 +15,12 @@ from ..module_utils.host import OLDEST_RELEASE, PREVIOUS_RELEASE, is_supported, 
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.shapes import Json
 from . import erasure_key, fleet
-from .site import AUDITOR, HEARTBEAT, Site, is_generated
+from .site import AUDITOR, Site, is_generated
 from .tls_keys import keys_in_use
+from .variables import unknown_variables
 
 GUIDE = "docs/operate/fleet.md"
+OWN_VARIABLE = "If the variable is your own, list it in replicad_own_variables"
 SEPARATE = (
     "Each cluster needs its own fleet directory, not a copy: set replicad_fleet_dir to this cluster's directory or to"
     " a new one"
@@ -119,8 +121,7 @@ def missing_tokens(site: Site, generated: set[str]) -> Iterator[str]:
     in_use = set() if site.settings.new_fleet else set(site.installed_principals.values())
     missing = [name for name, path in site.token_files.items() if name in in_use and not path.exists()]
     if names := set(missing) - generated:
-        delivered_by = {"archiver": "deploy", HEARTBEAT: "deploy", AUDITOR: "auditors"}
-        playbooks = {delivered_by.get(name, "journals") for name in missing if name != "operator"}
+        playbooks = {"auditors" if name == AUDITOR else "deploy" for name in missing if name != "operator"}
         revoke = "run replicad.cluster.tokens -e replicad_new_fleet=true"
         if len(playbooks) > 1:  # no single playbook can deliver all of the new tokens
             remedy = f"To replace them, {revoke}, then {', then '.join(sorted(playbooks))}"
@@ -357,37 +358,75 @@ def renamed_nodes(site: Site) -> Iterator[str]:
             yield (
                 f"{host} runs node {deployed}, but the inventory calls it {name}. A node cannot be renamed, so set"
                 f" replicad_node: {deployed} for this host, and if it uploads its journal, run"
-                " replicad.cluster.journals to renew its token. If it is the wrong host, correct ansible_host"
+                " replicad.cluster.deploy to renew its token. If it is the wrong host, correct ansible_host"
             )
 
 
 def changed_nodes(site: Site) -> Iterator[str]:
-    """The list of nodes defines the majority, so only add_worker and remove_worker may change it."""
-    names = sorted(node["name"] for node in site.nodes.values())
+    """The list of nodes defines the majority, so only deploy may add to it, and only remove_worker take from it."""
+    joining = [host for host, node in site.nodes.items() if node["stage"] == "joining"]
+    if hosts := [*joining, *site.waiting]:
+        yield (
+            f"{listed(hosts)} has not been added to the cluster yet. Run replicad.cluster.deploy first, or take it out"
+            " of the inventory"
+        )
+    else:
+        yield from omitted_nodes(site)
+
+
+def omitted_nodes(site: Site) -> Iterator[str]:
+    """Apart from new nodes, the inventory and all configurations must agree. A node is never removed by omission."""
     for host, node in site.nodes.items():
-        if node["stage"] in ("joining", "leaving"):
-            playbook = "add_worker" if node["stage"] == "joining" else "remove_worker"
+        if node["stage"] == "leaving":
             yield (
-                f"{node['name']} is {node['stage']}: an earlier run was interrupted. Finish it first with"
-                f" replicad.cluster.{playbook} -e worker={host}"
+                f"{node['name']} is leaving: an earlier run was interrupted. Finish it first with"
+                f" replicad.cluster.remove_worker -e worker={host}"
             )
             return
+    names = {node["name"] for node in site.nodes.values()}
+    new_names = {node["name"] for host, node in site.nodes.items() if node["is_new"] or host in site.waiting}
     for host in site.configured:
-        configured = sorted(node["name"] for node in site.configs[host]["nodes"])
-        if configured != names:
+        configured = {node["name"] for node in site.configs[host]["nodes"]}
+        if configured | new_names != names:
             yield (
-                f"The cluster has the nodes {listed(configured)}, but the inventory has {listed(names)}. Use"
-                " replicad.cluster.add_worker or replicad.cluster.remove_worker to change the nodes"
+                f"The cluster has the nodes {listed(configured)}, but the inventory has {listed(names)}. List the"
+                " cluster's nodes again. Then remove a node with replicad.cluster.remove_worker, or replace a lost host"
+                " under the same name with replicad.cluster.recover"
             )
             return
     if not (site.configured or site.log_ids or site.group("master")):
         yield "A new cluster needs one host in the replicad_master group, whose node starts the log"
 
 
+def unfit_additions(site: Site) -> Iterator[str]:
+    """Adding a node restarts all others, and must not take over the files on its host."""
+    if not site.additions:
+        return
+    if excluded := [host for host in site.nodes if host not in site.in_run and host not in site.waiting]:
+        yield (
+            f"Adding {listed(site.additions)} changes every node, but this run excludes {listed(excluded)}. Include"
+            " them, or exclude the new nodes too. To give up a lost node, run replicad.cluster.remove_worker"
+        )
+    for host in site.waiting:
+        survey = site.reached.get(host)
+        if host in site.in_run and survey and survey["has_log"] and not _was_removed(site, host):
+            yield (
+                f"{host} is not blank: its data directory contains a log. Check its address, or move the log away if"
+                " you no longer need it"
+            )
+
+
+def _was_removed(site: Site, host: str) -> bool:
+    """Ask the nodes as well, because a fleet directory that is being rebuilt does not know yet."""
+    node = site.nodes[host]
+    former = {entry["name"] for other in site.configured for entry in site.configs[other].get("former_nodes") or []}
+    return node["stage"] == "left" or (host in site.waiting and node["name"] in former)
+
+
 def blank_nodes(site: Site) -> Iterator[str]:
     """A node whose host has been replaced needs new keys, and the old ones must be revoked."""
     hosts = [host for host, survey in site.members.items() if host in site.in_run and not survey["has_key"]]
-    lost = [host for host in hosts if site.nodes[host]["public_key"] and host not in site.configs]
+    lost = [host for host in hosts if site.nodes[host]["public_key"] and host not in (*site.configs, *site.waiting)]
     if lost and site.log_ids:
         yield (
             f"{listed(lost)} is blank. Check its address. If its old host is lost, run replicad.cluster.recover"
@@ -396,12 +435,32 @@ def blank_nodes(site: Site) -> Iterator[str]:
 
 
 def removed_nodes(site: Site) -> Iterator[str]:
-    """A removed node must not be deployed again by accident."""
-    if hosts := [host for host, node in site.nodes.items() if node["stage"] == "left" and host != site.worker]:
+    """An outdated inventory must not bring a removed node back."""
+    if hosts := [host for host in site.nodes if _was_removed(site, host) and host != site.worker]:
         yield (
-            f"{listed(hosts)} was removed from the cluster. Take it out of the inventory, or add it again with"
-            " replicad.cluster.add_worker"
+            f"{listed(hosts)} was removed from the cluster. Take it out of the inventory. To add it again, run"
+            f" replicad.cluster.deploy -e replicad_reinstate={','.join(hosts)}"
         )
+
+
+def readmitted_nodes(site: Site) -> Iterator[str]:
+    """deploy adds a removed node again only on request."""
+    if any(_was_removed(site, host) and host not in site.settings.reinstate for host in site.nodes):
+        yield from removed_nodes(site)
+
+
+def misspelled_variables(site: Site) -> Iterator[str]:
+    """Ansible ignores an unknown variable, so a typo would silently leave a setting at its default."""
+    for name, intended in unknown_variables(site.variables, own=site.settings.own_variables).items():
+        if intended and name.startswith("replicad_"):
+            yield f"{name} is not a variable of this collection. Did you mean {intended}? {OWN_VARIABLE}"
+
+
+def unused_variables(site: Site) -> Iterator[str]:
+    """The names that are too far from any setting to be certain typos, or that may belong to another collection."""
+    for name, intended in unknown_variables(site.variables, own=site.settings.own_variables).items():
+        hint = f" Did you mean {intended}?" if intended else ""
+        yield f"{name} has no effect on this collection.{hint} {OWN_VARIABLE}"
 
 
 def partial_decommission(site: Site) -> Iterator[str]:

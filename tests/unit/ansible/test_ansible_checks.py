@@ -128,37 +128,53 @@ def test_each_example_inventory_has_all_audit_events(example: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "worker", "failover", "expected"),
+    ("worker", "failover", "expected"),
     [
-        ("remove", "n1", "automatic", ""),
-        ("remove", "n1", "manual", "First swap its group"),
-        ("remove", "n2", "automatic", "Cannot reach n1 over SSH"),
-        ("add", "n1", "automatic", "Cannot reach n1 over SSH"),
-        ("add", "n9", "automatic", "n9 is not a node in the inventory"),
+        ("n1", "automatic", ""),
+        ("n1", "manual", "First swap its group"),
+        ("n2", "automatic", "Cannot reach n1 over SSH"),
+        ("n9", "automatic", "n9 is not a node in the inventory"),
     ],
 )
-def test_only_the_removed_host_may_be_down(change: str, worker: str, failover: str, expected: str) -> None:
-    problems = checks.worker_problems(GROUPS, worker, change=change, reachable=["n2", "n3"], failover=failover)
-    assert_problem(problems, expected)
+def test_only_the_removed_host_may_be_down(worker: str, failover: str, expected: str) -> None:
+    assert_problem(checks.worker_problems(GROUPS, worker, reachable=["n2", "n3"], failover=failover), expected)
 
 
 @pytest.mark.parametrize(
-    ("change", "configured", "nodes", "expected"),
+    ("configured", "nodes", "expected"),
     [
-        ("add", NAMES[:2], [row(1), row(2)], ""),
-        ("add", [], [], "Run replicad.cluster.deploy first"),
-        ("add", NAMES[:1], [row(1)], "also differ in n2"),
-        ("add", NAMES[:2], [row(2)], "There is no active master"),
-        ("add", NAMES[:2], [row(1), row(2, in_sync=False)], "all voters must be in sync"),
-        ("remove", NAMES, [row(1), row(2), row(3, can_remove=True)], ""),
-        ("remove", NAMES, [row(1), row(2), row(3, can_remove=False)], "both with and without n3"),
-        ("remove", NAMES[:2], [row(1), row(2)], ""),
+        ([], [], "Run replicad.cluster.deploy first"),
+        (NAMES[:1], [row(1)], "also differ in n2"),
+        (NAMES, [row(2)], "There is no active master"),
+        (NAMES, [row(1), row(2), row(3, can_remove=True)], ""),
+        (NAMES, [row(1), row(2), row(3, can_remove=False)], "both with and without n3"),
+        (NAMES[:2], [row(1), row(2)], ""),
     ],
 )
-def test_one_node_changes_at_a_time(change: str, configured: list[str], nodes: list[Any], expected: str) -> None:
+def test_one_node_is_removed_at_a_time(configured: list[str], nodes: list[Any], expected: str) -> None:
     info = {"nodes": nodes, "error": ""}
-    problems = checks.membership_problems(PEERS, "n3", change=change, configured=configured, info=info, anyway=False)
-    assert_problem(problems, expected)
+    assert_problem(checks.removal_problems(PEERS, "n3", configured=configured, info=info), expected)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "expected"),
+    [
+        ([row(1), row(2)], ""),
+        ([row(2)], "There is no active master"),
+        ([row(1), row(2, in_sync=False)], "all voters must be in sync"),
+        ([row(1), row(2), row(3, in_sync=False)], ""),  # an interrupted run has already made it a voter
+    ],
+)
+def test_node_is_added_only_to_healthy_voters(nodes: list[Any], expected: str) -> None:
+    assert_problem(checks.growth_problems({"nodes": nodes, "error": ""}, "n3", anyway=False), expected)
+
+
+def test_next_node_is_left_alone_until_the_previous_one_has_been_added() -> None:
+    steps = plugin("filter.nodes").growth_steps(GROUPS, ["n2", "n3"], NAMES)
+    restarts = [(step["new_host"], *step["hosts"]) for step in steps if step["tasks"] in ("roll", "grow_start")]
+    assert [host for new_host, host in restarts if new_host == "n2"] == ["n1", "n2", "n2", "n1"]
+    assert [host for new_host, host in restarts if new_host == "n3"] == ["n2", "n1", "n3", "n2", "n3", "n1"]
+    assert [new_host for new_host, _ in restarts] == sorted(new_host for new_host, _ in restarts)
 
 
 def test_each_node_that_has_missed_the_tokens_is_named() -> None:

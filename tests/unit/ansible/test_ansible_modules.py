@@ -6,6 +6,7 @@ import datetime
 import json
 import os
 import pwd
+from contextlib import suppress
 from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
@@ -104,6 +105,15 @@ def test_deploy_restarts_no_indispensable_node(tmp_path: Path, name: str) -> Non
     with pytest.raises(ModuleError, match="replicad_roll_anyway=true"):
         node(host, name, majority="preserved", majority_timeout=0)
     assert host.changes == ["reload"]
+
+
+@pytest.mark.parametrize(("key", "restarts"), [("nodes", True), ("nodes[2].voter", True), ("listen", False)])
+def test_growth_waives_the_majority_only_for_the_list_of_nodes(tmp_path: Path, key: str, restarts: bool) -> None:
+    events = [*NEEDS_RESTART, {"EVENT": "needs_restart", "KEY": key}]
+    host = Played(tmp_path, [row(1), row(2, can_restart=False)], events=events)
+    with suppress(ModuleError):
+        node(host, "n2", majority="preserved", majority_timeout=0, small_growth=True)
+    assert ("restart" in host.changes) == restarts
 
 
 def test_deploy_restarts_a_node_while_there_is_no_master(tmp_path: Path) -> None:

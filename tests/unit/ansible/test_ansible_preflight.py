@@ -31,7 +31,7 @@ preflight = plugin("plugin_utils.preflight")
 sites = plugin("plugin_utils.site")
 
 SHOP = {"name": "shop", "token": "s" * 32}
-NODE_PLAYBOOKS = ["deploy", "upgrade", "rotate_keys", "rotate_certs", "add_worker", "remove_worker"]
+NODE_PLAYBOOKS = ["deploy", "upgrade", "rotate_keys", "rotate_certs", "role", "remove_worker"]
 
 
 def pem(names: str) -> str:
@@ -59,6 +59,7 @@ class Cluster:
     def site(self, *, limit: list[str] | None = None, lost: Sequence[str] = (), **settings: Any) -> Any:
         host_info = plugin("modules.host_info").host_info
         surveys = {name: host_info(host, data_dir=self.data_dir, archive_dir="") for name, host in self.hosts.items()}
+        surveys.setdefault("web", host_info(Played(self.root / "web"), data_dir=self.data_dir, archive_dir=""))
         surveys |= {name: {"error": "no route"} for name in self.down}
         defaults = {"cluster": "c", "fleet_dir": self.fleet, "operator_token_file": self.fleet / "operator.token"}
         return sites.Site(
@@ -69,6 +70,7 @@ class Cluster:
             in_run=limit or list(self.hostvars),
             lost=lost,
             read=Path.read_text,
+            variables=self.hostvars,
         )
 
     def check(self, playbook: str, **settings: Any) -> Any:
@@ -249,7 +251,7 @@ def test_log_id_is_read_from_the_wal_of_a_crashed_node_without_changing_it(tmp_p
 
 
 @pytest.mark.parametrize(
-    ("name", "playbook"), [("operator", "tokens"), ("archiver", "deploy"), ("journal-web", "journals")]
+    ("name", "playbook"), [("operator", "tokens"), ("archiver", "deploy"), ("journal-web", "deploy")]
 )
 def test_copy_from_before_a_token_rotation_is_stale(cluster: Cluster, name: str, playbook: str) -> None:
     cluster.groups |= {"replicad_archivers": ["web"], "replicad_journals": ["web"]}
@@ -263,7 +265,7 @@ def test_copy_from_before_a_token_rotation_is_stale(cluster: Cluster, name: str,
     cluster.check(playbook)  # n2 has missed the rotation
 
     cluster.fleet = stale
-    for other in (*NODE_PLAYBOOKS, "tokens", "journals", "restore"):
+    for other in (*NODE_PLAYBOOKS, "tokens", "restore"):
         cluster.rejects(other, f"out of date.*token of {name}", limit=["n2"])
     cluster.rejects(playbook, f"replicad_reinstate={name}", new_fleet=True)
     cluster.site().token_files[name].unlink()
@@ -302,13 +304,9 @@ def test_node_missing_from_the_inventory_counts_as_missed(cluster: Cluster) -> N
 def test_all_tokens_can_be_replaced_together(cluster: Cluster) -> None:
     cluster.groups |= {"replicad_archivers": ["web"], "replicad_journals": ["web"]}
     cluster.install_tokens("deploy")
-    cluster.install_tokens("journals")
     for file in cluster.site().token_files.values():
         file.unlink()
-    cluster.rejects("deploy", "tokens -e replicad_new_fleet=true, then deploy, then journals")
-    cluster.install_tokens(new_fleet=True)
     cluster.install_tokens("deploy")
-    cluster.install_tokens("journals")
     assert len(cluster.site().installed_principals) == len(cluster.site().revoked) == 3
 
 
@@ -394,17 +392,94 @@ def test_missing_cluster_record_is_rebuilt_only_on_request(cluster: Cluster, tmp
     assert fleet.fleet_cluster(cluster.fleet) == expected
 
 
-def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
-    for event, value, reason in (
-        ("joining", "K", "add_worker -e"),
-        ("leaving", 1, "remove_worker -e"),
-        ("left", 1, "removed"),
-    ):
-        fleet.record_event(cluster.fleet, "n2", event, value)
-        cluster.rejects("deploy", reason)
-        cluster.check("tokens")
+def list_worker(cluster: Cluster, name: str) -> None:
+    cluster.hosts[name] = Played(cluster.root / name)
+    cluster.hostvars[name] = {"ansible_host": name, "inventory_dir": str(cluster.root)}
+    cluster.groups["replicad"].append(name)
+    cluster.groups["replicad_workers"].append(name)
+
+
+def test_deploy_never_removes_a_node(cluster: Cluster) -> None:
+    fleet.record_event(cluster.fleet, "n2", "leaving", 1)
+    cluster.rejects("deploy", "remove_worker -e")
+    cluster.check("tokens")
     cluster.groups["replicad_workers"] = []
     cluster.rejects("deploy", "The cluster has the nodes n1, n2, but the inventory has n1")
+    list_worker(cluster, "n3")
+    cluster.rejects("deploy", "The cluster has the nodes n1, n2, but the inventory has n1, n3")
+
+
+def test_only_deploy_adds_nodes_and_finishes_an_interrupted_one_first(cluster: Cluster) -> None:
+    list_worker(cluster, "n3")
+    list_worker(cluster, "n4")
+    for playbook in ("role", "rotate_keys", "rotate_certs"):
+        cluster.rejects(playbook, "n3, n4 has not been added")
+    outcome = cluster.check("deploy")
+    assert (outcome.additions, outcome.stages) == (("n3", "n4"), {"n3": "waiting", "n4": "waiting"})
+
+    fleet.record_event(cluster.fleet, "n4", "joining", "K")
+    cluster.hosts["n4"].path("/etc/replicad").mkdir()
+    cluster.hosts["n4"].path("/etc/replicad/node.key").touch()
+    outcome = cluster.check("deploy")
+    assert (outcome.additions, outcome.stages) == (("n4", "n3"), {"n3": "waiting", "n4": "joining"})
+
+
+def test_new_host_must_be_reachable_and_blank(cluster: Cluster) -> None:
+    list_worker(cluster, "n3")
+    list_worker(cluster, "n4")
+    cluster.down = {"n4"}
+    cluster.rejects("deploy", "Cannot inspect n4")
+    assert cluster.check("deploy", limit=["n1", "n2", "n3"]).additions == ("n3",)
+    cluster.rejects("deploy", "Adding n3 changes every node, but this run excludes n2", limit=["n1", "n3"])
+    assert not cluster.check("deploy", limit=["n1"]).additions
+    cluster.down = set()
+    cluster.hosts["n3"].path("/srv").mkdir()
+    mark_new_cluster(cluster.hosts["n3"].path("/srv/log"), cluster="other", node="n3")
+    cluster.rejects("deploy", "n3 is not blank")
+
+
+def test_removed_node_is_added_again_only_on_request(cluster: Cluster) -> None:
+    fleet.record_event(cluster.fleet, "n2", "left", 1)
+    cluster.install_config()
+    cluster.rejects("deploy", "n2 was removed.*replicad_reinstate=n2")
+    cluster.rejects("upgrade", "n2 was removed", reinstate=["n2"])
+    assert cluster.check("deploy", reinstate=["n2"]).additions == ("n2",)
+
+
+def test_unreachable_journal_host_keeps_its_token_and_a_new_one_gets_none(cluster: Cluster) -> None:
+    cluster.groups["replicad_journals"] = ["web"]
+    cluster.down = {"web"}
+    cluster.install_tokens("deploy")
+    assert "journal-web" not in cluster.site().installed_principals.values()
+    cluster.down = set()
+    cluster.install_tokens("deploy")
+    enrolled = cluster.site().installed_principals
+    assert "journal-web" in enrolled.values()
+    cluster.down = {"web"}
+    cluster.install_tokens("deploy")
+    assert cluster.site().installed_principals == enrolled
+
+
+@pytest.mark.parametrize(
+    ("name", "intended"),
+    [("write_concerns", "write_concern"), ("retension", "retention"), ("archive_taget", "archive_target")],
+)
+def test_misspelled_variable_stops_deploy_but_not_a_revocation(cluster: Cluster, name: str, intended: str) -> None:
+    cluster.hostvars["n2"][f"replicad_{name}"] = "1"
+    cluster.rejects("deploy", rf"replicad_{name} is not a variable.*Did you mean replicad_{intended}\?")
+    [warning] = cluster.check("tokens").warnings
+    assert f"replicad_{intended}?" in warning
+    assert not cluster.check("deploy", own_variables=[f"replicad_{name}"]).warnings
+
+
+def test_users_can_have_variables_of_their_own(cluster: Cluster) -> None:
+    variables = cluster.hostvars["n1"]
+    variables |= {"replicad_token": "x", "replicad_tokens": "[{'token': '{{ replicad_token }}'}]", "replica_count": "3"}
+    assert not cluster.check("deploy").warnings
+    variables |= {"replicad_rack": "a", "replicated_retention": "1d"}
+    rack, retention = cluster.check("deploy").warnings
+    assert "replicad_rack has no effect" in rack
+    assert "Did you mean replicad_retention?" in retention
 
 
 def test_only_stopped_nodes_can_skip_a_release(cluster: Cluster) -> None:

@@ -88,7 +88,7 @@ def test_later_epoch_beats_a_longer_log(cluster: Cluster) -> None:
 
 def test_rerun_keeps_the_credentials_of_a_replacement(cluster: Cluster) -> None:
     cluster.groups["replicad_journals"] = ["n1", "n2"]
-    cluster.install_tokens("journals")
+    cluster.install_tokens("deploy")
     old_key = install_key(cluster, "n1")
     cluster.check("deploy")
     principals = cluster.site().wanted_principals()

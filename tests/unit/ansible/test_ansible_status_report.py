@@ -71,7 +71,7 @@ def test_cluster_that_does_not_respond_is_one_problem_with_the_reason() -> None:
 def test_a_node_that_the_cluster_does_not_list_is_reported() -> None:
     problem = (
         "log-3: missing from the cluster configuration; set replicad_node to the old name if you renamed the host, or"
-        " run replicad.cluster.add_worker"
+        " run replicad.cluster.deploy"
     )
     assert report({}, [node("log-1"), node("log-2")])["problems"] == [problem]
 

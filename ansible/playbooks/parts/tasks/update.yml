@@ -1,5 +1,5 @@
 ---
-# Apply _replicad_update_role. A failure must not hold up the other services, so it is left to ../report.yml.
+# Apply _replicad_update_role. A failure must not hold up the other services, so it is left to ../summary.yml.
 - name: Update the {{ _replicad_update_name }}
   when: inventory_hostname not in groups['_replicad_lost'] | default([])
   block:

@@ -77,6 +77,9 @@ replicad_downgrade: false
 replicad_roll_anyway: false
 replicad_majority_timeout: 60
 
+# Variables of your own whose names start with replicad_.
+replicad_own_variables: []
+
 # Preflight check overrides.
 replicad_any_system: false
 replicad_new_fleet: false

@@ -374,7 +374,15 @@ argument_specs:
       replicad_reinstate:
         description: >-
           Principals whose revoked tokens may become valid again. Use the name ca.crt for a removed CA, and the public
-          key for an erasure key. Naming a host whose TLS key was revoked allows it to get a new key.
+          key for an erasure key. Naming a host allows deploy to add it again after its removal, or to give it a new
+          TLS key after a revocation.
+        type: list
+        elements: str
+        default: []
+      replicad_own_variables:
+        description: >-
+          Variables of your own whose names start with replicad_, so that the preflight check does not take them for
+          typos. A variable that another one refers to need not be listed.
         type: list
         elements: str
         default: []

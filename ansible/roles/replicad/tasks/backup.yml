@@ -104,9 +104,9 @@
   become: false
   vars: *controller
 
-- name: Show the backup
-  ansible.builtin.debug:
-    msg: >-
+- name: Remember the backup
+  ansible.builtin.set_fact:
+    _replicad_result: >-
       {{ _replicad_backup_destination }}: {{ _replicad_backup_info.size }} records from {{ replicad_node }},
       {{ _replicad_backup_info.bytes }} bytes, root {{ _replicad_backup_info.root }}. Back up {{ replicad_fleet_dir }}
       too; replicad.cluster.restore needs it{{ '' if _replicad_backup_info.checkpoint | default('', true) else

@@ -15,9 +15,9 @@
           nodes {{ replicad_peers | map(attribute='name') | join(', ') }}
       register: replicad_replicated
 
-    - name: Show the result
-      ansible.builtin.debug:
-        msg: "{{ replicad_replicated.summary }}"
+    - name: Remember the result
+      ansible.builtin.set_fact:
+        _replicad_result: "Replication test: {{ replicad_replicated.summary }}"
   rescue:
     - name: Explain the failure
       ansible.builtin.include_tasks: fail.yml

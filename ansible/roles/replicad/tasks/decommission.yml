@@ -57,9 +57,9 @@
     loop_var: replicad_purge_path
   when: replicad_decommission_purge | length > 0
 
-- name: Show what is left on the host
-  ansible.builtin.debug:
-    msg: >-
+- name: Remember what is left on the host
+  ansible.builtin.set_fact:
+    _replicad_result: >-
       {{ replicad_node }} has been removed. Its host still has the log in {{ replicad_data_dir }}, the keys and tokens in
       /etc/replicad, and {{ _replicad_config_file }}, which replicad.cluster.deploy will reuse. To delete
       them, run replicad.cluster.decommission with -e replicad_decommission_purge={{ replicad_cluster }}

@@ -58,13 +58,16 @@
     _replicad_positions: >-
       {{ _replicad_drill_status.master.consumers | default([], true)
          | selectattr('name', 'eq', replicad_archive_consumer | default('archive')) | map(attribute='position') }}
+  register: _replicad_completeness
   when: backup is not defined and not ansible_check_mode
 
-- name: Show the result
-  ansible.builtin.debug:
-    msg: >-
+- name: Remember the result
+  ansible.builtin.set_fact:
+    _replicad_result: >-
+      {{ backup | default(inventory_hostname) }}:
       Restored and verified {{ _replicad_drill | replicad.cluster.describe_end }} in {{ _replicad_drill.took_s | round(1) }}
-      seconds. The newest record is {{ '%dh %dm' | format(_replicad_drill.age_ms // 3600000, _replicad_drill.age_ms // 60000 % 60) }} old
+      seconds. The newest record is {{ '%dh %dm' | format(_replicad_drill.age_ms // 3600000, _replicad_drill.age_ms // 60000 % 60) }} old.
+      {% if backup is not defined %}{{ _replicad_completeness.msg }}{% endif %}
   vars:
     _replicad_drill: "{{ _replicad_backup_drill.objects[0] if backup is defined else _replicad_archive }}"
   when: not ansible_check_mode

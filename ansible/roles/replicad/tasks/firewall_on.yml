@@ -33,12 +33,18 @@
     mode: "0644"
   register: replicad_firewall_unit
 
+- name: Look for a restart that an interrupted run has missed
+  replicad.cluster.service_info:
+    name: replicad-firewall.service
+    files: [/etc/systemd/system/replicad-firewall.service]
+  register: _replicad_firewall_service
+
 # Always reload: an interrupted run may have written rules without loading them.
 - name: Load the rules now and at boot
   ansible.builtin.systemd_service:
     name: replicad-firewall.service
     enabled: true
-    state: reloaded
+    state: "{{ 'restarted' if replicad_firewall_unit is changed or _replicad_firewall_service.outdated else 'reloaded' }}"
     daemon_reload: true
   register: replicad_firewall_load
   changed_when: >-

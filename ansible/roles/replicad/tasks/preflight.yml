@@ -15,7 +15,7 @@
 - name: Check that the packages can be installed
   ansible.builtin.import_tasks: check_packages.yml
   when:
-    - replicad_playbook | default('deploy') in ['deploy', 'upgrade', 'recover', 'restore', 'add_worker']
+    - replicad_playbook | default('deploy') in ['deploy', 'upgrade', 'recover', 'restore']
     - "'error' not in replicad_host"
 
 # Excluded nodes may hold the only copy of the log, or the only evidence of a revocation.
@@ -31,7 +31,7 @@
 
 - name: Compare the inventory and the fleet directory with the hosts
   replicad.cluster.preflight:
-    playbook: "{{ replicad_playbook | default('deploy') }}"
+    playbook: "{{ replicad_playbook | default('role') }}"
     hosts: >-
       {{ dict((ansible_play_batch + _replicad_other_hosts)
               | zip(ansible_play_batch | map('extract', hostvars, 'replicad_host') + replicad_other_surveys.results)) }}
@@ -39,6 +39,16 @@
     checks_only: "{{ _replicad_checks_only | default(false) }}"
   run_once: true
   register: replicad_preflight
+
+# Unlike set_fact, this also reaches the hosts that --limit excludes.
+- name: Keep new nodes out of the configurations until it is their turn
+  ansible.builtin.add_host:
+    name: "{{ _replicad_new_host }}"
+    _replicad_stage: "{{ replicad_preflight.stages[_replicad_new_host] }}"
+  loop: "{{ replicad_preflight.stages | list }}"
+  loop_control:
+    loop_var: _replicad_new_host
+  changed_when: false
 
 - name: Group the reachable nodes
   ansible.builtin.group_by:

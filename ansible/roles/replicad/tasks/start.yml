@@ -8,6 +8,7 @@
         token: "{{ replicad_operator_token }}"
         state: "{{ 'restarted' if replicad_restarts | default(false) else _replicad_start_state | default('started') }}"
         majority: "{{ _replicad_majority if replicad_is_rolling | default(false) else _replicad_deploy_majority }}"
+        small_growth: "{{ replicad_peers | replicad.cluster.is_small_growth }}"
         had_master: "{{ replicad_needs_master | default(false) or replicad_drained.had_master | default(false) }}"
         new_cluster: "{{ replicad_peers | map(attribute='name') if replicad_begins_log | default(false) else [] }}"
         lead: "{{ replicad_leads | default(replicad_role == 'master' and replicad_failover == 'manual') }}"

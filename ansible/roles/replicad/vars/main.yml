@@ -53,7 +53,7 @@ _replicad_package_plan: >-
 # True in check mode if the packages are not installed yet. Steps that need them are then skipped.
 _replicad_lacks_packages: "{{ ansible_check_mode and _replicad_package_plan.missing != [] }}"
 
-# Used by add_worker.yml and remove_worker.yml: the node being added or removed, the host that coordinates the change,
+# Used by remove_worker.yml: the node being removed, the host that coordinates the change,
 # and the nodes in that host's configuration.
 _replicad_change_node: "{{ hostvars[worker].replicad_node | default(worker) }}"
 _replicad_leading_host: "{{ groups | replicad.cluster.leading_host(hostvars, worker) }}"

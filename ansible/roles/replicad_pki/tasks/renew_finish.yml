@@ -13,9 +13,9 @@
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     ansible_become: false # an inventory variable would override the keyword
 
-- name: Show the next step
-  ansible.builtin.debug:
-    msg: "{{ replicad_pki_next[replicad_pki_ca_stage] }}"
+- name: Remember the next step # noqa: var-naming[no-role-prefix]
+  ansible.builtin.set_fact:
+    _replicad_result: "{{ replicad_pki_next[replicad_pki_ca_stage] }}"
   vars:
     replicad_pki_next:
       trust: >-

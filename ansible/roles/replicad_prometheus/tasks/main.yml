@@ -87,7 +87,16 @@
   when: replicad_prometheus_count_token | length > 0
   no_log: true
 
-- name: Show the prometheus.yml snippet
+- name: Write the prometheus.yml snippet
+  ansible.builtin.template:
+    src: scrape.yml.j2
+    dest: "{{ _replicad_prometheus_prefix }}.snippet"
+    mode: "0644"
+  register: _replicad_prometheus_snippet
+
+- name: Show a new or changed snippet # noqa: no-handler
   ansible.builtin.debug:
-    msg: "{{ lookup('ansible.builtin.template', 'scrape.yml.j2') }}"
-  register: replicad_prometheus_lines
+    msg: |-
+      # From {{ _replicad_prometheus_prefix }}.snippet on {{ inventory_hostname }}
+      {{ lookup('ansible.builtin.template', 'scrape.yml.j2') }}
+  when: _replicad_prometheus_snippet is changed

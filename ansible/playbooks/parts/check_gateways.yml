@@ -28,17 +28,3 @@
         name: replicad.cluster.replicad
         tasks_from: inspect
       become: true
-
-- name: Show the client connection settings
-  hosts: replicad
-  gather_facts: false
-  tasks:
-    - name: Show the client connection settings
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: connect
-
-    - name: Show how the log is protected, and what is missing
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: protection

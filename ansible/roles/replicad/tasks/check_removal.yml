@@ -1,5 +1,5 @@
 ---
-# Additional checks before the host in `worker` is added or removed. replicad_change must be `add` or `remove`.
+# Additional checks before the host in `worker` is removed.
 - name: Check that the hosts are reachable
   ansible.builtin.assert:
     that: replicad_problems == []
@@ -8,7 +8,7 @@
   run_once: true
   vars:
     replicad_problems: >-
-      {{ groups | replicad.cluster.worker_problems(worker | default(''), change=replicad_change,
+      {{ groups | replicad.cluster.worker_problems(worker | default(''),
            reachable=groups['replicad_reachable'] | default([]), failover=replicad_failover) }}
 
 - name: Read the cluster status
@@ -30,8 +30,8 @@
   run_once: true
   vars:
     replicad_problems: >-
-      {{ replicad_peers | replicad.cluster.membership_problems(_replicad_change_node, change=replicad_change,
-           configured=_replicad_running_nodes, info=replicad_status, anyway=replicad_roll_anyway | bool) }}
+      {{ replicad_peers | replicad.cluster.removal_problems(_replicad_change_node,
+           configured=_replicad_running_nodes, info=replicad_status) }}
 
 # With only two voters, restarting either one unavoidably blocks posts.
 - name: Allow restarts without a majority if there are at most two other voters

@@ -1,0 +1,7 @@
+---
+replicad:
+  children:
+    replicad_master:
+      hosts:
+        log-1:
+    replicad_workers:

@@ -1,0 +1,10 @@
+---
+replicad:
+  children:
+    replicad_master:
+      hosts:
+        log-1:
+    replicad_workers:
+      hosts:
+        log-2:
+        log-3:
