@@ -12,6 +12,7 @@
 #   rate_bytes   maximum bytes per second posted under this name; default: limits.principal_bytes
 #   burst        how much of its unused rate limits this name can save up; default: 2s
 #   unrestrained true accepts this name's posts even if they would soon fill a disk (docs/operate/disk-space.md)
+#   intermittent true means that status does not warn if this sender or archiver falls silent (docs/operate/monitoring.md)
 #   streams      limits a reader or writer to records whose IDs start with NAME: (docs/operate/streams.md);
 #                1 to 32 names, where NAME.* matches all streams under NAME; default: all records
 principals:
@@ -23,6 +24,7 @@ principals:
     rate_bytes: 10MiB
     burst: 1m
     unrestrained: false
+    intermittent: false
     streams: [billing, "tenant.*"]
   - name: audit
     roles: [reader]

@@ -81,6 +81,7 @@ def create_token(
         rate_bytes=rate_bytes or 0,
         burst_s=burst_s or 0.0,
         unrestrained=unrestrained,
+        intermittent=any(entry.intermittent for entry in earlier),
         streams=streams,
     )
     other_roles = principal.roles - LIMITED_ROLES

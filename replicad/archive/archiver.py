@@ -137,6 +137,11 @@ class Archiver:
         self._target.prepare()
         self._check_target()
 
+    def has_newest_file(self) -> bool:
+        """Return whether TARGET still contains the file that was archived last. This is much cheaper than a round."""
+        newest = self._position.ledger.newest
+        return newest is None or find(self._target, newest.name.path) is not None
+
     def update_orders(self) -> bool:
         """Fetch the erasure orders, and return whether a round is due as a result."""
         self._eraser.book = self._orders.current()

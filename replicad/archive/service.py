@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from random import Random
 
 from replicad.archive.archiver import Archiver, RecordedFile, is_approval_due
+from replicad.archive.liveness import REPORT_S, Liveness
 from replicad.archive.target import Target
 from replicad.archive.writing import FILE_RECORDS
-from replicad.client import Client, Consumer
+from replicad.client import Client, Consumer, archiving
 from replicad.client.retry import may_retry
 from replicad.client.streams import require_all_streams
 from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
@@ -64,7 +65,8 @@ class ArchiveService:
         self._retry_s = retry_s
         self._schedule = _Schedule(every_s=0 if once else every_s)
         self._notifier = Notifier()
-        self._printer = _Printer(target, output, self._notifier)
+        self._liveness = Liveness(self._report, every_s=min(REPORT_S, every_s))
+        self._printer = _Printer(target, output, self._notifier, self._liveness)
         self._archiver = Archiver(
             client,
             target,
@@ -82,8 +84,7 @@ class ArchiveService:
         failures = 0
         while True:
             try:
-                with closing(self._printer):
-                    self._step()
+                self._reported_step()
                 if self._once:
                     return
                 failures = 0
@@ -99,8 +100,27 @@ class ArchiveService:
                 time.sleep(delay_s)
                 failures += 1
 
-    def _step(self) -> None:
-        """Poll the consumer's state and run an archiving round if one is due."""
+    def _reported_step(self) -> None:
+        """Run one step, and tell the master how it ended."""
+        is_report_due = self._liveness.start_step()
+        try:
+            with closing(self._printer):
+                self._step(checks_target=is_report_due)
+        except Exception as error:
+            self._liveness.failed(error)
+            raise
+        if is_report_due:
+            self._liveness.succeeded()
+
+    def _report(self, error: str) -> None:
+        if self._once:  # the master would expect further reports
+            return
+        # Archiving must not depend on this. A master of release 0.8 rejects reports, and a newer one notices the lack.
+        with suppress(ServiceError, PeerError):
+            archiving.report_archiver(self._client, self._name, error=error)
+
+    def _step(self, *, checks_target: bool) -> None:
+        """Poll the consumer's state and run an archiving round if one is due, or if the check finds a file missing."""
         # Check every time, because tokens can change. A stream-limited token would miss the earlier manifest entries.
         require_all_streams(self._client.principal(), work="the archive")
         consumer = self._client.consumer(self._name)
@@ -108,14 +128,16 @@ class ArchiveService:
             if not self._is_prepared:
                 self._prepare(consumer)
             has_new_orders = self._archiver.update_orders()
-            if has_new_orders or self._schedule.is_round_due(consumer):
+            is_due = has_new_orders or self._schedule.is_round_due(consumer)
+            if is_due or (checks_target and not self._archiver.has_newest_file()):
                 self._printer.start_round(range(consumer.position, consumer.commit_size))
                 consumer = self._archiver.run_round(self._schedule.is_file_due)
                 self._schedule.round_ended(consumer)
         except OffsetExpired:
             if self._client.consumer(self._name).begin == consumer.begin:
                 raise
-            self._step()  # retention deleted records during the round; retry from the new start offset
+            # Retention deleted records during the round, so retry from the new start offset.
+            self._step(checks_target=checks_target)
         else:
             self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
 
@@ -171,9 +193,10 @@ class _Schedule:
 
 
 class _Printer:
-    """An :class:`~replicad.archive.archiver.Observer` that prints to the console."""
+    """An :class:`~replicad.archive.archiver.Observer` that prints to the console and passes on signs of life."""
 
-    def __init__(self, target: Target, output: Console, notifier: Notifier) -> None:
+    def __init__(self, target: Target, output: Console, notifier: Notifier, liveness: Liveness) -> None:
+        self._liveness = liveness
         self._target = target
         self._output = output
         self._notifier = notifier
@@ -189,10 +212,12 @@ class _Printer:
         self._notify_at = time.monotonic() + STATUS_S
 
     def progress(self, offset: int) -> None:
+        self._liveness.advanced()
         if offset in self._pending:
             self._show(Progress("archiving", offset - self._pending.start, len(self._pending)))
 
     def on_maintenance(self, progress: Progress) -> None:
+        self._liveness.advanced()
         self._show(progress)
 
     def _show(self, progress: Progress) -> None:
@@ -203,6 +228,7 @@ class _Printer:
             self._notifier.status(progress_text(self._estimator.estimate(progress, now=now)))
 
     def on_file_recorded(self, file: RecordedFile) -> None:
+        self._liveness.succeeded()
         name, sha256, end, _ = file.entry
         locked_until = file.locked_until.date().isoformat() if file.locked_until else None
         text = f"{'wrote' if file.is_new else 'verified'} {self._target}/{name.path}: offsets {name.first} to {end - 1}"

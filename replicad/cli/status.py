@@ -30,6 +30,7 @@ from replicad.admin.status import (
     verdict_of,
 )
 from replicad.admin.status.gateways import gateway_warning
+from replicad.admin.status.silence import Senders, senders_text
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, gateway_url, timeout_option
@@ -103,12 +104,26 @@ Examples:
     metavar="CONSUMER",
     help="Warn unless an archiver has used this consumer. Can be repeated.",
 )
+@click.option(
+    "--senders",
+    type=click.Choice([choice.value for choice in Senders]),
+    default=Senders.INCLUDE.value,
+    show_default=True,
+    help="Whether the verdict includes silent senders, skips them, or covers only them.",
+)
 @click.option("--strict", is_flag=True, help="Exit with code 13 if the verdict is a warning.")
 @timeout_option("2s", "How long to wait for each node and gateway.")
 @common_options
 @click.pass_obj
 def command(
-    session: Session, /, *, gateways: Sequence[SplitResult], archives: Sequence[str], strict: bool, timeout_s: float
+    session: Session,
+    /,
+    *,
+    gateways: Sequence[SplitResult],
+    archives: Sequence[str],
+    senders: str,
+    strict: bool,
+    timeout_s: float,
 ) -> None:
     """Show the state of all nodes.
 
@@ -123,7 +138,7 @@ def command(
         gateway = await gateway_warning(gateways, timeout_s=timeout_s, now_s=time.time())
         async with make_client(session, timeout_s=timeout_s) as client:
             rows = rows_of(await survey(as_node or status_by(client), node_addresses(session)))
-            verdict = verdict_of(rows, gateway=gateway, archives=archives)
+            verdict = verdict_of(rows, gateway=gateway, archives=archives, senders=Senders(senders))
             if output.json:
                 show_json(rows, verdict, await maintenance_of(as_node or client.status, rows), output)
             else:
@@ -233,6 +248,8 @@ def _show_cluster(rows: Sequence[Row], verdict: Verdict, output: Output) -> None
     """Print the cluster-wide summary below the table."""
     output.lines(progress_lines(rows))
     output.write(_consumers_text(rows))
+    if senders := senders_text(rows):
+        output.write(f"senders: {escape_text(senders)}\n")
     if retention := retention_text(rows):
         output.write(f"retention: {escape_text(retention)}\n")
     output.write(_erasures_text(rows))

@@ -23,6 +23,8 @@ from replicad.wire.consumers import Consumer
 from replicad.wire.frames import decode_batch
 from replicad.wire.v1 import log_pb2 as internal
 
+REPORT_TIMEOUT_S = 5.0  # short, because a report interrupts the archiver's work and the next one replaces it
+
 
 class StoredBatches(NamedTuple):
     """Consecutive batches as stored on a node."""
@@ -75,6 +77,12 @@ def consistency(client: Client, old_size: int) -> Consistency:
     """
     request = pb.CheckpointRequest(old_size=old_size, all_voters=True)
     return run_with_nodes(client, lambda nodes: proofs.consistency(nodes, request))
+
+
+def report_archiver(client: Client, consumer: str, *, error: str) -> None:
+    """Tell the master the archiver's error, or that it works if there is none. Raises ServiceError, PeerError."""
+    report = internal.ArchiverReport(consumer=consumer, error=error)
+    run_with_nodes(client, lambda nodes: nodes.call(rpcs.REPORT_ARCHIVER, report, timeout_s=REPORT_TIMEOUT_S))
 
 
 def commit_archive(

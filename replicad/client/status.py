@@ -21,7 +21,15 @@ def status_of(response: bytes) -> Status:
 def status_from_message(message: log_pb2.StatusResponse) -> Status:
     """Convert a StatusResponse to a :class:`Status`, which uses the same field names."""
     fields: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
-    for optional in ("spare", "heard_ms", "obstacle", "indexed", "timestamp_ms", "erasure_free_bytes"):
+    for optional in (
+        "spare",
+        "heard_ms",
+        "obstacle",
+        "indexed",
+        "timestamp_ms",
+        "erasure_free_bytes",
+        "expected_senders",
+    ):
         if not message.HasField(optional):  # protobuf's defaults, 0 and "", are meaningful values here
             fields[optional] = None
     fields["wait_for"] = tuple(message.wait_for)

@@ -234,3 +234,4 @@ class Status(NamedTuple):
     timestamp_authority: str = ""  # the subject of the certificate that signed it
     timestamp_error: str = ""  # why the master's last attempt to obtain one failed, or why a worker's would
     erasure_free_bytes: int | None = None  # the remaining capacity for erasure orders; None if unknown
+    expected_senders: int | None = None  # master only: senders that have posted a mark; None if unknown

@@ -40,6 +40,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
             *entry.streams.patterns,
             # Omitted by default, as in earlier releases, whose digests must match.
             *([(entry.burst_s, entry.unrestrained)] if entry.burst_s or entry.unrestrained else []),
+            *([("intermittent",)] if entry.intermittent else []),
         )
         for entry in config.principals
     ]

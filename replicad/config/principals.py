@@ -200,6 +200,10 @@ class Principal:
     unrestrained: Annotated[
         bool, Boolean("Accept this name's posts even if they would soon fill a disk. For senders that cannot wait.")
     ] = False
+    intermittent: Annotated[
+        bool,
+        Boolean("Do not warn if this name, as a sender or an archiver, falls silent. For hosts that are often off."),
+    ] = False
 
     @property
     def source(self) -> str:

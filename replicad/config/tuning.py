@@ -93,6 +93,14 @@ class Tuning:
     #: Delay per commit, so that a consumer's owner, who needs only the reader role, cannot fill the disk.
     consumer_pace_s: float = 0.1
 
+    # --- silent senders and archivers ---
+    #: Silence at which a sender is reported. Senders log a mark every five minutes.
+    sender_silent_s: float = 1800.0
+    #: Time without success at which an archiver is reported. Archivers report every minute.
+    archiver_down_s: float = 900.0
+    #: Interval at which sightings are shared and saved, and thus the history that a crash can lose.
+    sightings_share_s: float = 10.0
+
     # --- search ---
     #: Maximum number of records in a split of the search index. Read only at startup.
     index_split_records: int = 1 << 17

@@ -69,6 +69,8 @@ class Reason(StrEnum):
     RETENTION_WAITS = "retention_waits"
     INDEX_BEHIND = "index_behind"
     SEARCH_FAILED = "search_failed"
+    ARCHIVER_DOWN = "archiver_down"
+    SENDER_SILENT = "sender_silent"
 
 
 _RANKS = {reason.value: rank for rank, reason in enumerate(Reason)}

@@ -149,6 +149,15 @@ EVENTS: dict[str, EventKind] = {
         "080039628cb2441b8547adee120b0d25",
         "The master is rejecting a principal's posts because they would soon fill a disk.",
     ),
+    "archiver_down": EventKind(
+        "035390c216134f788d242145c2df9a65", "An archiver has been failing or absent for 15 minutes."
+    ),
+    "sender_silent": EventKind(
+        "d1348c621ef74d4387170dd9de50061c", "Nothing has arrived from an expected sender for 30 minutes."
+    ),
+    "sightings_file_error": EventKind(
+        "9f7772626ac34dbe85ed05daa85898f5", "The file of expected senders and archivers cannot be read or written."
+    ),
     "usage_file_error": EventKind(
         "fc633c38562a4e85974c1a4217c4209f",
         "The file that records each writer's usual volume cannot be read or written.",

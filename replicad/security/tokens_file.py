@@ -169,6 +169,8 @@ def _entry_text(principal: Principal, indent: int) -> str:
         lines.append(f"burst: {duration_text(principal.burst_s)}")
     if principal.unrestrained:
         lines.append("unrestrained: true")
+    if principal.intermittent:
+        lines.append("intermittent: true")
     if principal.streams.is_limited:
         lines.append(f"streams: [{', '.join(map(_yaml_text, principal.streams.patterns))}]")
     margin = " " * indent

@@ -180,6 +180,9 @@ PRINCIPAL = Rpc(f"{_INTERNAL}/Principal", internal.PrincipalRequest, internal.Pr
 # The signatures authorize an erasure. The role only keeps out callers who could not have seen the records.
 ERASE = Rpc(f"{_INTERNAL}/Erase", internal.EraseRequest, internal.EraseResponse, _READERS)
 ORDERS = Rpc(f"{_INTERNAL}/Orders", internal.OrdersRequest, internal.OrdersResponse, _READERS, Shape.UNARY_WITH_RECORDS)
+REPORT_ARCHIVER = Rpc(
+    f"{_INTERNAL}/ReportArchiver", internal.ArchiverReport, internal.ReportArchiverResponse, _READERS, is_forwarded=True
+)
 PROMOTE = Rpc(f"{_CONTROL}/Promote", control.PromoteRequest, control.PromoteResponse, _ADMINS)
 SWITCHOVER = Rpc(f"{_CONTROL}/Switchover", control.SwitchoverRequest, control.SwitchoverResponse, _ADMINS)
 
@@ -197,6 +200,7 @@ PEER_ORDERS = Rpc(f"{_REPLICATION}/Orders", internal.OrdersRequest, internal.Ord
 PEER_CHECKPOINT = Rpc(
     f"{_REPLICATION}/Checkpoint", replication.CheckpointRequest, replication.CheckpointResponse, _NODES
 )
+PEER_SIGHTINGS = Rpc(f"{_REPLICATION}/ExchangeSightings", replication.Sightings, replication.Sightings, _NODES)
 AUDIT = Rpc(f"{_REPLICATION}/Audit", replication.AuditRequest, replication.AuditResponse, _NODES)
 COSIGN = Rpc(f"{_REPLICATION}/Cosign", replication.CosignRequest, replication.CosignResponse, _NODES)
 
@@ -247,6 +251,7 @@ _WITHOUT_RECORDS: frozenset[Rpc[Any, Any]] = frozenset(
         COMMIT_CONSUMER,
         ERASE,
         ORDERS,
+        REPORT_ARCHIVER,
         PROMOTE,
         SWITCHOVER,
     }

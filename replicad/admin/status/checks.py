@@ -18,9 +18,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from replicad.admin.status import retention
+from replicad.admin.status import retention, silence
 from replicad.admin.status.failover import failover_of
-from replicad.admin.status.rows import TIMESTAMP_PROBLEMS, Condition, Row, newest_master, open_master, statuses_of
+from replicad.admin.status.rows import (
+    SILENCE_PROBLEMS,
+    TIMESTAMP_PROBLEMS,
+    Condition,
+    Row,
+    newest_master,
+    open_master,
+    statuses_of,
+)
+from replicad.admin.status.silence import Senders
 from replicad.admin.status.timestamps import timestamp_problem
 from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Status
@@ -35,7 +44,13 @@ _SEE_NOTES = "see the note for each node"
 _OBSTACLES_TO_CATCHING_UP = [reason for reason in Reason if reason != Reason.ROLLED_BACK and not is_warning(reason)]
 
 
-def verdict_of(rows: Sequence[Row], *, gateway: Verdict | None = None, archives: Sequence[str] = ()) -> Verdict:
+def verdict_of(
+    rows: Sequence[Row],
+    *,
+    gateway: Verdict | None = None,
+    archives: Sequence[str] = (),
+    senders: Senders = Senders.INCLUDE,
+) -> Verdict:
     """Return the cluster verdict, which reflects the most serious problem.
 
     The nodes do not know which gateways and archivers should exist, so the caller can add a warning about a
@@ -44,11 +59,14 @@ def verdict_of(rows: Sequence[Row], *, gateway: Verdict | None = None, archives:
     master = newest_master(statuses_of(rows))
     if master is None:
         return _no_master(rows)
+    if senders is Senders.ONLY:
+        return silence.senders_verdict(master, rows)
     for check in _CHECKS:
         if verdict := check(master, rows):
             return verdict
-    # Timestamps come last, so that a third party cannot hide any other warning.
-    if verdict := gateway or retention.archive_missing(master, archives) or timestamp_problem(rows):
+    # Senders and timestamps come last, so that neither a writer nor a third party can hide a fault in the cluster.
+    silent = silence.sender_silent(rows) if senders is Senders.INCLUDE else None
+    if verdict := gateway or retention.archive_missing(master, archives) or silent or timestamp_problem(rows):
         return verdict
     others = " and the only node" if len(rows) == 1 else f", and all {len(rows)} nodes are healthy"
     return Verdict(Condition.OK, "", f"All is well: {master.node} is the master{others}", "")
@@ -270,8 +288,8 @@ def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | Non
         for problem in row.problems:
             if problem.reason == Reason.LINK_DOWN and not row.links_down:
                 continue  # the link has recovered, or the peer is down
-            if problem.reason in TIMESTAMP_PROBLEMS:
-                continue  # checked last
+            if problem.reason in (*SILENCE_PROBLEMS, *TIMESTAMP_PROBLEMS):
+                continue  # checked later, because no node is at fault
             if problem.reason == Reason.RETENTION_WAITS:
                 continue  # checked separately, after the consumer problems that may cause it
             if problem.reason == Reason.ROLLED_BACK and row.has_problem(*_OBSTACLES_TO_CATCHING_UP):
@@ -354,6 +372,7 @@ _CHECKS = (
     _no_failover,
     _mixed_versions,
     retention.archive_broken,
+    silence.archiver_down,
     retention.archive_erasure_pending,
     retention.consumer_expired,
     retention.archive_not_awaited,

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from replicad.admin.status.rows import Condition, Row, newest_master, statuses_of
-from replicad.admin.status.verdict import Verdict
-from replicad.client.types import Problem, Status
+from replicad.admin.status.verdict import Verdict, warning_of
+from replicad.client.types import Status
 from replicad.core.health import Reason
 from replicad.text.units import period_text
 
@@ -101,7 +101,7 @@ def retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
         name = problem.value("missing_consumer")
         was_just_added = any(consumer.name == name for consumer in master.consumers)  # since the last retention run
         if name and not was_just_added:
-            return _warning_of(problem)
+            return warning_of(problem)
 
     # Second: the consumer is stream-limited and has skipped records.
     for consumer in master.consumers:
@@ -126,13 +126,8 @@ def retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
     # Last: expired records are overdue for any other reason.
     for problem in problems:
         if not problem.value("missing_consumer"):
-            return _warning_of(problem)
+            return warning_of(problem)
     return None
-
-
-def _warning_of(problem: Problem) -> Verdict:
-    summary = problem.text[:1].upper() + problem.text[1:]
-    return Verdict(Condition.WARNING, problem.reason, summary, problem.remedy)
 
 
 def retention_text(rows: Sequence[Row]) -> str:

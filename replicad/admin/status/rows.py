@@ -22,9 +22,13 @@ UNKNOWN_NAME = "?"  # shown for an unreachable address that is not in any config
 #: Problems that a timestamp authority can cause.
 TIMESTAMP_PROBLEMS = (Reason.TIMESTAMP_OVERDUE, Reason.TIMESTAMP_SKEW)
 
+#: Problems of the cluster's clients, which the master reports.
+SILENCE_PROBLEMS = (Reason.ARCHIVER_DOWN, Reason.SENDER_SILENT)
+
 #: Problems omitted from a node's note.
 _SHOWN_ELSEWHERE = (
     *TIMESTAMP_PROBLEMS,
+    *SILENCE_PROBLEMS,
     Reason.LINK_DOWN,  # ``links_down`` is more recent
     Reason.NOT_LISTED,  # already in the node's ``detail``, which also names the peers
     Reason.RETENTION_WAITS,  # cluster-wide, so shown on a separate line

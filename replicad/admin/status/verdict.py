@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from replicad.admin.status.rows import Condition
+from replicad.client.types import Problem
 from replicad.core.health import Reason
 
 
@@ -27,3 +28,9 @@ class Verdict:
     def message(self) -> str:
         """The summary with its first letter lowercased, for embedding in another message."""
         return self.summary[0].lower() + self.summary[1:]
+
+
+def warning_of(problem: Problem) -> Verdict:
+    """Return a warning for a problem that concerns the whole cluster rather than the node that reports it."""
+    summary = problem.text[:1].upper() + problem.text[1:]
+    return Verdict(Condition.WARNING, problem.reason, summary, problem.remedy)

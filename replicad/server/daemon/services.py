@@ -33,6 +33,7 @@ from replicad.server.services.restraint import RestraintService
 from replicad.server.services.retention.service import RetentionService
 from replicad.server.services.search.service import SearchService
 from replicad.server.services.service import Service
+from replicad.server.services.silence.service import SilenceService
 from replicad.server.services.status import StatusService
 from replicad.server.transport.call import Methods
 from replicad.server.transport.forwarding import Forwarder
@@ -60,7 +61,8 @@ class Services:
     ) -> None:
         health = HealthService(node)
         restraint = RestraintService(node, gate)
-        post = PostService(node, gate, restraint)
+        silence = SilenceService(node)
+        post = PostService(node, gate, restraint, silence)
         outcomes = OutcomeService(node)
         retention = RetentionService(node, written_ms=store.written_ms)
         search = SearchService(node)
@@ -71,6 +73,7 @@ class Services:
             health,
             post,
             restraint,
+            silence,
             outcomes,
             retention,
             reloader,

@@ -228,7 +228,8 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.wait_for[:] = [consumer.name for consumer in consumers if consumer.name in status.wait_for]
 
     # Retention progress reveals the positions of the consumers that retention waits for.
-    hidden = (Reason.RETENTION_WAITS, Reason.WRITER_RESTRAINED)  # the latter names other principals
+    # The other three name principals or consumers.
+    hidden = (Reason.RETENTION_WAITS, Reason.WRITER_RESTRAINED, Reason.SENDER_SILENT, Reason.ARCHIVER_DOWN)
     problems = [problem for problem in status.problems if problem.reason not in hidden]
     # The authors of an index backlog may write to other streams.
     problems = [problem for problem in problems if "authors" not in problem.values]
@@ -244,6 +245,7 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.disk_free_bytes = 0
     status.disk_size_bytes = 0
     status.ClearField("erasure_free_bytes")
+    status.ClearField("expected_senders")
 
     # A digest could confirm a guess of an order.
     status.erasures_digest = ""

@@ -6,6 +6,18 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class ArchiverReport(_message.Message):
+    __slots__ = ("consumer", "error")
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    consumer: str
+    error: str
+    def __init__(self, consumer: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+
+class ReportArchiverResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class EraseRequest(_message.Message):
     __slots__ = ("orders",)
     ORDERS_FIELD_NUMBER: _ClassVar[int]
@@ -189,7 +201,7 @@ class StatusRequest(_message.Message):
     def __init__(self, knows_erasure: bool = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "node", "version", "role", "state", "epoch", "size", "commit_size", "root", "master", "master_address", "uptime_ms", "rss_bytes", "nodes", "commit_quorum", "detail", "key_id", "certificate_expires_ms", "scrubbed_ms", "quarantined", "failover", "spare", "changes", "heard_ms", "log_id", "time_ms", "refusal", "obstacle", "successor", "problems", "origin", "indexed", "consumers", "begin", "keep_ms", "wait_for", "expired_size", "overdue", "retention_waits", "public_keys", "wait_for_unset", "id_key_fingerprint", "erasures", "erasures_digest", "erasures_finished", "progress", "id_filter_capacity", "erasure_keys", "timestamp_ms", "timestamp_authority", "timestamp_error", "disk_free_bytes", "disk_size_bytes", "erasure_free_bytes")
+    __slots__ = ("cluster", "node", "version", "role", "state", "epoch", "size", "commit_size", "root", "master", "master_address", "uptime_ms", "rss_bytes", "nodes", "commit_quorum", "detail", "key_id", "certificate_expires_ms", "scrubbed_ms", "quarantined", "failover", "spare", "changes", "heard_ms", "log_id", "time_ms", "refusal", "obstacle", "successor", "problems", "origin", "indexed", "consumers", "begin", "keep_ms", "wait_for", "expired_size", "overdue", "retention_waits", "public_keys", "wait_for_unset", "id_key_fingerprint", "erasures", "erasures_digest", "erasures_finished", "progress", "id_filter_capacity", "erasure_keys", "timestamp_ms", "timestamp_authority", "timestamp_error", "disk_free_bytes", "disk_size_bytes", "erasure_free_bytes", "expected_senders")
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -244,6 +256,7 @@ class StatusResponse(_message.Message):
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DISK_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     ERASURE_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_SENDERS_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     node: str
     version: str
@@ -298,7 +311,8 @@ class StatusResponse(_message.Message):
     disk_free_bytes: int
     disk_size_bytes: int
     erasure_free_bytes: int
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: bool = ..., id_key_fingerprint: _Optional[str] = ..., erasures: _Optional[int] = ..., erasures_digest: _Optional[str] = ..., erasures_finished: _Optional[int] = ..., progress: _Optional[_Iterable[_Union[_log_pb2.Progress, _Mapping]]] = ..., id_filter_capacity: _Optional[int] = ..., erasure_keys: _Optional[_Iterable[str]] = ..., timestamp_ms: _Optional[int] = ..., timestamp_authority: _Optional[str] = ..., timestamp_error: _Optional[str] = ..., disk_free_bytes: _Optional[int] = ..., disk_size_bytes: _Optional[int] = ..., erasure_free_bytes: _Optional[int] = ...) -> None: ...
+    expected_senders: int
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: bool = ..., id_key_fingerprint: _Optional[str] = ..., erasures: _Optional[int] = ..., erasures_digest: _Optional[str] = ..., erasures_finished: _Optional[int] = ..., progress: _Optional[_Iterable[_Union[_log_pb2.Progress, _Mapping]]] = ..., id_filter_capacity: _Optional[int] = ..., erasure_keys: _Optional[_Iterable[str]] = ..., timestamp_ms: _Optional[int] = ..., timestamp_authority: _Optional[str] = ..., timestamp_error: _Optional[str] = ..., disk_free_bytes: _Optional[int] = ..., disk_size_bytes: _Optional[int] = ..., erasure_free_bytes: _Optional[int] = ..., expected_senders: _Optional[int] = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ("reason", "text", "remedy", "values")

@@ -6,6 +6,30 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Sightings(_message.Message):
+    __slots__ = ("clock_ms", "senders", "archivers")
+    class SendersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class ArchiversEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
+    SENDERS_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVERS_FIELD_NUMBER: _ClassVar[int]
+    clock_ms: int
+    senders: _containers.ScalarMap[str, int]
+    archivers: _containers.ScalarMap[str, int]
+    def __init__(self, clock_ms: _Optional[int] = ..., senders: _Optional[_Mapping[str, int]] = ..., archivers: _Optional[_Mapping[str, int]] = ...) -> None: ...
+
 class CosignRequest(_message.Message):
     __slots__ = ("cluster", "log_id", "epoch", "size")
     CLUSTER_FIELD_NUMBER: _ClassVar[int]

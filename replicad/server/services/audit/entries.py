@@ -140,6 +140,8 @@ def _principal(principal: Principal) -> dict[str, Any]:
         entry["burst"] = duration_text(principal.burst_s)
     if principal.unrestrained:
         entry["unrestrained"] = True
+    if principal.intermittent:
+        entry["intermittent"] = True
     if principal.streams.is_limited:
         entry["streams"] = list(principal.streams.patterns)
     return entry

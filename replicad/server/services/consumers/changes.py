@@ -161,18 +161,12 @@ class Changes:
 
     async def _commit(self, request: pb.CommitConsumerRequest, state: Position, size: int, call: Call) -> Position:
         """Record a consumer's progress, provided that the caller's version is still current."""
-        caller = call.principal.name
-        if caller != state.owner and not call.has_role(Role.ADMIN):
-            raise Forbidden(
-                f"{caller} is not the owner of consumer {state.name}; an admin can transfer ownership with: "
-                f"replicad-cli consumers reset {state.name} --owner {caller}",
-                variant=ErrorVariant.NOT_OWNER,
-            )
+        check_owner(state, call)
         if not request.version:
             raise BadRequest("a commit must include the consumer's version")
 
         origin = origin_at(self._runtime.machine)
-        committed = state.moved(COMMIT, request.position, origin=origin, note=_checked_text("note", request.note))
+        committed = state.moved(COMMIT, request.position, origin=origin, note=checked_text("note", request.note))
         is_from_archiver = request.HasField("archive")
         if call.principal.streams.is_limited:
             if is_from_archiver or self._needs_all_records(state):
@@ -260,7 +254,7 @@ def _with_report(state: Position, report: pb.ArchiveReport, *, expired_size: int
 
     This is the only function that can advance the deletion approval (``released``).
     """
-    state = state._replace(plain=False, fault=_checked_text("fault", report.fault))
+    state = state._replace(plain=False, fault=checked_text("fault", report.fault))
     if state.released is None:  # any number, even 0, permanently marks the consumer as an archiver's
         state = state._replace(released=0)
     if report.HasField("erasures_finished"):
@@ -278,7 +272,7 @@ def _with_report(state: Position, report: pb.ArchiveReport, *, expired_size: int
     return state._replace(released=min(report.released, expired_size), released_ms=now_ms())
 
 
-def _checked_text(name: str, text: str) -> str:
+def checked_text(name: str, text: str) -> str:
     if len(text) > NOTE_CHARS or not (text.isascii() and text.isprintable()):
         raise BadRequest(f"invalid {name}: must be at most {NOTE_CHARS} printable ASCII characters")
     return text
@@ -318,6 +312,17 @@ def existing(name: str, state: Position | None, principal: Principal) -> Positio
     if principal.streams.is_limited:
         raise NotFound(f"{principal.name} does not own a consumer named {name}; {remedy} --owner {principal.name}")
     raise NotFound(f"consumer {name} does not exist; {remedy}")
+
+
+def check_owner(state: Position, call: Call) -> None:
+    """Raise Forbidden unless the caller owns the consumer or is an admin."""
+    caller = call.principal.name
+    if caller != state.owner and not call.has_role(Role.ADMIN):
+        raise Forbidden(
+            f"{caller} is not the owner of consumer {state.name}; an admin can transfer ownership with: "
+            f"replicad-cli consumers reset {state.name} --owner {caller}",
+            variant=ErrorVariant.NOT_OWNER,
+        )
 
 
 def conflict(name: str) -> IdConflict:

@@ -14,8 +14,10 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Sequence
+from typing import Protocol
 
 from replicad.config.live import LiveConfig
+from replicad.config.principals import Principal
 from replicad.core.backlog import PACE_S
 from replicad.core.guesses import CONFLICT_S
 from replicad.core.write_concern import resolve
@@ -49,6 +51,15 @@ MAX_TIMEOUT_S = 3600.0  # the longest timeout that a client can request
 # A frame counts as one pending post, plus one per WEIGHT_MESSAGES messages and one per WEIGHT_BYTES bytes.
 WEIGHT_MESSAGES = 8  # each message may produce a separate error
 WEIGHT_BYTES = 16 << 10  # applies to requests that stay in memory until they complete
+
+
+class SenderWatch(Protocol):
+    """Learns which senders are alive."""
+
+    def is_sighting(self, principal: Principal, messages: Messages) -> bool:
+        """Return whether to call :meth:`sender_seen` if any of these messages turns out to be new."""
+
+    def sender_seen(self, name: str) -> None: ...
 
 
 class RateLimits:
@@ -105,7 +116,8 @@ class RateLimits:
 class Intake:
     """Admission control for the master's queue, shared by all RPCs."""
 
-    def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService) -> None:
+    def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService, senders: SenderWatch) -> None:
+        self._senders = senders
         self._restraint = restraint
         self._node = node
         self._runtime = node.runtime
@@ -202,6 +214,7 @@ class Intake:
         weight = message_count if is_group else 1 + message_count // WEIGHT_MESSAGES + kept_bytes // WEIGHT_BYTES
         pending = results.expect(frame.sequence, weight=weight)
         restrained = self._restraint.error_for(results.author, master)
+        is_sighting = self._senders.is_sighting(call.principal, frame.messages)
 
         def on_result(result: FrameResult) -> None:
             if is_group and result.error is not None and result.error.applied is Applied.NO:
@@ -216,6 +229,8 @@ class Intake:
             # A sender that is stuck resending old messages must not look healthy.
             if result.error is None and any(not run.duplicate for run in result.runs):
                 self.last_post_s[results.author] = time.time()
+                if is_sighting:
+                    self._senders.sender_seen(results.author)
             call.trace.compared(result.comparisons)
             if delay_s := self._throttle.charge(results.author, result, now=time.monotonic()):
                 text = f"responses to {results.author} are delayed: it keeps causing ID conflicts; check its IDs"

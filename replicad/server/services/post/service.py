@@ -22,7 +22,7 @@ from replicad.errors import (
 from replicad.log.results import FrameResult
 from replicad.process.metric import Metric, Values
 from replicad.server.services.context import NodeContext, master_changed
-from replicad.server.services.post.intake import QUEUE_BYTES, Intake
+from replicad.server.services.post.intake import QUEUE_BYTES, Intake, SenderWatch
 from replicad.server.services.post.stream import PostStream
 from replicad.server.services.post.unary import UnaryPosts
 from replicad.server.services.restraint import RestraintService
@@ -56,10 +56,10 @@ class PostService(Service):
         Metric("queue_limit_bytes", "Capacity of the post queue. Streaming posts block when it is full."),
     )
 
-    def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService) -> None:
+    def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService, senders: SenderWatch) -> None:
         self._node = node
         self._access = gate.access
-        self._intake = Intake(node, gate, restraint)
+        self._intake = Intake(node, gate, restraint, senders)
         self._unary = UnaryPosts(node, self._intake)
         self.rate_limits = self._intake.rate_limits
 
