@@ -1,7 +1,7 @@
 """Request REPLICAD_HEARTBEAT_URL. The packaged units run this module after their check has passed.
 
 Anyone who knows the URL can hide an outage, so it is never an argument and never printed. With ``--optional``, an unset
-variable is not an error.
+variable is not an error. With ``--senders``, REPLICAD_SENDERS_HEARTBEAT_URL is requested instead.
 
 An outside service reports silence, because a host cannot report its own failure. Only one node sends the cluster's
 heartbeat, since several would spread the secret and let a node with outdated settings hide a fault.
@@ -23,6 +23,7 @@ from replicad import __version__
 from replicad.errors import ExitCode
 
 URL_VARIABLE = "REPLICAD_HEARTBEAT_URL"
+SENDERS_URL_VARIABLE = "REPLICAD_SENDERS_HEARTBEAT_URL"
 ATTEMPTS = 3  # a weekly check has no second chance
 TIMEOUT_S = 10
 
@@ -53,15 +54,16 @@ def _error_text(error: object) -> str:
 
 
 def main() -> int:
-    url = os.environ.get(URL_VARIABLE, "")
+    variable = SENDERS_URL_VARIABLE if sys.argv[1:] == ["--senders"] else URL_VARIABLE
+    url = os.environ.get(variable, "")
     if not url and sys.argv[1:] == ["--optional"]:
         return ExitCode.OK
     if not re.match("https?://[^/@]+(/|$)", url):
-        sys.stderr.write(f"heartbeat not sent: set {URL_VARIABLE} to an http or https URL without a user name\n")
+        sys.stderr.write(f"heartbeat not sent: set {variable} to an http or https URL without a user name\n")
         return ExitCode.CONFIG
     signal.alarm(2 * ATTEMPTS * TIMEOUT_S)  # ends the process if a receiver drips its response
     if error := send(url):
-        sys.stderr.write(f"heartbeat not delivered: {error}; check the receiver and {URL_VARIABLE}\n")
+        sys.stderr.write(f"heartbeat not delivered: {error}; check the receiver and {variable}\n")
         return ExitCode.TRY_AGAIN
     return ExitCode.OK
 

@@ -23,6 +23,7 @@ TOKEN_KEYS = (
     "rate_bytes",
     "burst",
     "unrestrained",
+    "intermittent",
     "streams",
 )
 

@@ -41,6 +41,8 @@ def journal_principals(hosts: list[str], hostvars: HostVars, fleet_dir: str | Pa
                 principal["streams"] = [hostvars[host][JOURNAL_STREAM]]
             if is_true(hostvars[host].get("replicad_journal_unrestrained", False)):
                 principal["unrestrained"] = True
+            if is_true(hostvars[host].get("replicad_journal_intermittent", False)):
+                principal["intermittent"] = True
             principals.append(principal)
     return principals
 

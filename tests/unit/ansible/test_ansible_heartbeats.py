@@ -30,6 +30,13 @@ def test_urls_are_checked_but_not_quoted(first: str, second: str, archive: str, 
     assert "secret" not in text
 
 
+@pytest.mark.parametrize(("cluster", "problem"), [(f"{URL}2", ""), (URL, "Use two URLs"), ("", "Set both")])
+def test_senders_url_needs_a_different_cluster_url(cluster: str, problem: str) -> None:
+    hostvars = {"a": {"replicad_heartbeat_url": cluster, "replicad_senders_heartbeat_url": URL}}
+    text = "".join(plugin("filter.heartbeats").heartbeat_problems({"replicad": ["a"]}, hostvars))
+    assert problem in text if problem else not text
+
+
 def test_url_that_does_not_reach_its_host_is_rejected() -> None:
     hostvars = {"node": {"replicad_auditor_heartbeat_url": URL}, "audit": {}}
     groups = {"all": list(hostvars), "replicad": ["node"], "replicad_auditors": ["audit"]}

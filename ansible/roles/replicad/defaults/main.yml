@@ -92,6 +92,7 @@ replicad_reinstate: []
 replicad_metrics_listen_address: 127.0.0.1
 replicad_metrics_port: 9469
 replicad_heartbeat_url: ""
+replicad_senders_heartbeat_url: ""
 replicad_heartbeat_gateways: {}
 
 # Backups.

@@ -202,6 +202,9 @@ argument_specs:
           unrestrained:
             description: Accept the client's posts even if they would soon fill a disk. Set this for kube-apiserver.
             type: bool
+          intermittent:
+            description: Do not warn if the client, as a sender or an archiver, falls silent.
+            type: bool
           streams:
             description: >-
               Limits a reader or writer to these streams. Specify 1 to 32 names; NAME.* matches all streams under NAME. By
@@ -392,6 +395,12 @@ argument_specs:
         default: 60
       replicad_heartbeat_url:
         description: Secret URL that the first node requests every two minutes, unless the cluster needs attention.
+        type: str
+        default: ""
+      replicad_senders_heartbeat_url:
+        description: >-
+          Secret URL that the first node requests unless a journal host is silent. Silent hosts then no longer stop the
+          requests to replicad_heartbeat_url, which must also be set.
         type: str
         default: ""
       replicad_heartbeat_gateways:

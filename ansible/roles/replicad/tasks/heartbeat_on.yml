@@ -43,7 +43,7 @@
       ansible.builtin.include_tasks: install_system.yml
       vars:
         replicad_system_packages: [ca-certificates]
-      when: replicad_heartbeat_url is match('https')
+      when: replicad_heartbeat_url is match('https') or replicad_senders_heartbeat_url is match('https')
 
     # Retry, because a node may have just restarted.
     - name: Send a heartbeat

@@ -18,6 +18,9 @@ argument_specs:
       replicad_journal_unrestrained:
         description: Set this in the inventory to let the host keep writing at any rate when disk space is low.
         type: bool
+      replicad_journal_intermittent:
+        description: Set this in the inventory for a host that is often off, so that its silence does not cause a warning.
+        type: bool
       replicad_journal_ca:
         description: >-
           Path on the controller to the CA certificate used to verify replicad_journal_url. Defaults to the cluster CA. If
