@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from replicad.config.values import is_name
+from tests.support.programs import ROOT
 from tests.unit.ansible.collection import plugin
 
 FILTERS = plugin("filter.journals").FilterModule().filters() | plugin("filter.nodes").FilterModule().filters()
@@ -27,6 +28,13 @@ def test_only_hosts_of_the_group_that_have_a_token_may_write(tmp_path: Path) -> 
     for value, exemption in (("yes", {"unrestrained": True}), ("false", {})):  # as in an INI inventory
         hostvars = {"web-1": {"replicad_journal_unrestrained": value}}
         assert FILTERS["journal_principals"](["web-1"], hostvars, tmp_path) == [found[0] | exemption]
+    hostvars = {"web-1": {"replicad_journal_intermittent": "yes"}}
+    assert FILTERS["journal_principals"](["web-1"], hostvars, tmp_path) == [found[0] | {"intermittent": True}]
+
+
+def test_manual_recipe_uses_the_drop_in_that_molecule_tests() -> None:
+    drop_in = (ROOT / "ansible/roles/replicad_journal/files/replicad.conf").read_text()
+    assert drop_in in (ROOT / "docs/use/sources.md").read_text()
 
 
 def test_only_gateways_on_the_network_with_a_certificate_of_the_cluster_are_used() -> None:

@@ -1,5 +1,5 @@
 ---
-# The uploader's errors are suppressed because they contain its token, so only a test line shows that it works.
+# A running uploader may still be failing, so only a test line shows that it works.
 - name: Check the journals from a node
   vars:
     _replicad_checker: >-
@@ -52,5 +52,5 @@
           up with the test line yet
         _replicad_silent: >-
           No journal arrives from {{ _replicad_arrivals.silent | default([]) | join(', ') }}, although the gateway accepts
-          the token. Check systemctl status systemd-journal-upload there, and journalctl -u replicad-gateway
+          the token. Check journalctl -u systemd-journal-upload there, and journalctl -u replicad-gateway
       when: inventory_hostname == _replicad_checker

@@ -51,7 +51,7 @@
   when: replicad_journal_ca | length > 0
   register: replicad_journal_trust
 
-# The service's error logging is disabled, so detect connection and authentication problems here.
+# The service would only keep retrying, so detect connection and authentication problems here.
 - name: Check that the gateway accepts the host's token
   ansible.builtin.uri:
     url: "{{ replicad_journal_url | trim('/') }}/upload"
@@ -97,7 +97,7 @@
 - name: Look for a restart that an interrupted run has missed
   replicad.cluster.service_info:
     name: systemd-journal-upload.service
-    files: ["{{ _replicad_journal_dir }}/replicad.conf"]
+    files: ["{{ _replicad_journal_dir }}/replicad.conf", "{{ _replicad_journal_unit_dir }}/replicad.conf"]
   register: _replicad_journal_service
 
 - name: Start or restart the service
