@@ -23,7 +23,9 @@ USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"} 
 OLDEST_RELEASE = "0.6"  # the oldest release that can be upgraded with all nodes stopped
 PREVIOUS_RELEASE = "0.8"  # the oldest release that can run alongside this one
 RUNNING = ("active", "reloading")
-_PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
+_PROPERTIES = (
+    "LoadState,ActiveState,SubState,InvocationID,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
+)
 
 
 class ModuleError(Exception):

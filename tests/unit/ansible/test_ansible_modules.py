@@ -242,3 +242,16 @@ def test_test_message_deleted_by_retention_is_reposted(tmp_path: Path) -> None:
         Dropping(tmp_path), text="hello", addresses=["n1:1"], token="t", nodes={"n1": "n1:1"}, timeout=1
     )
     assert result == {"changed": True, "summary": "the message at offset 9 is on n1"}
+
+
+def test_archiver_that_keeps_retrying_fails_although_it_is_active(tmp_path: Path) -> None:
+    class Retrying(Played):
+        def unit(self, name: str) -> dict[str, Any]:
+            text = "the bucket is full; no records will be skipped; retrying in 1.0 s"
+            run = str(self.changes.count("restart"))
+            return {**super().unit(name), "SubState": "running", "StatusText": text, "InvocationID": run}
+
+    host = Retrying(tmp_path)
+    with pytest.raises(ModuleError, match="the bucket is full"):
+        plugin("modules.archiver").archiver(host, restart=False, timeout=0)
+    assert host.changes == ["daemon-reload", "restart"]

@@ -71,21 +71,9 @@
   ansible.builtin.include_tasks: resume.yml
   when: _replicad_archive_follows_loss
 
-- name: Look for a restart that an interrupted run has missed
-  replicad.cluster.service_info:
-    name: replicad-archive.service
-    files: ["{{ _replicad_archive_dir }}/environment"]
-  register: _replicad_archive_service
-
-# The service signals readiness once it has gained access to both the cluster and the target.
-- name: Start or restart the archiver
-  ansible.builtin.systemd_service:
-    name: replicad-archive.service
-    daemon_reload: true
-    enabled: true
-    state: >-
-      {{ 'restarted' if replicad_archive_settings is changed or replicad_archive_units is changed
-         or _replicad_archive_service.outdated or _replicad_has_new_history | default(false) else 'started' }}
+- name: Start or restart the archiver, and check that it works
+  replicad.cluster.archiver:
+    restart: "{{ replicad_archive_settings is changed or replicad_archive_units is changed or _replicad_has_new_history | default(false) }}"
 
 - name: Start the timer
   ansible.builtin.systemd_service:
