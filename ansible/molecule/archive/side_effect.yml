@@ -18,6 +18,15 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
+    - name: Check that every deploy fails with the archiver's error while its target is wrong
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        playbook_arguments: [--extra-vars=replicad_archive_target=/srv/empty]
+        playbook_fails: true
+        expected_texts: [/srv/empty does not contain, replicad-cli consumers reset vault --to start]
+      loop: [first, second]
+
     - name: Delete the token
       ansible.builtin.file:
         path: "{{ replicad_fleet_dir }}/archiver.secret"

@@ -8,7 +8,7 @@
       vars:
         playbook: "{{ item[0] }}"
         fleet: "{{ item[1] }}"
-      loop: [[deploy, single], [auditors, single], [deploy, three]]
+      loop: [[deploy, single], [journals, single], [auditors, single], [deploy, three]]
 
     - name: Verify the archive
       ansible.builtin.systemd_service:
@@ -21,4 +21,4 @@
         path: /srv/requests
         search_regex: (?s)check={{ item }}
         timeout: 300
-      loop: [log-1, archive, auditor, solo.*solo.*solo]
+      loop: [log-1, senders, archive, auditor, solo.*solo.*solo]

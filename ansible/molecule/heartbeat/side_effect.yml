@@ -4,6 +4,7 @@
   gather_facts: false
   vars:
     cli: AUTH_TOKEN={{ lab_token }} replicad-cli
+    upload_state: /var/lib/private/systemd/journal-upload/state
   tasks:
     - name: Read a node's certificate
       ansible.builtin.slurp:
@@ -66,6 +67,24 @@
           sender: solo
           reason: its clock is .* behind the timestamp authority
           repair: rm /srv/slow && systemctl restart replicad
+        - name: an emptied archive
+          host: solo
+          cause: touch /srv/hasty && systemctl restart replicad && mkdir /srv/lost && mv /var/lib/replicad-archive/* /srv/lost
+          sender: solo
+          reason: archiver of consumer archive has been failing .* does not contain
+          repair: mv /srv/lost/* /var/lib/replicad-archive && systemctl restart replicad-archive
+        - name: a stuck journal uploader
+          host: solo
+          cause: >-
+            systemctl stop systemd-journal-upload && cp {{ upload_state }} /srv/state &&
+            echo LAST_CURSOR=damaged >{{ upload_state }} && systemctl start systemd-journal-upload
+          sender: solo
+          check: senders
+          reason: nothing has arrived from journal-solo
+          repair: >-
+            journalctl -u systemd-journal-upload --grep 'Failed to seek to cursor' && rm /srv/hasty &&
+            systemctl stop systemd-journal-upload && cat /srv/state >{{ upload_state }} &&
+            systemctl restart replicad systemd-journal-upload
 
     - name: Check that an auditor's failed check sends no heartbeat
       ansible.builtin.shell: |

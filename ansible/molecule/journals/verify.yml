@@ -11,6 +11,13 @@
       changed_when: false
       failed_when: verify_tokens.stdout | length > 0
 
+    - name: Check that the uploader has logged the outage, and its marks
+      ansible.builtin.shell: |
+        set -e
+        journalctl --merge --identifier systemd-journal-upload --grep 'Upload to https://[0-9.]+:8443/upload failed'
+        journalctl --merge --identifier replicad-mark --grep MARK
+      changed_when: false
+
     - name: Check that the package did not open any ports
       ansible.builtin.command: ss --no-header --listening --tcp --numeric 'sport = 19531 or sport = 19532'
       register: verify_ports

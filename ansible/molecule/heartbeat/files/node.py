@@ -1,4 +1,4 @@
-"""Run the installed node with short timestamp intervals, and with a slow clock if /srv/slow exists.
+"""Run the installed node with short timestamp intervals. /srv/slow slows its clock, and /srv/hasty shortens silences.
 
 Test hosts share the machine's clock, so it cannot be set.
 """
@@ -14,4 +14,8 @@ if Path("/srv/slow").exists():
     real_ns = time.time_ns
     time.time_ns = lambda: real_ns() - 120 * 10**9
     time.time = lambda: time.time_ns() / 1e9
-sys.exit(main(Tuning(timestamp_every_s=5, timestamp_retry_s=1, timestamp_overdue_s=10)))
+tuning = Tuning(timestamp_every_s=5, timestamp_retry_s=1, timestamp_overdue_s=10)
+if Path("/srv/hasty").exists():
+    tuning.sender_silent_s = 10
+    tuning.archiver_down_s = 10
+sys.exit(main(tuning))

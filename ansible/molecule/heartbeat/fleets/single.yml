@@ -2,6 +2,7 @@
 replicad:
   vars:
     replicad_heartbeat_url: "{{ receiver }}solo"
+    replicad_senders_heartbeat_url: "{{ receiver }}senders"
     replicad_timestamp_urls: [http://198.18.45.13]
     replicad_timestamp_ca_file: "{{ lab_dir }}/tsa.pem"
     replicad_data_dir: /srv/disk/replicad
@@ -15,6 +16,12 @@ replicad_archivers:
       replicad_archive_every: 1s
       replicad_archive_heartbeat_url: "{{ receiver }}archive"
       replicad_archive_exporter: true
+replicad_gateways:
+  hosts:
+    solo:
+replicad_journals:
+  hosts:
+    solo:
 replicad_auditors:
   hosts:
     log-3:
