@@ -168,7 +168,13 @@ def test_a_backup_is_reported_and_promtool_accepts_all_metrics(cluster: DevClust
     cli.succeeds("consumers", "remove", "measured")
     absent = [each.name for each in all_metrics() if f"\nreplicad_{each.name}" not in text]
     # This cluster uses neither TLS nor outside timestamps.
-    assert absent == ["certificate_expiry_timestamp_seconds", "outside_timestamp_seconds", "principal_restrained"]
+    assert absent == [
+        "archiver_silence_seconds",
+        "certificate_expiry_timestamp_seconds",
+        "outside_timestamp_seconds",
+        "principal_restrained",
+        "sender_silence_seconds",
+    ]
     if not shutil.which("promtool"):
         pytest.skip("promtool is not installed: apt install prometheus")
     checked = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, text=True, check=False)
