@@ -56,7 +56,7 @@
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
         playbook: deploy
-        extra_vars: {replicad_heartbeat_url: ""}
+        extra_vars: {replicad_heartbeat_url: "", replicad_senders_heartbeat_url: ""}
         expected_texts: ["Tokens revoked by this run: heartbeat-timer"]
 
     - name: Decommission the other cluster
