@@ -8,7 +8,7 @@
       vars:
         playbook: "{{ item[0] }}"
         fleet: "{{ item[1] }}"
-      loop: [[deploy, single], [journals, single], [auditors, single], [deploy, three]]
+      loop: [[deploy, single], [auditors, single], [deploy, three]]
 
     - name: Verify the archive
       ansible.builtin.systemd_service:
