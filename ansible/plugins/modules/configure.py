@@ -3,17 +3,12 @@
 
 from __future__ import annotations
 
-import grp
-import os
-import pwd
-import re
-import stat
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 
 from ..module_utils import tls
 from ..module_utils.credentials import HISTORY, installed_credentials
 from ..module_utils.data_dir import data_dir_of
+from ..module_utils.files import Files, access_of, set_access
 from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, Host, ModuleError, run_module
 from ..module_utils.paths import data_dir_problem
 from ..module_utils.reload import reload as reload_node
@@ -87,7 +82,7 @@ def configure(
 ) -> Json:
     if not (host.has_node or host.check_mode):
         raise ModuleError("replicad is not installed on this host; run replicad.cluster.deploy")
-    files = _Files(host)
+    files = _NodeFiles(host)
     if config is not None:
         if problem := data_dir_problem(host, data_dir_of(config)):
             raise ModuleError(f"Nothing was changed on this host: {problem}")
@@ -130,39 +125,10 @@ def _extend_history(host: Host, revoked: Iterable[str] = ()) -> None:
     """Add the installed credentials to the history. This does not mark the task as changed."""
     history = {*host.text(HISTORY).split(), *installed_credentials(host), *revoked}
     if history:
-        _Files(host).write(HISTORY, "".join(f"{fingerprint}\n" for fingerprint in sorted(history)), mode=0o600)
+        _NodeFiles(host).write(HISTORY, "".join(f"{fingerprint}\n" for fingerprint in sorted(history)), mode=0o600)
 
 
-class _Files:
-    """Writes files, except in check mode, and records each change in ``diff``."""
-
-    def __init__(self, host: Host) -> None:
-        self._host = host
-        self.diff: list[dict[str, str]] = []
-
-    def write(self, name: str, text: str, *, group: str = "root", mode: int = 0o644, check: Sequence[str] = ()) -> None:
-        """Replace a file atomically. The ``check`` command is run on the new file first and must succeed."""
-        path, before, wanted = self._host.path(name), self._host.text(name), (*self._ids("root", group), mode)
-        if (before, _access(path)) == (text, wanted) or not self._record_change(name, before, text):
-            return
-        path.parent.mkdir(mode=0o755, exist_ok=True)
-        new = path.with_name(f".{path.name}.{os.getpid()}")
-        try:
-            with open(new, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-                file.write(text)
-                file.flush()
-                _set_access(new, *wanted)
-                os.fsync(file.fileno())
-            if check and (done := self._host.run(*check, str(new))).returncode:
-                reason = (done.stderr.strip() or done.stdout.strip()).replace(str(new), name)
-                raise ModuleError(f"{name} was not changed: the new content is invalid: {reason}")
-            new.replace(path)
-        finally:
-            new.unlink(missing_ok=True)
-        directory = os.open(path.parent, os.O_RDONLY)  # a revoked token must not reappear after a power failure
-        os.fsync(directory)
-        os.close(directory)
-
+class _NodeFiles(Files):
     def prepare_data_dir(self, name: str) -> None:
         """Create a custom data directory and grant the unit write access to it."""
         if name == DATA_DIR:
@@ -170,31 +136,10 @@ class _Files:
                 self._host.path(DROP_IN).unlink()
             return
         path, wanted = self._host.path(name), (*self._ids("replicad", "replicad"), 0o700)
-        if _access(path) != wanted and self._record_change(name, "", ""):
+        if access_of(path) != wanted and self._record_change(name, "", ""):
             path.mkdir(parents=True, exist_ok=True)
-            _set_access(path, *wanted)
+            set_access(path, *wanted)
         self.write(DROP_IN, DROP_IN_TEXT.format(name))
-
-    def _record_change(self, name: str, before: str, after: str) -> bool:
-        """Record a change in the diff and return whether to apply it."""
-        before, after = (re.sub(r"(sha256:\w{8})\w+", r"\1...", text) for text in (before, after))
-        self.diff.append({"before_header": name, "after_header": name, "before": before, "after": after})
-        return not self._host.check_mode
-
-    def _ids(self, user: str, group: str) -> tuple[int, int]:
-        if not self._host.has_node:  # in check mode
-            return -1, -1
-        return pwd.getpwnam(user).pw_uid, grp.getgrnam(group).gr_gid
-
-
-def _access(path: Path) -> tuple[int, int, int] | None:
-    found = path.stat() if path.exists() else None
-    return found and (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode))
-
-
-def _set_access(path: Path, uid: int, gid: int, mode: int) -> None:
-    os.chown(path, uid, gid)
-    path.chmod(mode)
 
 
 if __name__ == "__main__":

@@ -122,6 +122,35 @@ def test_deploy_restarts_a_node_while_there_is_no_master(tmp_path: Path) -> None
     assert host.changes == ["reload", "restart"]
 
 
+def test_service_restarts_only_for_its_settings_and_hides_secrets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(plugin("module_utils.files").Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
+    module = plugin("modules.service")
+    defaults = {key: option.get("default") for key, option in module.OPTIONS["files"]["options"].items()}
+
+    def apply(*, ca: str, token: str) -> tuple[Any, list[str]]:
+        host = Played(tmp_path)
+        files: list[dict[str, Any]] = [
+            {"dest": "/etc/a/ca", "content": ca},
+            {"dest": "/etc/a/env", "secret": token, "restarts": True},
+        ]
+        result = module.service(host, files=[defaults | file for file in files], name="a.service", reload=True)
+        return result, host.changes
+
+    result, commands = apply(ca="one", token="hunter2")
+    assert commands == ["daemon-reload", "restart"]
+    assert "hunter2" not in str(result)
+    # The file is still newer than the process, as if the previous run had been interrupted before the restart.
+    assert apply(ca="one", token="hunter2")[1] == ["daemon-reload", "restart"]
+
+    os.utime(tmp_path / "etc/a/env", (1, 1))
+    result, commands = apply(ca="one", token="hunter2")
+    assert (result["changed"], commands) == (False, ["reload"])
+    result, commands = apply(ca="two", token="hunter2")
+    assert (result["files"], commands) == (["/etc/a/ca"], ["reload"])
+
+
 def test_the_first_node_of_a_cluster_does_not_wait_for_a_master(tmp_path: Path) -> None:
     result = node(host := Played(tmp_path, [row(2, in_sync=False)], state="inactive"), "n2")
     assert (result["master"], host.changes) == ("", ["start"])
@@ -153,7 +182,7 @@ def test_log_starts_only_if_every_node_of_the_inventory_is_empty(tmp_path: Path)
 @pytest.fixture
 def configure(monkeypatch: pytest.MonkeyPatch) -> Any:
     module = plugin("modules.configure")
-    monkeypatch.setattr(module._Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
+    monkeypatch.setattr(plugin("module_utils.files").Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
     return lambda host, **given: module.configure(
         host, **{"ca": None, "tokens": None, "config": None, "reload": False} | given
     )

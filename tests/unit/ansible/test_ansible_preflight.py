@@ -147,7 +147,7 @@ def files_in(directory: Path) -> dict[Path, bytes]:
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.setattr(plugin("modules.configure")._Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
+    monkeypatch.setattr(plugin("module_utils.files").Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
     return Cluster(tmp_path / "production", tmp_path / "fleet").deploy()
 
 

@@ -47,7 +47,7 @@ def wipe(cluster: Cluster, *names: str) -> list[str]:
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.setattr(plugin("modules.configure")._Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
+    monkeypatch.setattr(plugin("module_utils.files").Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
     cluster = Cluster(tmp_path / "production", tmp_path / "fleet", ["n1", "n2", "n3", "n4", "n5"]).deploy()
     fleet.update_cluster(cluster.fleet, log_id=LOG_ID)
     for name in cluster.hosts:

@@ -19,25 +19,15 @@
 - name: Set up the heartbeat timer
   when: not ansible_check_mode
   block:
-    - name: Copy the CA certificate for the heartbeat
-      ansible.builtin.copy:
-        src: "{{ replicad_fleet_dir }}/ca.crt"
-        dest: /etc/replicad-heartbeat/
-        mode: "0644"
-        directory_mode: "0755"
-
-    - name: Write the heartbeat's settings
-      ansible.builtin.template:
-        src: heartbeat.j2
-        dest: /etc/replicad-heartbeat/environment
-        mode: "0600"
-      diff: false
-
-    - name: Start the heartbeat timer
-      ansible.builtin.systemd_service:
+    - name: Write the heartbeat's settings, and start its timer
+      replicad.cluster.service:
         name: replicad-heartbeat.timer
-        enabled: true
-        state: started
+        files:
+          - dest: /etc/replicad-heartbeat/ca.crt
+            content: "{{ _replicad_ca }}"
+          - dest: /etc/replicad-heartbeat/environment
+            secret: "{{ lookup('ansible.builtin.template', 'heartbeat.j2') }}"
+            mode: "0600"
 
     - name: Install the CAs for the receiver
       ansible.builtin.include_tasks: install_system.yml
@@ -59,5 +49,6 @@
     - name: Report the missing heartbeat
       ansible.builtin.debug:
         msg: >-
-          WARNING - no heartbeat was sent. See the error above, and journalctl -u replicad-heartbeat on
+          WARNING - no heartbeat was sent: {{ ansible_failed_result.msg | default('') }}
+          See journalctl -u replicad-heartbeat on
           {{ inventory_hostname }}. If the timer or its token is missing, run replicad.cluster.upgrade and then deploy

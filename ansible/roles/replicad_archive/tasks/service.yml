@@ -1,10 +1,4 @@
 ---
-- name: Create the configuration directory
-  ansible.builtin.file:
-    path: "{{ _replicad_archive_dir }}"
-    state: directory
-    mode: "0755"
-
 - name: Create the archive directory
   ansible.builtin.file:
     path: "{{ replicad_archive_target }}"
@@ -14,48 +8,24 @@
     mode: "0750"
   when: not _replicad_archive_is_bucket
 
-- name: Copy the CA certificate
-  ansible.builtin.copy:
-    src: "{{ replicad_fleet_dir }}/ca.crt"
-    dest: "{{ _replicad_archive_dir }}/"
-    mode: "0644"
-
-- name: Copy the policies that the weekly check needs for earlier histories
-  ansible.builtin.copy:
-    src: "{{ replicad_archive_file }}"
-    dest: "{{ _replicad_archive_dir }}/policies/"
-    mode: "0644"
-    directory_mode: "0755"
-  loop: "{{ replicad_fleet_dir | replicad.cluster.former_policies }}"
-  loop_control:
-    loop_var: replicad_archive_file
-
-- name: Write the settings
-  ansible.builtin.template:
-    src: environment.j2
-    dest: "{{ _replicad_archive_dir }}/environment"
-    mode: "0600"
-  diff: false
-  register: replicad_archive_settings
-
-- name: Create the drop-in directories
-  ansible.builtin.file:
-    path: "{{ replicad_archive_file | dirname }}"
-    state: directory
-    mode: "0755"
-  loop: "{{ _replicad_archive_drop_ins | list }}"
-  loop_control:
-    loop_var: replicad_archive_file
-
-- name: Write the drop-ins
-  ansible.builtin.copy:
-    content: "# Written by Ansible. Changes are overwritten by the next run.\n{{ _replicad_archive_drop_ins[replicad_archive_file] }}"
-    dest: "{{ replicad_archive_file }}"
-    mode: "0644"
-  loop: "{{ _replicad_archive_drop_ins | list }}"
-  loop_control:
-    loop_var: replicad_archive_file
-  register: replicad_archive_units
+- name: Write the settings, the drop-ins, and the policies that the weekly check needs for earlier histories
+  replicad.cluster.service:
+    files: >-
+      {%- set files = [
+            {'dest': _replicad_archive_dir ~ '/ca.crt', 'content': _replicad_ca},
+            {'dest': _replicad_archive_dir ~ '/environment', 'secret': _replicad_archive_environment, 'mode': '0600'}] -%}
+      {%- for policy in replicad_fleet_dir | replicad.cluster.former_policies -%}
+      {%-   set _ = files.append({'dest': _replicad_archive_dir ~ '/policies/' ~ policy | basename,
+                                 'content': lookup('ansible.builtin.file', policy, rstrip=false)}) -%}
+      {%- endfor -%}
+      {%- for path, text in _replicad_archive_drop_ins.items() -%}
+      {%-   set _ = files.append({'dest': path, 'content': _replicad_archive_heading ~ text}) -%}
+      {%- endfor -%}
+      {{ files }}
+  vars:
+    _replicad_archive_environment: "{{ lookup('ansible.builtin.template', 'environment.j2') }}"
+    _replicad_archive_heading: "# Written by Ansible. Changes are overwritten by the next run.\n"
+  register: _replicad_archive_written
 
 # Exit code 6 means that the consumer already exists and its position has moved.
 - name: Add the consumer
@@ -65,7 +35,7 @@
     token: "{{ replicad_operator_token }}"
     success_codes: [0, 6]
   delegate_to: "{{ _replicad_archive_admin_host }}"
-  changed_when: replicad_archive_settings is changed
+  changed_when: _replicad_archive_dir ~ '/environment' in _replicad_archive_written.files
 
 - name: Let the archiver continue after a loss
   ansible.builtin.include_tasks: resume.yml
@@ -73,7 +43,9 @@
 
 - name: Start or restart the archiver, and check that it works
   replicad.cluster.archiver:
-    restart: "{{ replicad_archive_settings is changed or replicad_archive_units is changed or _replicad_has_new_history | default(false) }}"
+    restart: >-
+      {{ _replicad_archive_written.files | reject('search', '/ca.crt$|/policies/') | length > 0
+         or _replicad_has_new_history | default(false) }}
 
 - name: Start the timer
   ansible.builtin.systemd_service:

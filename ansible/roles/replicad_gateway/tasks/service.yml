@@ -1,22 +1,4 @@
 ---
-- name: Install the CA certificate
-  ansible.builtin.copy:
-    src: "{{ replicad_fleet_dir }}/ca.crt"
-    dest: "{{ _replicad_gateway_dir }}/ca.crt"
-    owner: root
-    group: root
-    mode: "0644"
-
-- name: Install the ID key
-  ansible.builtin.copy:
-    src: "{{ _replicad_id_key_file }}"
-    dest: "{{ _replicad_gateway_dir }}/id.key"
-    owner: replicad-gateway
-    group: replicad-gateway
-    mode: "0600"
-  diff: false
-  when: _replicad_id_key != ''
-
 - name: Warn if the cluster has no ID key
   ansible.builtin.debug:
     msg: >-
@@ -24,31 +6,24 @@
       See "The ID key" in docs/operate/gateway.md
   when: _replicad_id_key == ''
 
-- name: Write the settings
-  ansible.builtin.template:
-    src: default.j2
-    dest: /etc/default/replicad-gateway
-    owner: root
-    group: root
-    mode: "0644"
-  register: replicad_gateway_settings
-
-- name: Look for a restart that an interrupted run has missed
-  replicad.cluster.service_info:
+- name: Write the settings, and start, restart or reload the gateway
+  replicad.cluster.service:
     name: replicad-gateway.service
-    files: [/etc/default/replicad-gateway]
-  register: _replicad_gateway_service
-
-# Always reload: an interrupted run may have written certificates without loading them.
-- name: Start, restart or reload the gateway
-  ansible.builtin.systemd_service:
-    name: replicad-gateway.service
-    enabled: true
-    state: "{{ 'restarted' if replicad_gateway_settings is changed or _replicad_gateway_service.outdated else 'reloaded' }}"
-  register: replicad_gateway_unit
-  changed_when: >-
-    replicad_gateway_settings is changed or replicad_gateway_unit.status.ActiveState != 'active'
-    or replicad_gateway_unit.status.UnitFileState != 'enabled'
+    reload: true
+    files: "{{ ([_replicad_gateway_id_key] if _replicad_id_key else []) + _replicad_gateway_files }}"
+  vars:
+    _replicad_gateway_id_key:
+      dest: "{{ _replicad_gateway_dir }}/id.key"
+      secret: "{{ lookup('ansible.builtin.file', _replicad_id_key_file, rstrip=false) }}"
+      owner: replicad-gateway
+      group: replicad-gateway
+      mode: "0600"
+    _replicad_gateway_files:
+      - dest: "{{ _replicad_gateway_dir }}/ca.crt"
+        content: "{{ _replicad_ca }}"
+      - dest: /etc/default/replicad-gateway
+        content: "{{ lookup('ansible.builtin.template', 'default.j2') }}"
+        restarts: true
 
 - name: Wait until the gateway can reach a node
   ansible.builtin.uri:

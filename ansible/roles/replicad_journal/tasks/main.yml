@@ -34,22 +34,10 @@
       changed_when: true
       when: "'apt' not in _replicad_journal_present"
 
-- name: Create the directories
-  ansible.builtin.file:
-    path: "{{ replicad_journal_path }}"
-    state: directory
-    mode: "0755"
-  loop: ["{{ _replicad_journal_dir }}", "{{ _replicad_journal_unit_dir }}"]
-  loop_control:
-    loop_var: replicad_journal_path
-
 - name: Install the CA certificate
-  ansible.builtin.copy:
-    src: "{{ replicad_journal_ca }}"
-    dest: "{{ _replicad_journal_ca_file }}"
-    mode: "0644"
-  when: replicad_journal_ca | length > 0
-  register: replicad_journal_trust
+  replicad.cluster.service:
+    files: "{{ _replicad_journal_own_ca }}"
+  when: _replicad_journal_own_ca != []
 
 # The service would only keep retrying, so detect connection and authentication problems here.
 - name: Check that the gateway accepts the host's token
@@ -62,24 +50,6 @@
     ca_path: "{{ _replicad_journal_ca_file }}"
     use_proxy: false
   when: not ansible_check_mode
-
-# Install this file first, because the service would log the token without it.
-- name: Write the service drop-in
-  ansible.builtin.copy:
-    src: replicad.conf
-    dest: "{{ _replicad_journal_unit_dir }}/replicad.conf"
-    mode: "0644"
-  register: replicad_journal_unit
-
-- name: Write the URL with the token
-  ansible.builtin.template:
-    src: journal-upload.conf.j2
-    dest: "{{ _replicad_journal_dir }}/replicad.conf"
-    owner: root
-    group: systemd-journal
-    mode: "0640"
-  diff: false
-  register: replicad_journal_settings
 
 - name: Forget the upload position
   when: replicad_journal_resend | bool
@@ -94,21 +64,21 @@
         path: /var/lib/systemd/journal-upload/state
         state: absent
 
-- name: Look for a restart that an interrupted run has missed
-  replicad.cluster.service_info:
+- name: Write the settings, and start or restart the uploader
+  replicad.cluster.service:
     name: systemd-journal-upload.service
-    files: ["{{ _replicad_journal_dir }}/replicad.conf", "{{ _replicad_journal_unit_dir }}/replicad.conf"]
-  register: _replicad_journal_service
-
-- name: Start or restart the service
-  ansible.builtin.systemd_service:
-    name: systemd-journal-upload.service
-    daemon_reload: true
-    enabled: true
-    state: >-
-      {{ 'restarted' if [replicad_journal_trust, replicad_journal_unit, replicad_journal_settings] | select('changed')
-         or _replicad_journal_service.outdated else 'started' }}
-  when: not (ansible_check_mode and _replicad_journal_packages != [])
+    files: "{{ _replicad_journal_own_ca + _replicad_journal_settings }}"
+  vars:
+    _replicad_journal_settings:
+      # This file comes first, because the service would log the token without it.
+      - dest: "{{ _replicad_journal_unit_dir }}/replicad.conf"
+        content: "{{ lookup('ansible.builtin.file', 'replicad.conf', rstrip=false) }}"
+        restarts: true
+      - dest: "{{ _replicad_journal_dir }}/replicad.conf"
+        secret: "{{ lookup('ansible.builtin.template', 'journal-upload.conf.j2') }}"
+        group: systemd-journal
+        mode: "0640"
+        restarts: true
 
 - name: Group the hosts whose journals should arrive
   ansible.builtin.group_by:

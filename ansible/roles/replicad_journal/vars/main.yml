@@ -18,6 +18,12 @@ _replicad_journal_unit_dir: /etc/systemd/system/systemd-journal-upload.service.d
 _replicad_journal_ca_file: >-
   {{ _replicad_journal_dir ~ '/replicad-ca.crt' if replicad_journal_ca else _replicad_journal_paths[_replicad_journal_cas] }}
 
+# The file for the service module, unless the host uses the public CAs. Check mode does not create a new cluster's CA.
+_replicad_journal_own_ca: >-
+  {{ [] if not replicad_journal_ca or (ansible_check_mode and replicad_journal_ca is abs and replicad_journal_ca is not exists)
+     else [{'dest': _replicad_journal_ca_file, 'content': lookup('ansible.builtin.file', replicad_journal_ca, rstrip=false),
+            'restarts': true}] }}
+
 _replicad_journal_paths:
   uploader: /lib/systemd/systemd-journal-upload
   usr_uploader: /usr/lib/systemd/systemd-journal-upload
