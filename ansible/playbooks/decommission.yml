@@ -27,7 +27,8 @@
           Nothing was changed: the confirmation is {{ replicad_decommission_confirm | default('empty', true) }}, not
           the cluster's name. Run again with -e replicad_decommission_confirm={{ replicad_decommission_cluster }}
       vars:
-        replicad_decommission_cluster: "{{ replicad_cluster | default('replicad') }}"
+        # A journal host does not see the variables of the replicad group.
+        replicad_decommission_cluster: "{{ hostvars[groups['replicad'] | first].replicad_cluster | default('replicad') }}"
 
 - name: Update the fleet directory
   ansible.builtin.import_playbook: parts/preflight.yml

@@ -86,4 +86,5 @@
   vars:
     _replicad_lists_safeguards: true
     _replicad_auditor_step: >-
-      {{ 'policy' if replicad_preflight.additions and not ansible_check_mode else 'addresses' if replicad_new_hosts | bool else '' }}
+      {{ 'policy' if replicad_preflight.additions | default([]) and not ansible_check_mode
+         else 'addresses' if replicad_new_hosts | bool else '' }}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from contextlib import suppress
 from difflib import get_close_matches
 from functools import cache
 from pathlib import Path
@@ -50,4 +51,9 @@ def _used_names() -> set[str]:
 
 def _is_referenced(name: str, variables: HostVars) -> bool:
     reference = re.compile(rf"\{{[{{%][^}}]*\b{re.escape(name)}\b")
-    return any(reference.search(str(value)) for values in variables.values() for value in values.values())
+    for values in variables.values():
+        for value in values.values():
+            with suppress(Exception):  # an encrypted value, for which this run has no password
+                if reference.search(str(value)):
+                    return True
+    return False
