@@ -8,6 +8,6 @@
 
     - name: Run the playbooks
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      loop: [deploy, journals, auditors]
+      loop: [deploy, auditors]
       loop_control:
         loop_var: playbook
