@@ -12,7 +12,7 @@
         playbook_arguments: [--extra-vars=replicad_decommission_confirm=replicad replicad_decommission_purge=replicad]
         expected_texts: [These hosts were unreachable, --limit down]
 
-    - name: Check that nothing keeps running, and that no token or rule is left
+    - name: Check that nothing keeps running, and that no token or rule is left # noqa: command-instead-of-module
       ansible.builtin.shell: |
         systemctl list-units --no-legend --state=active,activating 'replicad*' 'systemd-journal-upload*'
         grep -rl rpcd_ /etc
