@@ -92,10 +92,11 @@ class CallbackModule(Default):
 
     def _remember_error(self, result: Any, outcome: str) -> None:
         """Hold an error back, because a rescue section often repeats it with an explanation."""
-        self._display.display(f"  {result.host.name}: {outcome}: {result.task.name}", color=constants.COLOR_ERROR)
+        host = "the cluster" if result.task.run_once else result.host.name  # any host could have run such a task
+        self._display.display(f"  {host}: {outcome}: {result.task.name}", color=constants.COLOR_ERROR)
         text = _text_of(result.result)
         self._forget_errors_in(text, unless_equal=True)
-        self._errors.append(_Error(result.host.name, result.task.name, text))
+        self._errors.append(_Error(host, result.task.name, text))
 
     def _forget_errors_in(self, text: str, *, unless_equal: bool = False) -> None:
         def is_repeated(error: _Error) -> bool:
