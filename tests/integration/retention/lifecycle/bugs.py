@@ -83,7 +83,7 @@ BUGS = {
         "post archive rotate_key restore_from_archive",
         {"archive.keys.BatchKeys.verify_or_re_sign": lambda keys, batch, **_: keys._configured.check(batch, b"")},
     ),
-    "blind_auditor": Bug("F", "erase finish_erasures", {"cli.checkpoint._check_erasures": _nothing}),
+    "blind_auditor": Bug("F", "erase finish_erasures", {"cli.checkpoint.check_removals": _nothing}),
     "reused_offsets": Bug(
         "F",
         "back_up post post erase erase restore_from_backup post post submit_again finish_erasures",
