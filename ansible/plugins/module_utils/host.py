@@ -125,7 +125,15 @@ def run_module(options: Json, work: Callable[..., Mapping[str, object]], *, need
     from ansible.module_utils.basic import AnsibleModule  # noqa: PLC0415 - the unit tests run without Ansible
     from ansible.module_utils.common.respawn import has_respawned, respawn_module  # noqa: PLC0415
 
-    module = AnsibleModule(options, supports_check_mode=True)
+    class UnloggedModule(AnsibleModule):  # type: ignore[misc,unused-ignore]
+        def log(self, *_args: object, **_kwargs: object) -> None:
+            """Keep the arguments out of the host's journal, which may be uploaded to the log.
+
+            Ansible masks a nested ``no_log`` value by searching for it in the ``repr`` of the whole argument, and so
+            misses any secret that contains a newline.
+            """
+
+    module = UnloggedModule(options, supports_check_mode=True)
     # A task-level ansible_python_interpreter would be overridden by --extra-vars, so respawn instead.
     if needs_cryptography and Path(BUNDLED_PYTHON).exists() and not has_respawned():
         respawn_module(BUNDLED_PYTHON)

@@ -51,7 +51,7 @@ files: {description: The files that were changed., type: list}
 OPTIONS = {
     "ca": {"type": "str"},
     "timestamp_ca": {"type": "str"},
-    "tokens": {"type": "str", "no_log": True},  # Ansible writes the other options to the host's journal
+    "tokens": {"type": "str", "no_log": True},
     "revoked": {"type": "list", "elements": "str", "default": []},
     "revoked_tls_keys": {"type": "list", "elements": "str", "default": [], "no_log": False},
     "config": {"type": "str"},
