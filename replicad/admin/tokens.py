@@ -44,6 +44,7 @@ def create_token(
     path: Path | None,
     burst_s: float | None = None,
     unrestrained: bool = False,
+    intermittent: bool = False,
 ) -> CreatedToken:
     """Create a token.
 
@@ -58,6 +59,7 @@ def create_token(
         path: The tokens file to create or update, or None to skip storing the token.
         burst_s: The burst of the rate limits, inherited like them.
         unrestrained: Whether the principal may fill the disks. An existing exemption is inherited.
+        intermittent: Whether the principal may fall silent without a warning, inherited in the same way.
 
     Raises:
         CommandRejected: The existing tokens have conflicting stream limits, or a role cannot be stream-limited.
@@ -81,7 +83,7 @@ def create_token(
         rate_bytes=rate_bytes or 0,
         burst_s=burst_s or 0.0,
         unrestrained=unrestrained,
-        intermittent=any(entry.intermittent for entry in earlier),
+        intermittent=intermittent or any(entry.intermittent for entry in earlier),
         streams=streams,
     )
     other_roles = principal.roles - LIMITED_ROLES

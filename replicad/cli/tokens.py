@@ -78,7 +78,7 @@ def command() -> None:
     epilog=epilog(
         """\
 JSON fields: name, token, hash, roles, streams, by, source, expires, rate,
-  rate_bytes, burst, unrestrained.""",
+  rate_bytes, burst, unrestrained, intermittent.""",
         """\
 Examples:
   # Create a token and print its Ansible inventory entry
@@ -135,6 +135,7 @@ Examples:
     help="How much unused rate NAME can save up, such as 10m.  [default: 2s]",
 )
 @click.option("--unrestrained", is_flag=True, help="Accept NAME's posts even if they would soon fill a disk.")
+@click.option("--intermittent", is_flag=True, help="Do not warn if NAME, as a sender or an archiver, falls silent.")
 @click.option(
     "--file",
     "path",
@@ -156,6 +157,7 @@ def create(
     rate_bytes: int | None,
     burst_s: float | None,
     unrestrained: bool,
+    intermittent: bool,
     path: Path | None,
 ) -> None:
     """Create a token and print it.
@@ -186,6 +188,7 @@ def create(
         rate_bytes=rate_bytes,
         burst_s=burst_s,
         unrestrained=unrestrained,
+        intermittent=intermittent,
         path=path,
     )
     output = Output(session)
@@ -228,7 +231,7 @@ def _warn_of_new_limit(output: Output, streams: Streams) -> None:
     epilog=epilog(
         """\
 JSON fields: name, roles, streams, by, source, expires, expired, rate,
-  rate_bytes, burst, unrestrained.""",
+  rate_bytes, burst, unrestrained, intermittent.""",
         """\
 Examples:
   # Show names, roles, streams and expiry dates
@@ -246,9 +249,8 @@ def list_tokens(session: Session, path: Path) -> None:
     for principal in tokens_file.load(path):
         fields = {**_fields(principal), "expired": principal.expired(now_s)}
         rows.append((_cells(principal, now_s), fields))
-    output.table(
-        ("NAME", "ROLES", "STREAMS", "CREDENTIAL", "EXPIRES", "RATE", "RATE BYTES", "BURST", "UNRESTRAINED"), rows
-    )
+    limits = ("RATE", "RATE BYTES", "BURST", "UNRESTRAINED", "INTERMITTENT")
+    output.table(("NAME", "ROLES", "STREAMS", "CREDENTIAL", "EXPIRES", *limits), rows)
 
 
 @command.command(
@@ -292,7 +294,8 @@ def revoke(session: Session, name: str, every: bool, path: Path) -> None:
 def _inventory_yaml(fields: Mapping[str, object]) -> str:
     """Format a new token's JSON fields as an Ansible inventory entry."""
     lines = []
-    for key in ("name", "roles", "streams", "hash", "expires", "rate", "rate_bytes", "burst", "unrestrained"):
+    limits = ("rate", "rate_bytes", "burst", "unrestrained", "intermittent")
+    for key in ("name", "roles", "streams", "hash", "expires", *limits):
         if fields[key]:
             # Quote values as JSON, because YAML would not parse a timestamp or a name such as "no" as a string.
             lines.append(f"{key}: {json.dumps(fields[key])}")
@@ -309,7 +312,8 @@ def _cells(principal: Principal, now_s: float) -> tuple[str, ...]:
     streams = ",".join(principal.streams.patterns) or "(all)"  # parenthesized because "all" is a valid stream name
     rates = (str(principal.rate or ""), str(principal.rate_bytes or ""))
     burst = duration_text(principal.burst_s) if principal.burst_s else ""
-    return (principal.name, roles, streams, credential, expires, *rates, burst, "yes" if principal.unrestrained else "")
+    exemptions = ("yes" if principal.unrestrained else "", "yes" if principal.intermittent else "")
+    return (principal.name, roles, streams, credential, expires, *rates, burst, *exemptions)
 
 
 def _fields(principal: Principal) -> dict[str, object]:
@@ -324,4 +328,5 @@ def _fields(principal: Principal) -> dict[str, object]:
         "rate_bytes": principal.rate_bytes or None,
         "burst": duration_text(principal.burst_s) if principal.burst_s else None,
         "unrestrained": principal.unrestrained,
+        "intermittent": principal.intermittent,
     }

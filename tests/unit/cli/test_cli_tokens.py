@@ -97,6 +97,7 @@ def test_a_rotated_token_inherits_the_burst_and_the_exemption(tmp_path: Path) ->
     file = tmp_path / "tokens.yaml"
     create = ["tokens", "create", "kube", "--role", "writer", "--file", str(file)]
     assert main([*create, "--burst", "2d"]) == 2
-    assert main([*create, "--burst", "10m", "--unrestrained"]) == 0
+    assert main([*create, "--burst", "10m", "--unrestrained", "--intermittent"]) == 0
     assert main(create) == 0
-    assert [(entry.burst_s, entry.unrestrained) for entry in tokens_file.load(file)] == [(600, True)] * 2
+    limits = [(entry.burst_s, entry.unrestrained, entry.intermittent) for entry in tokens_file.load(file)]
+    assert limits == [(600, True, True)] * 2
