@@ -31,13 +31,15 @@ def host(lab: ReleaseLab, used: Host) -> Iterator[Host]:
     made.die()
 
 
+def posted_entries(host: Host) -> list[dict[str, str]]:
+    return [json.loads(text) for text in listed(host, MASTER) if text != "MARK"]
+
+
 def check_that_each_entry_is_posted_once(host: Host, *, last: str) -> list[str]:
     """Write the entry ``last``, wait for it in the log, and compare log and journal. Return the entries' messages."""
     host.ssh(f"echo {last} | systemd-cat")
-    eventually_true(
-        lambda: any(json.loads(text)["MESSAGE"] == last for text in listed(host, MASTER)), what=f"{last} in the log"
-    )
-    posted = Counter(json.loads(text)["__CURSOR"] for text in listed(host, MASTER))
+    eventually_true(lambda: any(entry["MESSAGE"] == last for entry in posted_entries(host)), what=f"{last} in the log")
+    posted = Counter(entry["__CURSOR"] for entry in posted_entries(host))
     journal = [json.loads(line) for line in host.output("journalctl --merge --all --output json").splitlines()]
     messages = [entry["MESSAGE"] for entry in journal]
     assert [entry["MESSAGE"] for entry in journal[: messages.index(last)] if posted[entry["__CURSOR"]] != 1] == []
@@ -48,6 +50,9 @@ def test_the_service_starts_again_when_the_command_has_ended(host: Host) -> None
     check_that_each_entry_is_posted_once(host, last="before-the-kill")
     host.ssh("pkill --signal KILL --exact replicad-cli")
     check_that_each_entry_is_posted_once(host, last="after-the-kill")
+    eventually_true(lambda: "MARK" in listed(host, MASTER), what="the mark is in the log")
+    assert listed(host, MASTER).count("MARK") == 1
+    assert any(entry.get("_SYSTEMD_UNIT") == "post-journal.service" for entry in posted_entries(host))
 
 
 def test_the_last_entries_before_a_reboot_are_posted_after_it(host: Host, lab: ReleaseLab) -> None:
