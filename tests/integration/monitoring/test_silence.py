@@ -18,9 +18,10 @@ from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, Forbidden, NotFound
 from replicad.files import checksummed_json
 from replicad.security import tokens_file
+from replicad.server.services.silence.marks import SPAN_RECORDS
 from replicad.server.services.silence.service import FILE_NAME
 from tests.faults.release import ROOT, previous_release
-from tests.support.archives import archive_program, client_of, offsets_in
+from tests.support.archives import archive_program, client_of, offsets_in, restore_all_nodes
 from tests.support.commandline import CommandLine
 from tests.support.erasure import reconfigure
 from tests.support.gateway import add_token, set_streams
@@ -139,6 +140,25 @@ def test_silence_survives_a_restart_but_excludes_downtime(tmp_path: Path) -> Non
                 lambda: client.status(master.address).uptime_ms > blocked.uptime_ms + 1000, what="1 s passes"
             )
         assert silences_s(master, "sender") == before
+
+
+def test_restored_cluster_expects_the_senders_in_its_log(tmp_path: Path) -> None:
+    file = tmp_path / "tokens.yaml"
+    tokens = {name: add_token(file, name, Role.WRITER) for name in ("web-1", "shop")}
+    settings = {"tokens_file": str(file), "tuning": QUICK}
+    backup = tmp_path / "backup.db"
+    with running_cluster(tmp_path / "cluster", nodes=1, metrics=True, settings=settings) as cluster:
+        with client_with(cluster, tokens["web-1"]) as web_1, client_with(cluster, tokens["shop"]) as shop:
+            web_1.post("mark", headers=MARK)
+            assert sum(map(len, shop.post_many(["replicad-mark"] * 2 * SPAN_RECORDS))) == 2 * SPAN_RECORDS
+        assert (
+            CommandLine.of(cluster).run("backup", f"--config={cluster.master.config_file}", f"--out={backup}").code == 0
+        )
+        cluster.stop()
+        restore_all_nodes(cluster, backup)
+        with client_of(cluster) as client:
+            eventually_true(lambda: "sender_silent" in problems_of(client), what="the host is missed")
+        assert silences_s(cluster.master, "sender").keys() == {"web-1"}
 
 
 def test_archiver_is_reported_while_absent_or_failing(tmp_path: Path) -> None:

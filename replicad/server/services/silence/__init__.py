@@ -1,4 +1,5 @@
 """Detect senders and archivers that have stopped (docs/understand/adr/0040).
 
-``sightings`` records when each was last seen working, and ``service`` updates, shares and reports those times.
+``marks`` identifies the senders, ``sightings`` records when each was last seen working, and ``service`` updates, shares
+and reports those times.
 """

@@ -4,14 +4,15 @@ A sender is expected from its first *mark*, a message with the header ``identifi
 new message counts as a sighting. An archiver is expected from its first report. Both are identified by their
 credentials, so neither can speak for another, and the tokens file and the consumers bound the state.
 
-Nothing is appended to the log or searched for in it, so retention and the search index have no effect on the result.
+Nothing is appended to the log, and it is read only by a node that has no saved sightings, as after a restore. Retention
+and the search index therefore have no effect on the result.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
@@ -20,15 +21,16 @@ from pathlib import Path
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.core.health import Problem, Reason
-from replicad.errors import OffsetExpired, PeerError, ServiceError, Unavailable
+from replicad.errors import OffsetExpired, PeerError, ServiceError, StorageError, Unavailable
 from replicad.files import checksummed_json, replace_with_checksummed_json
 from replicad.log.parsing import parse_peer, parse_request
-from replicad.log.record import Messages, decode_headers, encode_headers
+from replicad.log.record import Messages
 from replicad.process.metric import Metric, Values
 from replicad.server.services.consumers.changes import check_owner, checked_text, existing
 from replicad.server.services.consumers.positions import Positions
 from replicad.server.services.context import NodeContext
 from replicad.server.services.service import Service, run_together
+from replicad.server.services.silence.marks import has_mark, scan_for_marks
 from replicad.server.services.silence.sightings import Sightings
 from replicad.server.transport.call import Call, Methods
 from replicad.server.transport.peers.calls import call_node
@@ -42,17 +44,6 @@ FILE_NAME = "sightings"
 TICK_S = 0.25
 MAX_TICK_S = 2.0  # after a longer pause, the node was suspended and could not have seen anyone
 NAMED_SENDERS = 10  # the most that a problem names; the metrics list all
-
-_MARK = {"identifier": "replicad-mark"}  # the gateway copies a journal entry's SYSLOG_IDENTIFIER to this header
-_ENCODED_MARK = encode_headers(_MARK)
-
-
-def has_mark(headers: Sequence[bytes]) -> bool:
-    """Return whether any of these validated, encoded headers belong to a mark."""
-    if _ENCODED_MARK not in b"".join(headers):  # fast path: no need to inspect each message
-        return False
-    # Decode, because the bytes could be part of another header's value, which an outsider may have chosen.
-    return any(_MARK.items() <= decode_headers(encoded).items() for encoded in set(headers) if _ENCODED_MARK in encoded)
 
 
 class SilenceService(Service):
@@ -80,7 +71,8 @@ class SilenceService(Service):
         self._errors: dict[str, str] = {}  # by consumer; not shared, because a failing archiver keeps reporting
         self._writers: set[str] = set()  # the principals that can be expected as senders
         self._exempt: set[str] = set()
-        self._has_file = False
+        self._unscanned_size = node.runtime.log.stored_size  # the records whose marks may be unknown
+        self._is_file_due = False  # even if nobody is expected
         self._has_file_failed = False
         self._load()
         self._read_principals()
@@ -99,8 +91,7 @@ class SilenceService(Service):
         """Return whether the messages come from an expected sender, or make their author one."""
         if principal.name in self._sightings.senders:
             return True
-        # An admin who resubmits or copies a host's marks has not become a sender.
-        return principal.name in self._writers and Role.ADMIN not in principal.roles and has_mark(messages.headers)
+        return principal.name in self._writers and has_mark(messages.headers)
 
     def sender_seen(self, name: str) -> None:
         if name in self._writers:  # the tokens may have been reloaded since the post arrived
@@ -135,7 +126,10 @@ class SilenceService(Service):
     def _read_principals(self) -> None:
         principals = self._node.config.principals
         self._exempt = {principal.name for principal in principals if principal.intermittent}
-        self._writers = {principal.name for principal in principals if Role.WRITER in principal.roles} - self._exempt
+        writers = {principal.name for principal in principals if Role.WRITER in principal.roles}
+        # An admin who resubmits or copies a host's marks has not become a sender.
+        admins = {principal.name for principal in principals if Role.ADMIN in principal.roles}
+        self._writers = writers - admins - self._exempt
         self._sightings.keep_senders(self._writers)
 
     async def _report_archiver(self, call: Call) -> bytes:
@@ -172,7 +166,28 @@ class SilenceService(Service):
             elif not master.obstacle:
                 self._sightings.clock_ms += round(min(time.monotonic() - started_at, MAX_TICK_S) * 1000)
 
+    async def _learn_senders(self) -> None:
+        """Expect the authors of the newest marks, or a host that a disaster has cut off would never be missed."""
+        store = self._runtime.store
+        steps = scan_for_marks(store, range(store.begin, self._unscanned_size))
+        try:
+            while self._writers - self._sightings.senders.keys():
+                authors = await self._runtime.disk.read(partial(next, steps, None))
+                if authors is None:
+                    break
+                for name in authors & self._writers:
+                    self._sightings.senders.setdefault(name, self._sightings.clock_ms)
+        except OffsetExpired:
+            pass  # retention has deleted the rest
+        except (StorageError, ValueError) as error:
+            text = f"cannot read the log: {error}; some senders may be expected only from their next mark"
+            self._node.logger.warning("sightings_file_error", text)
+        self._unscanned_size = 0
+        self._is_file_due = True
+
     async def _share(self) -> None:
+        if self._unscanned_size:
+            await self._learn_senders()
         while True:
             await asyncio.sleep(self._node.tuning.sightings_share_s)
             config = self._node.config
@@ -202,14 +217,18 @@ class SilenceService(Service):
     def _load(self) -> None:
         try:
             self._sightings.merge(replication_pb2.Sightings(**checksummed_json(self._path)))
-            self._has_file = True
+            self._unscanned_size = 0
+            self._is_file_due = bool(self._sightings)
         except FileNotFoundError:
             pass
         except (OSError, ValueError, TypeError) as error:
             self._warn_of_file(error)
 
     async def _save(self) -> None:
-        if not (self._sightings or self._has_file):
+        if self._unscanned_size:  # a file would keep the next start from finishing the scan
+            return
+        is_empty = not self._sightings
+        if is_empty and not self._is_file_due:
             return
         content = asdict(self._sightings)
         try:
@@ -217,7 +236,7 @@ class SilenceService(Service):
         except OSError as error:
             self._warn_of_file(error)
         else:
-            self._has_file = True
+            self._is_file_due = not is_empty
             self._has_file_failed = False
 
     def _warn_of_file(self, error: Exception) -> None:

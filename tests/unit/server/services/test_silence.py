@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replicad.log.record import encode_headers
-from replicad.server.services.silence.service import has_mark
+from replicad.server.services.silence.marks import has_mark
 from replicad.server.services.silence.sightings import Sightings
 from replicad.wire.v1 import replication_pb2 as pb
 
