@@ -79,6 +79,7 @@ def test_sender_is_expected_from_its_first_mark_until_exempted_or_revoked(tmp_pa
         for name, headers in (("web-2", MARK | {"host": "web-1"}), ("admin", MARK), ("shop", {})):
             with client_with(cluster, tokens[name]) as writer:
                 writer.post("first", headers=headers)
+        client.post("mark", id="mark", headers=MARK)  # so that web-1 only ever posts a duplicate
         master = cluster.node(client.status().master)
         assert silences_s(master, "sender").keys() == {"web-2"}
         web_1.post("mark", id="mark", headers=MARK)

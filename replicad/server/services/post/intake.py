@@ -57,9 +57,9 @@ class SenderWatch(Protocol):
     """Learns which senders are alive."""
 
     def is_sighting(self, principal: Principal, messages: Messages) -> bool:
-        """Return whether to call :meth:`sender_seen` if any of these messages turns out to be new."""
+        """Return whether to call :meth:`sender_seen` once these messages have a result."""
 
-    def sender_seen(self, name: str) -> None: ...
+    def sender_seen(self, name: str, *, has_progressed: bool) -> None: ...
 
 
 class RateLimits:
@@ -227,10 +227,11 @@ class Intake:
                 result = rejection.complete(result)
             self.counts.completed(result, messages=message_count, write_concern=label, duration_s=duration_s)
             # A sender that is stuck resending old messages must not look healthy.
-            if result.error is None and any(not run.duplicate for run in result.runs):
+            has_progressed = result.error is None and any(not run.duplicate for run in result.runs)
+            if has_progressed:
                 self.last_post_s[results.author] = time.time()
-                if is_sighting:
-                    self._senders.sender_seen(results.author)
+            if is_sighting:
+                self._senders.sender_seen(results.author, has_progressed=has_progressed)
             call.trace.compared(result.comparisons)
             if delay_s := self._throttle.charge(results.author, result, now=time.monotonic()):
                 text = f"responses to {results.author} are delayed: it keeps causing ID conflicts; check its IDs"

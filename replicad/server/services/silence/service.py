@@ -93,8 +93,11 @@ class SilenceService(Service):
             return True
         return principal.name in self._writers and has_mark(messages.headers)
 
-    def sender_seen(self, name: str) -> None:
-        if name in self._writers:  # the tokens may have been reloaded since the post arrived
+    def sender_seen(self, name: str, *, has_progressed: bool) -> None:
+        if name not in self._writers:  # the tokens may have been reloaded since the post arrived
+            return
+        # A first mark counts even if it is not stored, for example because another sender has used its ID.
+        if has_progressed or name not in self._sightings.senders:
             self._sightings.senders[name] = self._sightings.clock_ms
 
     def problems(self) -> Iterator[Problem]:
@@ -175,8 +178,8 @@ class SilenceService(Service):
                 authors = await self._runtime.disk.read(partial(next, steps, None))
                 if authors is None:
                     break
-                for name in authors & self._writers:
-                    self._sightings.senders.setdefault(name, self._sightings.clock_ms)
+                for name in authors:
+                    self.sender_seen(name, has_progressed=False)
         except OffsetExpired:
             pass  # retention has deleted the rest
         except (StorageError, ValueError) as error:
