@@ -18,6 +18,11 @@
         journalctl --merge --identifier replicad-mark --grep MARK
       changed_when: false
 
+    - name: Check that the operator's option is in effect
+      ansible.builtin.command: pgrep --full 'systemd-journal-upload .*--follow=yes'
+      changed_when: false
+      when: inventory_hostname != 'log-1'
+
     - name: Check that the package did not open any ports
       ansible.builtin.command: ss --no-header --listening --tcp --numeric 'sport = 19531 or sport = 19532'
       register: verify_ports

@@ -1,5 +1,6 @@
 ---
-# A running uploader may still be failing, so only a test line shows that it works.
+# A running uploader may still be failing, so only a test line shows that it works. It is a mark, so that a host is
+# monitored from the moment that it passes.
 - name: Check the journals from a node
   vars:
     _replicad_checker: >-
@@ -21,7 +22,7 @@
 
     - name: Write the test line
       ansible.builtin.command:
-        argv: [systemd-cat, --identifier=replicad-ansible, --priority=notice, echo, "upload test {{ _replicad_probe }}"]
+        argv: [systemd-cat, --identifier=replicad-mark, --priority=notice, echo, "upload test {{ _replicad_probe }}"]
       changed_when: false
       failed_when: false # the next task reports the host
       ignore_unreachable: true
