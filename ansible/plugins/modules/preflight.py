@@ -26,6 +26,7 @@ erasure_keys: {description: The public erasure keys for the nodes and archivers.
 revoked_tls_keys: {description: The fingerprints of all revoked TLS keys., type: list}
 unused_tls_keys: {description: The revoked TLS keys that no node still uses., type: list}
 installs_tokens: {description: Whether the playbook brings the tokens on all nodes up to date., type: bool}
+reminders: {description: The warnings that the summary repeats., type: list}
 lost_hosts: {description: The hosts whose credentials this run replaces., type: list}
 recovery:
   description: The plan of the recover playbook.

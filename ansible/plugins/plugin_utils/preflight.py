@@ -40,7 +40,7 @@ Rule = Callable[[Site], Iterable[str]]
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens)
 _FLEET = (rules.stale_ca, rules.stale_signing_keys)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
-_VARIABLES = (rules.misspelled_variables, rules.renamed_nodes, rules.unusable_directories)
+_VARIABLES = (rules.misspelled_variables, rules.misspelled_groups, rules.renamed_nodes, rules.unusable_directories)
 _KEYS = (rules.changed_id_key, rules.changed_erasure_keys)
 _NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.revoked_hosts, rules.old_releases)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
@@ -76,6 +76,7 @@ _DEPLOY = Policy(
         *(rule for rule in _ROLLING if rule is not rules.removed_nodes),
         rules.readmitted_nodes,
         rules.omitted_nodes,
+        rules.omitted_journals,
         rules.unfit_additions,
         rules.blank_nodes,
     ),
@@ -166,6 +167,7 @@ class Outcome:
     recovery: Json | None = None
     additions: Sequence[str] = ()
     stages: Json = field(default_factory=dict)
+    reminders: Sequence[str] = ()  # the warnings that the summary repeats
 
 
 def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome:
@@ -187,14 +189,15 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         problems = list(rules.missing_tokens(site, generated))
     if problems:
         raise ValueError("\n".join(problems))
-    warnings = _apply(site, (rules.unused_variables, *policy.warns))
+    reminders = list(rules.unused_variables(site))
+    warnings = reminders + _apply(site, policy.warns)
     if policy.writes_config:
         warnings += rules.dropped_timestamps(site)
     warnings += [
         f"Cannot inspect {host}: {survey['error']}" for host, survey in site.surveys.items() if "error" in survey
     ]
     if not policy.updates_fleet:
-        return Outcome(warnings, revoked=[], erasure_keys=tuple(site.wanted_erasure_keys))
+        return Outcome(warnings, revoked=[], erasure_keys=tuple(site.wanted_erasure_keys), reminders=tuple(reminders))
     if rules.changed_id_key in policy.rejects:
         site.text(site.directory / "ca.key")  # a missing vault password must fail now, and not during a renewal
 
@@ -218,7 +221,8 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
     # Spreading the revocation of a key before its node has a new one could cost the cluster its majority.
     unused_tls_keys = revoked_tls_keys.difference(*map(keys_in_use, site.configured.values()))
 
-    warnings += _token_warnings(site, policy)
+    token_warnings = list(_token_warnings(site, policy))
+    warnings += token_warnings
     warnings += rules.unencrypted_secrets(site)
     return Outcome(
         warnings,
@@ -232,6 +236,7 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         recovery=recovery.plan(site) if site.lost else None,
         additions=tuple(site.additions) if policy.adds_nodes else (),
         stages=_stages(site) if policy.adds_nodes else {},
+        reminders=(*reminders, *token_warnings),
     )
 
 

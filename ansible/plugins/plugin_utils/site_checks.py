@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
+from ..filter.journals import journal_name
 from ..filter.nodes import parse_config, unreachable
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
@@ -17,7 +18,7 @@ from ..module_utils.shapes import Json
 from . import erasure_key, fleet
 from .site import AUDITOR, Site, is_generated
 from .tls_keys import keys_in_use
-from .variables import unknown_variables
+from .variables import has_prefix, unknown_groups, unknown_variables
 
 GUIDE = "docs/operate/fleet.md"
 OWN_VARIABLE = "If the variable is your own, list it in replicad_own_variables"
@@ -452,8 +453,31 @@ def readmitted_nodes(site: Site) -> Iterator[str]:
 def misspelled_variables(site: Site) -> Iterator[str]:
     """Ansible ignores an unknown variable, so a typo would silently leave a setting at its default."""
     for name, intended in unknown_variables(site.variables, own=site.settings.own_variables).items():
-        if intended and name.startswith("replicad_"):
+        if intended and has_prefix(name):
             yield f"{name} is not a variable of this collection. Did you mean {intended}? {OWN_VARIABLE}"
+
+
+def misspelled_groups(site: Site) -> Iterator[str]:
+    """The hosts in such a group would not be set up, and would lose their tokens."""
+    for name, intended in unknown_groups(site.groups).items():
+        if name not in site.settings.own_variables:
+            yield (
+                f"{name} is not a group of this collection. Did you mean {intended}? If the group is your own, list it"
+                " in replicad_own_variables"
+            )
+
+
+def omitted_journals(site: Site) -> Iterator[str]:
+    """Revoking a token also ends the monitoring of its host, so nothing would report an omission by mistake."""
+    # A removed node may have been in the group only as a member of the cluster.
+    removed = {journal_name(name) for name, node in site.node_records.items() if node.get("stage") == "left"}
+    omitted = set(site.installed_principals.values()) - set(site.wanted_principals().values()) - removed
+    directory = site.directory / "journals"
+    if names := [name for name in omitted if (directory / f"{name}.token").exists()]:
+        yield (
+            f"This run would revoke {listed(names)}, whose hosts are no longer in replicad_journals. List them again,"
+            f" or delete their token files in {directory} if they should stop sending"
+        )
 
 
 def unused_variables(site: Site) -> Iterator[str]:

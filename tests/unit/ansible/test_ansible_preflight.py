@@ -462,7 +462,13 @@ def test_unreachable_journal_host_keeps_its_token_and_a_new_one_gets_none(cluste
 
 @pytest.mark.parametrize(
     ("name", "intended"),
-    [("write_concerns", "write_concern"), ("retension", "retention"), ("archive_taget", "archive_target")],
+    [
+        ("write_concerns", "write_concern"),
+        ("retension", "retention"),
+        ("archive_taget", "archive_target"),
+        ("Write-Concern", "write_concern"),
+        ("firewall_enabled", "firewall"),
+    ],
 )
 def test_misspelled_variable_stops_deploy_but_not_a_revocation(cluster: Cluster, name: str, intended: str) -> None:
     cluster.hostvars["n2"][f"replicad_{name}"] = "1"
@@ -470,6 +476,21 @@ def test_misspelled_variable_stops_deploy_but_not_a_revocation(cluster: Cluster,
     [warning] = cluster.check("tokens").warnings
     assert f"replicad_{intended}?" in warning
     assert not cluster.check("deploy", own_variables=[f"replicad_{name}"]).warnings
+
+
+def test_journal_host_does_not_lose_its_token_by_mistake(cluster: Cluster) -> None:
+    cluster.groups |= {"replicad_journals": ["web"], "replicad_journals1": ["web"]}
+    cluster.install_tokens("deploy")
+    del cluster.groups["replicad_journals1"]
+
+    cluster.groups["replicad_journal"] = cluster.groups.pop("replicad_journals")
+    for playbook in ("deploy", "upgrade"):
+        cluster.rejects(playbook, r"replicad_journal is not a group.*Did you mean replicad_journals\?")
+    del cluster.groups["replicad_journal"]
+    cluster.rejects("deploy", "would revoke journal-web, whose hosts are no longer in replicad_journals")
+
+    (cluster.site().directory / "journals/journal-web.token").unlink()
+    assert cluster.check("deploy").reminders == ("Tokens revoked by this run: journal-web",)
 
 
 def test_users_can_have_variables_of_their_own(cluster: Cluster) -> None:

@@ -384,7 +384,7 @@ argument_specs:
         default: []
       replicad_own_variables:
         description: >-
-          Variables of your own whose names start with replicad_, so that the preflight check does not take them for
+          Variables and groups of your own whose names resemble ours, so that the preflight check does not take them for
           typos. A variable that another one refers to need not be listed.
         type: list
         elements: str
