@@ -97,7 +97,7 @@ def redeploy_with_monitoring_and_proxy(site: Deployment, authority_url: str) -> 
     site.auditor.shut_down()
     output = site.playbook("deploy")
     site.auditor.boot(site.lab.bridge)
-    [snippet] = re.findall(r"^ +scrape_configs:\n(?: .*\n)+", output, re.MULTILINE)
+    [snippet] = re.findall(r"^scrape_configs:\n(?: .*\n)+", output, re.MULTILINE)
     return list(yaml.safe_load(snippet)["scrape_configs"])
 
 
