@@ -27,6 +27,8 @@ def unknown_variables(variables: HostVars, *, own: Collection[str]) -> dict[str,
     names = {name for values in variables.values() for name in values if name[:3].lower() == "rep"} - _used_names()
     unknown = {}
     for name in sorted(names.difference(own)):
+        if name.isupper():  # named after an environment variable, such as REPLICAD_ADDRESS
+            continue
         intended = _similar_setting(name) if has_prefix(name) else "".join(get_close_matches(name, settings(), 1, 0.9))
         if (intended or has_prefix(name)) and not _is_referenced(name, variables):
             unknown[name] = intended

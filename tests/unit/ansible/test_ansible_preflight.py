@@ -496,6 +496,7 @@ def test_journal_host_does_not_lose_its_token_by_mistake(cluster: Cluster) -> No
 def test_users_can_have_variables_of_their_own(cluster: Cluster) -> None:
     variables = cluster.hostvars["n1"]
     variables |= {"replicad_token": "x", "replicad_tokens": "[{'token': '{{ replicad_token }}'}]", "replica_count": "3"}
+    variables["REPLICAD_ADDRESS"] = "n1:50052"
     assert not cluster.check("deploy").warnings
     variables |= {"replicad_rack": "a", "replicated_retention": "1d"}
     rack, retention = cluster.check("deploy").warnings
