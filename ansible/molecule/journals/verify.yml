@@ -18,9 +18,11 @@
         journalctl --merge --identifier replicad-mark --grep MARK
       changed_when: false
 
-    - name: Check that the operator's option is in effect
-      ansible.builtin.command: pgrep --full 'systemd-journal-upload .*--follow=yes'
+    - name: Check that the operator's option is in effect # noqa: command-instead-of-module
+      ansible.builtin.command: systemctl show --property=ExecStart systemd-journal-upload
+      register: verify_command
       changed_when: false
+      failed_when: "'--follow=yes' not in verify_command.stdout"
       when: inventory_hostname != 'log-1'
 
     - name: Check that the package did not open any ports
