@@ -33,6 +33,7 @@ def play(lab: Path, collections: Path, debs: Path, nodes: int, *arguments: str) 
     (lab / "hosts.json").write_text(json.dumps({"replicad": {"vars": variables, "children": groups}}))
     env = {"ANSIBLE_COLLECTIONS_PATH": str(collections), "ANSIBLE_PIPELINING": "true", "ANSIBLE_SSH_ARGS": SSH}
     env["ANSIBLE_SSH_CONTROL_PATH_DIR"] = str(lab)
+    env["ANSIBLE_STDOUT_CALLBACK"] = "default"  # the clone's callback does not print the tasks that we count
     command = [str(ROOT / ".venv-ansible/bin/ansible-playbook"), "-i", str(lab / "hosts.json"), *arguments]
     started_at = time.monotonic()
     done = subprocess.run(command, env=os.environ | env, input="", capture_output=True, text=True, check=False)
@@ -43,17 +44,18 @@ def play(lab: Path, collections: Path, debs: Path, nodes: int, *arguments: str) 
 
 def one_round(lab: Path, collections: Path, debs: Path) -> dict[str, tuple[float, int]]:
     hosts = {name: {"address": address, "release": "bookworm"} for name, address in HOSTS.items()}
+    addition = ["replicad.cluster.deploy"]
+    if (collections / "ansible_collections/replicad/cluster/playbooks/add_worker.yml").exists():  # until 0.8
+        addition = ["replicad.cluster.add_worker", "-e", "worker=time-4"]
+    tokens = {"replicad_tokens": [{"name": "shop", "roles": ["writer"], "hash": f"sha256:{'0' * 64}"}]}
     try:
         labctl.create(lab, json.dumps({"number": NUMBER, "hosts": hosts}))
-        found = {
+        return {
             "first deploy": play(lab, collections, debs, 3, "replicad.cluster.deploy"),
             "deploy without a change": play(lab, collections, debs, 3, "replicad.cluster.deploy"),
-            "add a node": play(lab, collections, debs, 4, "replicad.cluster.deploy"),
+            "add a node": play(lab, collections, debs, 4, *addition),
+            "tokens": play(lab, collections, debs, 4, "replicad.cluster.tokens", "-e", json.dumps(tokens)),
         }
-        if (collections / "ansible_collections/replicad/cluster/playbooks/tokens.yml").exists():
-            tokens = {"replicad_tokens": [{"name": "shop", "roles": ["writer"], "hash": f"sha256:{'0' * 64}"}]}
-            found["tokens"] = play(lab, collections, debs, 4, "replicad.cluster.tokens", "-e", json.dumps(tokens))
-        return found
     finally:
         labctl.destroy(lab)
 
@@ -70,10 +72,9 @@ def main(argv: list[str]) -> None:
         for _ in range(rounds):
             before = one_round(work / "lab", work / ".config", ROOT / "build/deb-previous")
             for step, (seconds, tasks) in one_round(work / "lab", ROOT / ".config", ROOT / "build/deb").items():
-                line = f"{step}: {seconds:.1f} s and {tasks} tasks"
-                if step in before:
-                    ratios.setdefault(step, []).append(seconds / before[step][0])
-                    line += f"; previous release: {before[step][0]:.1f} s and {before[step][1]} tasks"
-                print(line, flush=True)
+                seconds_before, tasks_before = before[step]
+                ratios.setdefault(step, []).append(seconds / seconds_before)
+                previous = f"previous release: {seconds_before:.1f} s and {tasks_before} tasks"
+                print(f"{step}: {seconds:.1f} s and {tasks} tasks; {previous}", flush=True)
     for step, values in ratios.items():
         print(f"{step}: {statistics.median(values):.2f} x the previous release's time")
