@@ -142,6 +142,10 @@ class Archiver:
         newest = self._position.ledger.newest
         return newest is None or find(self._target, newest.name.path) is not None
 
+    def check_writable(self) -> None:
+        """Check that TARGET accepts writes, because the next file may not be due for an hour."""
+        self._target.check_writable(self._position.directory)
+
     def update_orders(self) -> bool:
         """Fetch the erasure orders, and return whether a round is due as a result."""
         self._eraser.book = self._orders.current()

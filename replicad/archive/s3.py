@@ -96,6 +96,10 @@ class S3Bucket:
             if not response or response["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
                 raise OperatorError(f"Object Lock is not enabled on bucket {self._bucket}; enable it or omit --lock")
 
+    def check_writable(self, directory: str) -> None:
+        """Repeat the conditional write of :meth:`prepare`, which needs the permission but stores nothing."""
+        self._put(PROBE, BytesIO())
+
     def directories(self) -> Sequence[str]:
         """Return the names of all log directories, including those whose files have all been deleted."""
         pages = self._listing("log=", Delimiter="/")

@@ -133,6 +133,8 @@ class ArchiveService:
                 self._printer.start_round(range(consumer.position, consumer.commit_size))
                 consumer = self._archiver.run_round(self._schedule.is_file_due)
                 self._schedule.round_ended(consumer)
+            if checks_target and not self._once:
+                self._archiver.check_writable()
         except OffsetExpired:
             if self._client.consumer(self._name).begin == consumer.begin:
                 raise

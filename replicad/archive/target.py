@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import datetime
+from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Protocol
 
@@ -50,6 +51,9 @@ class Target(Protocol):
 
     def prepare(self) -> None:
         """Check that files can be created safely, and clean up after interrupted runs."""
+
+    def check_writable(self, directory: str) -> None:
+        """Check that a write to this log directory succeeds, without adding a file to the archive."""
 
     def directories(self) -> Sequence[str]:
         """Return the names of all log directories without listing their files."""
@@ -137,6 +141,13 @@ class Directory:
             with suppress(OSError), draft.open("rb") as file:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails if the writer is still running
                 draft.unlink()
+
+    def check_writable(self, directory: str) -> None:
+        with _as_target_error(self._root / directory):
+            # Never create the directory here, because its absence shows that a disk is not mounted.
+            if is_dir(self._root / directory):
+                with self._draft(directory, BytesIO(b"\0")):
+                    pass
 
     def directories(self) -> Sequence[str]:
         with _as_target_error(self):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import shutil
 import sys
 from collections.abc import Mapping
@@ -205,6 +206,28 @@ def test_archiver_is_reported_while_absent_or_failing(tmp_path: Path) -> None:
         eventually_true(is_reported_despite_restarts, what="the crash loop is reported")
         client.remove_consumer("archive")
         eventually_true(lambda: not problems_of(client), what="the archiver is forgotten")
+
+
+def test_unwritable_archive_is_reported_before_the_next_file_is_due(tmp_path: Path) -> None:
+    target = tmp_path / "archive"
+    target.mkdir()
+    with (
+        running_cluster(tmp_path / "cluster", nodes=1, settings={"tuning": QUICK}) as cluster,
+        client_of(cluster) as client,
+    ):
+        program = archive_program(cluster, tmp_path)
+        client.add_consumer("archive", "start")
+        client.post("archived")
+        assert program.run("run", "--once", str(target)).code == 0
+        with program.started("run", "--every=2s", str(target)) as archiver:
+            eventually_true(lambda: not client.consumer("archive").lag, what="no file is due")
+            # Unlike permissions, this limit also applies to root.
+            resource.prlimit(archiver.pid, resource.RLIMIT_FSIZE, (0, resource.RLIM_INFINITY))
+            eventually_true(
+                lambda: f"{target}/log=" in problems_of(client).get("archiver_down", ""), what="the write fails"
+            )
+            resource.prlimit(archiver.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+            eventually_true(lambda: not problems_of(client), what="it has recovered")
 
 
 def test_previous_release_runs_alongside(tmp_path: Path) -> None:
