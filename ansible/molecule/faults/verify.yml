@@ -65,11 +65,12 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
-    - name: Run decommission
+    - name: Run decommission, and check that the command to purge the hosts repeats the limit
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: decommission
-        playbook_arguments: ["--extra-vars=replicad_decommission_confirm={{ replicad_cluster | default('replicad') }}"]
+        playbook_arguments: [--limit=replicad, "--extra-vars=replicad_decommission_confirm={{ replicad_cluster | default('replicad') }}"]
+        expected_texts: [decommission --limit replicad -e replicad_decommission_purge=]
 
     - name: Check that every node was removed and its log kept
       ansible.builtin.assert:
