@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from ..filter.checks import listed
@@ -95,6 +95,11 @@ def _stale(site: Site, what: str) -> str:
     )
 
 
+def _reinstating(site: Site, names: Iterable[str]) -> str:
+    """Return the option that reinstates these names and the run's own, which a second -e would replace."""
+    return f"-e replicad_reinstate={','.join(sorted({*site.settings.reinstate, *names}))}"
+
+
 def stale_tokens(site: Site) -> Iterator[str]:
     """The nodes must not use a generated token that this copy of the fleet directory has never held."""
     if site.settings.new_fleet:
@@ -113,7 +118,7 @@ def revoked_tokens(site: Site) -> Iterator[str]:
         yield (
             f"This run would reinstate the revoked token of {listed(names)}. Update the inventory and {site.directory},"
             " or delete the token's entry or file. To make it valid again, add"
-            f" -e replicad_reinstate={','.join(sorted(names))}"
+            f" {_reinstating(site, names)}"
         )
 
 
@@ -142,7 +147,7 @@ def stale_ca(site: Site) -> Iterator[str]:
         yield (
             f"Deploying would reinstate a CA that was removed. Update {site.directory} (with your own PKI,"
             " replicad_pki_ca_certificate). If the current CA is lost, delete the ca* files and add"
-            " -e replicad_new_fleet=true. To trust the old CA again, also add -e replicad_reinstate=ca.crt"
+            f" -e replicad_new_fleet=true. To trust the old CA again, also add {_reinstating(site, ['ca.crt'])}"
         )
     elif site.installed_cas() and not site.settings.new_fleet:
         bundles = {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()} - {""}
@@ -159,7 +164,7 @@ def revoked_hosts(site: Site) -> Iterator[str]:
         yield (
             f"The TLS key on {listed(hosts)} has been revoked. If the host was replaced, shut it down and correct its"
             " address in the inventory. If it is the right host, for example restored from a snapshot, issue a new key"
-            f" by running deploy or restore with -e replicad_reinstate={','.join(hosts)}"
+            f" by running deploy or restore with {_reinstating(site, hosts)}"
         )
 
 
@@ -225,7 +230,7 @@ def changed_erasure_keys(site: Site) -> Iterator[str]:
         if erasure_fingerprint(key) in site.revoked and key not in site.settings.reinstate:
             yield (
                 f"This run would reinstate the revoked erasure key {key}. Update the inventory and {site.directory}, or"
-                f" add the key to replicad_revoked_erasure_keys. To trust it again, add -e replicad_reinstate={key}"
+                f" add the key to replicad_revoked_erasure_keys. To trust it again, add {_reinstating(site, [key])}"
             )
 
 
@@ -440,7 +445,7 @@ def removed_nodes(site: Site) -> Iterator[str]:
     if hosts := [host for host in site.nodes if _was_removed(site, host) and host != site.worker]:
         yield (
             f"{listed(hosts)} was removed from the cluster. Take it out of the inventory. To add it again, run"
-            f" replicad.cluster.deploy -e replicad_reinstate={','.join(hosts)}"
+            f" replicad.cluster.deploy {_reinstating(site, hosts)}"
         )
 
 

@@ -280,7 +280,7 @@ def test_revoked_token_needs_reinstating_under_any_name_or_form(cluster: Cluster
     cluster.down = set()
     assert cluster.install_tokens().warnings == ["Tokens revoked by this run: shop"]
     cluster.down = {"n1"}  # n2 never accepted the token, but has learned of the revocation
-    cluster.rejects("tokens", "replicad_reinstate=shop", tokens=[SHOP], reinstate=["other"])
+    cluster.rejects("tokens", "replicad_reinstate=other,shop", tokens=[SHOP], reinstate=["other"])
     cluster.rejects("tokens", "token of store", tokens=[{"name": "store", "hash": token_hash(SHOP["token"])}])
     cluster.down = set()
     cluster.install_tokens(tokens=[SHOP], reinstate=["shop"])
@@ -442,6 +442,7 @@ def test_removed_node_is_added_again_only_on_request(cluster: Cluster) -> None:
     fleet.record_event(cluster.fleet, "n2", "left", 1)
     cluster.install_config()
     cluster.rejects("deploy", "n2 was removed.*replicad_reinstate=n2")
+    cluster.rejects("deploy", "replicad_reinstate=journal-n2,n2", reinstate=["journal-n2"])
     cluster.rejects("upgrade", "n2 was removed", reinstate=["n2"])
     assert cluster.check("deploy", reinstate=["n2"]).additions == ("n2",)
 
