@@ -83,6 +83,13 @@
         playbook: deploy
         playbook_arguments: ["--limit=web-1,replicad"]
 
+    - name: Check that a run without the node says what it has left out
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        playbook_arguments: ["--limit=web-1"]
+        expected_texts: ["This run excludes log-1", "was not checked, because this run includes no node"]
+
 - name: Send to a node whose disk is full
   hosts: replicad_journals
   gather_facts: false

@@ -78,3 +78,21 @@
         use_proxy: false
         status_code: 403
       delegate_to: localhost
+
+- name: Store only warnings in the journal
+  hosts: web-1:web-2
+  gather_facts: false
+  tasks:
+    - name: Configure journald, and wait for a mark that it stores # noqa: command-instead-of-module
+      ansible.builtin.shell: |
+        set -e
+        echo MaxLevelStore=warning >>/etc/systemd/journald.conf
+        systemctl restart systemd-journald
+        systemctl restart systemd-journal-upload
+        timeout 20 sh -c 'until journalctl --identifier replicad-mark --priority warning --grep MARK; do sleep 0.2; done'
+      changed_when: true
+
+    - name: Check that the test lines arrive
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy

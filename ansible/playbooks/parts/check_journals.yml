@@ -1,7 +1,7 @@
 ---
 # Write a line to each updated host's journal, and wait for it in the log. Requires a later summary.yml.
 - name: Check that the journals arrive
-  hosts: "{{ 'replicad_reachable:_replicad_senders' if '_replicad_senders' in groups else '!all' }}"
+  hosts: "{{ ['replicad_reachable', '_replicad_senders'] | select('in', groups) if '_replicad_senders' in groups else '!all' }}"
   gather_facts: false
   become: true
   tasks:

@@ -248,6 +248,9 @@ def _token_warnings(site: Site, policy: Policy) -> Iterator[str]:
     excluded = [host for host in site.nodes if host not in site.in_run and host not in site.waiting]
     if policy.adds_nodes and excluded and wanted.keys() != site.installed_principals.keys():
         yield f"This run changes tokens, but excludes {listed(excluded)}. Run replicad.cluster.tokens next"
+    elif policy.adds_nodes and excluded:
+        # The surveys show which tokens a node accepts, but not their streams, limits or exemptions.
+        yield f"This run excludes {listed(excluded)}, so any changes to settings or tokens do not take effect there"
 
 
 def _stages(site: Site) -> Json:

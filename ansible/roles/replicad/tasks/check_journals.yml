@@ -1,11 +1,16 @@
 ---
 # A running uploader may still be failing, so only a test line shows that it works. It is a mark, so that a host is
 # monitored from the moment that it passes.
-- name: Check the journals from a node
+- name: Remember that no node can check the journals
+  ansible.builtin.set_fact:
+    _replicad_warnings: "{{ _replicad_warnings | default([]) + [_replicad_unchecked] }}"
   vars:
-    _replicad_checker: >-
-      {{ groups['replicad_reachable'] | default([]) | select('in', ansible_play_hosts)
-         | reject('eq', worker | default('')) | first | default('') }}
+    _replicad_unchecked: >-
+      Whether the journals arrive was not checked, because this run includes no node. Run it again with
+      --limit {{ (groups['_replicad_senders'] + ['replicad']) | join(',') }}
+  when: _replicad_checker == ''
+
+- name: Check the journals from a node
   when: _replicad_checker != ''
   block:
     - name: Read the size of the log
@@ -21,8 +26,10 @@
       run_once: true
 
     - name: Write the test line
-      ansible.builtin.command:
-        argv: [systemd-cat, --identifier=replicad-mark, --priority=notice, echo, "upload test {{ _replicad_probe }}"]
+      ansible.builtin.shell: | # noqa: risky-shell-pipe
+        # As in the uploader's drop-in, use a priority that journald stores.
+        level=$(systemd-analyze cat-config systemd/journald.conf | grep -oP '^MaxLevelStore=\K(warning|err|crit|[2-4])' | tail -n 1)
+        systemd-cat --identifier=replicad-mark --priority="${level:-notice}" echo upload test {{ _replicad_probe }}
       changed_when: false
       failed_when: false # the next task reports the host
       ignore_unreachable: true

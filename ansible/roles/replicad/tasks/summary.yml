@@ -26,7 +26,7 @@
 
     - name: Summary
       ansible.builtin.debug:
-        msg: "{{ lookup('ansible.builtin.template', 'summary.j2') | trim }}"
+        msg: "{{ lookup('ansible.builtin.template', 'summary.j2') | default('', true) | trim }}"
 
     - name: Check that everything was updated
       ansible.builtin.fail:

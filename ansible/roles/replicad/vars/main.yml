@@ -10,6 +10,11 @@ replicad_peers: "{{ groups | replicad.cluster.peers(hostvars, replicad_fleet_dir
 _replicad_peers_unknown: "{{ replicad_peers | rejectattr('public_key') | map(attribute='name') }}"
 _replicad_addresses: "{{ replicad_peers | map(attribute='address') }}"
 
+# The node that looks for the journals' test lines, or "" if the play has none.
+_replicad_checker: >-
+  {{ groups['replicad_reachable'] | default([]) | select('in', ansible_play_hosts)
+     | reject('eq', worker | default('')) | first | default('') }}
+
 _replicad_other_hosts: "{{ groups['replicad'] | reject('in', ansible_play_batch) }}"
 
 # A mistake in a variable must not stop a playbook that does not use it, such as a revocation or a backup.
