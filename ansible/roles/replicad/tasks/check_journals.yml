@@ -25,9 +25,9 @@
         _replicad_probe: probe{{ (2**63) | random }}
       run_once: true
 
-    - name: Write the test line
-      ansible.builtin.shell: | # noqa: risky-shell-pipe
-        # As in the uploader's drop-in, use a priority that journald stores.
+    # As in the uploader's drop-in, use a priority that journald stores.
+    - name: Write the test line # noqa: risky-shell-pipe
+      ansible.builtin.shell: |
         level=$(systemd-analyze cat-config systemd/journald.conf | grep -oP '^MaxLevelStore=\K(warning|err|crit|[2-4])' | tail -n 1)
         systemd-cat --identifier=replicad-mark --priority="${level:-notice}" echo upload test {{ _replicad_probe }}
       changed_when: false

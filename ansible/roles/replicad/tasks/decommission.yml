@@ -62,5 +62,5 @@
     _replicad_result: >-
       {{ replicad_node }} has been removed. Its host still has the log in {{ replicad_data_dir }}, the keys and tokens in
       /etc/replicad, and {{ _replicad_config_file }}. To delete them, run replicad.cluster.decommission
-      {{ ('--limit ' ~ ansible_limit | quote ~ ' ') if ansible_limit is defined else '' }}-e replicad_decommission_purge={{ replicad_cluster }}
+      {% if ansible_limit is defined %}--limit {{ ansible_limit | quote }} {% endif %}-e replicad_decommission_purge={{ replicad_cluster }}
   when: replicad_decommission_purge | length == 0
