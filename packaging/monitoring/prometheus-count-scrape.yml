@@ -10,9 +10,11 @@ scrape_configs:
       skip_costly: ["true"] # a flood from one sender must not disable the alerts for the others
       # Servers that accept only keys log ssh_abort instead of a failed login.
       # A negative count, which only a forged record can have, would cancel out real failures.
+      # Imported history is excluded, because the jobs count by arrival time.
       q:
         - >-
           @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
+          NOT @header.import.history:*
       by: [source.ip, event.action]
       sum: [event.count]
       since: [10m]
@@ -35,6 +37,7 @@ scrape_configs:
       q:
         - >-
           @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
+          NOT @header.import.history:*
           source.network:*
       by: [source.network, event.action]
       sum: [event.count]
@@ -59,6 +62,7 @@ scrape_configs:
       q:
         - >-
           @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) NOT event.count:<0
+          NOT @header.import.history:*
           user.name:* NOT ssh.invalid_user:true
       by: [user.name, event.action]
       sum: [event.count]
@@ -80,7 +84,7 @@ scrape_configs:
     params:
       format: [prometheus]
       skip_costly: ["true"]
-      q: ["@program:sshd event.action:(ssh_login OR ssh_abort)"]
+      q: ["@program:sshd event.action:(ssh_login OR ssh_abort) NOT @header.import.history:*"]
       since: [7d]
     scrape_interval: 1m
     scrape_timeout: 35s

@@ -20,7 +20,7 @@ from replicad.client.read.reading import run_cursor
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import PostResult, RecordBatches, Status
-from replicad.errors import Applied, ErrorVariant, Forbidden, ServiceError, Unavailable
+from replicad.errors import Applied, ErrorVariant, Forbidden, NotFound, ServiceError, Unavailable
 from replicad.gateway.claims import ClaimingConnections
 from replicad.gateway.groups import PostGroups
 from replicad.gateway.tuning import GatewayTuning
@@ -192,6 +192,18 @@ class ClusterClient:
         """Return a receipt. Raises ServiceError."""
         response = await self._nodes.call_for_cosignatures(rpcs.RECEIPT, request, token=token)
         return response.receipt
+
+    async def own_headers(self, token: str, record_id: str, *, author: str) -> dict[str, str] | None:
+        """Return the headers of one of the caller's own records, or None if it has no such record.
+
+        Raises ServiceError.
+        """
+        request = pb.ReceiptRequest(id=record_id, cosigners=1)  # a writer has no other way to look up a record
+        try:
+            response = await self._nodes.call_for_cosignatures(rpcs.RECEIPT, request, token=token)
+        except (NotFound, Forbidden):  # the latter if another writer has taken the ID
+            return None
+        return dict(response.record.headers) if response.record.author == author else None
 
     def evidence(self, token: str, cursor: Search) -> AsyncGenerator[str, None]:
         """Yield the lines of an evidence file for the cursor's records. Raises ReplicadError."""

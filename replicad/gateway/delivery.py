@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -29,9 +30,10 @@ from replicad.errors import (
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.metrics import GatewayMeter
 from replicad.ingest import FILE, JOURNAL, Source
+from replicad.ingest.dating import FileDefaults
 from replicad.ingest.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
 from replicad.ingest.routing import Routing
-from replicad.log.record import MAX_HEADERS, encode_each_once
+from replicad.log.record import HISTORY_HEADER, MAX_HEADERS, encode_each_once
 from replicad.wire.posts import FRAME_HEADERS
 from replicad.wire.v1.log_pb2 import PostFrame
 
@@ -41,10 +43,6 @@ RETRY_S = 0.5  # delay before retrying a batch, unless the node specifies one
 BATCH_MESSAGES = 3000  # stays within a node's per-request limit
 BATCH_HEADERS = FRAME_HEADERS - MAX_HEADERS  # likewise, with room for the message that reaches this threshold
 BATCH_BYTES = 960 << 10  # flush threshold; larger batches take a node longer to validate
-_OTHER_SETTINGS = (
-    "the entry at offset {} was already imported with a different `timezone`, `year` or `program`, and records cannot"
-    " be changed; use the settings in that record's headers, or import a corrected copy into another stream"
-)
 
 
 class _Unrecognized(NamedTuple):
@@ -71,7 +69,7 @@ class Delivery:
         *,
         sender: SenderIdentity,
         routing: Routing,
-        defaults: LineDefaults,
+        defaults: LineDefaults | FileDefaults,
         payload_bytes: int,
     ) -> None:
         self._cluster = cluster
@@ -81,6 +79,8 @@ class Delivery:
         self._sender = sender
         self._routing = routing
         self._defaults = defaults
+        self._last_defaults: Mapping[str, str] = {}
+        self._defaults_bytes = 0
         self._payload_bytes = payload_bytes
         self._batch: list[EntryMessage] = []
         self._batch_bytes = 0
@@ -113,13 +113,15 @@ class Delivery:
         if entry.key is None:
             self._meter.without_id[self._source.name] += 1
         defaults = self._defaults.next_headers(entry.payload)
-        headers = {**entry.headers, **defaults} if defaults else entry.headers
-        headers_bytes = 0
-        for name, value in headers.items():
-            headers_bytes += len(name) + len(value.encode())
+        if defaults is not self._last_defaults:  # consecutive entries usually share one mapping
+            self._last_defaults = defaults
+            self._defaults_bytes = _size_of(defaults)
+        headers_bytes = self._defaults_bytes + _size_of(entry.headers) if entry.headers else self._defaults_bytes
         for message in messages_of(entry, self._sender, payload_bytes=self._payload_bytes, stream=stream):
+            if HISTORY_HEADER in message.headers:  # whoever writes an event must not be able to hide it from alerts
+                message.headers = {key: value for key, value in message.headers.items() if key != HISTORY_HEADER}
             if defaults:  # added only now, so that the ID does not depend on them
-                message.headers = {**message.headers, **defaults}
+                message.headers = {**message.headers, **defaults} if message.headers else defaults
             if entry.flaw and not self.first_unrecognized:
                 self.first_unrecognized = _Unrecognized(self._entries, message.id, entry.flaw, entry.flaw.detail)
             if self._batch_bytes + headers_bytes > BATCH_BYTES:  # nodes allow an excess of only one payload
@@ -198,12 +200,8 @@ class Delivery:
             if isinstance(result, Erased) and result.is_own:  # the ID is derived from the content, so this is a retry
                 duplicates += 1
             elif isinstance(result, IdConflict) and result.variant == ErrorVariant.OTHER_HEADERS:
-                # The ID covers all headers except the defaults, so those must have changed.
-                if self._source is FILE:
-                    raise copy_error(result, _OTHER_SETTINGS.format(result.offset))
-                # After an error, a log shipper would either discard the rest of the batch or retry it forever.
+                await self._accept_other_headers(message, result)
                 duplicates += 1
-                self.other_settings += 1
             elif isinstance(result, IdConflict | Erased):
                 conflicting.append(replace(message, id=id_after_conflict(message.id)))
             elif isinstance(result, ServiceError):
@@ -215,3 +213,24 @@ class Delivery:
         self.duplicates += duplicates
         self._meter.count_stored(self._source.name, self._sender.name, records=committed, duplicates=duplicates)
         return conflicting
+
+    async def _accept_other_headers(self, message: EntryMessage, conflict: IdConflict) -> None:
+        """Accept an entry that is stored with other defaults as a duplicate, or raise ServiceError."""
+        del message
+        if self._source is FILE:
+            raise other_settings_error(conflict, "`timezone`, `year` or `program`")
+        # After an error, a log shipper would either discard the rest of the batch or retry it forever.
+        self.other_settings += 1
+
+
+def _size_of(headers: Mapping[str, str]) -> int:
+    return sum(len(name) + len(value.encode()) for name, value in headers.items())
+
+
+def other_settings_error(conflict: IdConflict, settings: str) -> ServiceError:
+    """Return the error for a file that has already been imported with different ``settings``."""
+    return copy_error(
+        conflict,
+        f"the entry at offset {conflict.offset} was already imported with a different {settings}, and records cannot be"
+        " changed; use the settings in that record's headers, or import a corrected copy into another stream",
+    )

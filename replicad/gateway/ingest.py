@@ -16,6 +16,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing
+from datetime import UTC, datetime
 from functools import partial
 
 from aiohttp import web
@@ -35,6 +36,7 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.delivery import STALL_TIMEOUT_S, Delivery
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.limits import Reservation, TokenLimits
+from replicad.gateway.log_delivery import LogDelivery
 from replicad.gateway.logins import Logins, require_role
 from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.problems import (
@@ -48,6 +50,7 @@ from replicad.gateway.problems import (
 )
 from replicad.ingest import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source, options
 from replicad.ingest.compression import ZSTD_WINDOW_BYTES
+from replicad.ingest.entry import SenderIdentity
 from replicad.ingest.journal import parse_journal
 from replicad.ingest.kubernetes import parse_events
 from replicad.ingest.otlp import FORMATS
@@ -88,7 +91,7 @@ class Ingest:
         token = ""
         principal_name = ""  # for logging; unknown until a node has accepted the token
         delivery = None
-        if source is BATCH and "file" in request.query:
+        if source is BATCH and ("file" in request.query or "log" in request.query):
             source = FILE
         try:
             # Authenticate first, so that the metrics do not attribute unauthenticated requests to a real sender.
@@ -103,16 +106,7 @@ class Ingest:
                 parse = _parser(source, request)
                 routing = await self._routing(source, request, token, principal)
                 body = _body(source, request, throttle=partial(self._limits.wait_to_expand, token))
-                delivery = Delivery(
-                    self._cluster,
-                    self._meter,
-                    source,
-                    token,
-                    sender=sender,
-                    routing=routing,
-                    defaults=options.line_defaults(request.query),
-                    payload_bytes=self._payload_bytes,
-                )
+                delivery = self._delivery(source, request, token, sender=sender, routing=routing)
                 with closing(delivery):
                     await self._limits.time_slice(token).run(_transfer(source, body, parse, delivery, memory))
         except Exception as exc:
@@ -133,6 +127,19 @@ class Ingest:
         if delivery.warning:
             self._meter.log_unrecognized(source.name, delivery.warning, peer, principal_name)
         return _response(source, request, delivery)
+
+    def _delivery(
+        self, source: Source, request: web.BaseRequest, token: str, *, sender: SenderIdentity, routing: Routing
+    ) -> Delivery:
+        """Raises BadRequest."""
+        new_delivery: Callable[..., Delivery]
+        if source is FILE and "log" in request.query:
+            new_delivery = partial(LogDelivery, options.log_import(request.query, today=datetime.now(UTC).date()))
+        else:
+            new_delivery = partial(Delivery, defaults=options.line_defaults(request.query))
+        return new_delivery(
+            self._cluster, self._meter, source, token, sender=sender, routing=routing, payload_bytes=self._payload_bytes
+        )
 
     async def _routing(
         self, source: Source, request: web.BaseRequest, token: str, principal: PrincipalResponse
@@ -155,6 +162,8 @@ def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> w
         body = FORMATS[request.content_type].response(delivery.warning)
         return web.Response(body=body, content_type=request.content_type, headers=HEADERS)
     fields: dict[str, object] = {"records": delivery.records, "duplicates": delivery.duplicates}
+    if isinstance(delivery, LogDelivery):
+        fields["identity"] = "position" if delivery.earlier_name else "content"
     if delivery.other_settings:
         fields["other_settings"] = delivery.other_settings
     if delivery.first_unrecognized:

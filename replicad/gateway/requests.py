@@ -36,7 +36,7 @@ from replicad.ingest.options import (
     without,
 )
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import id_fault
+from replicad.log.record import HISTORY_HEADER, id_fault
 from replicad.log.streams import SYSTEM_STREAM, id_in_stream
 from replicad.log.voters import MAX_VOTERS
 from replicad.query.filters import Filter, zone_of
@@ -159,13 +159,15 @@ def fill_post(request: web.BaseRequest, post: pb.PostRequest) -> str | None:
     our_headers = [(name.lower(), value.strip(" \t")) for name, value in request.headers.items() if _OURS.match(name)]
     if our_headers:
         _fill_from_headers(post, our_headers)
-    if not is_webhook(request):
-        return None
-    selectors = selectors_of(request.query)
-    for key, http_name in selectors.headers.items():
-        if value := _header_value(request, http_name):
-            post.headers[key] = value
-    return _webhook_key(request, selectors.ids)
+    event_key = None
+    if is_webhook(request):
+        selectors = selectors_of(request.query)
+        for key, http_name in selectors.headers.items():
+            if value := _header_value(request, http_name):
+                post.headers[key] = value
+        event_key = _webhook_key(request, selectors.ids)
+    post.headers.pop(HISTORY_HEADER, None)  # it would hide the record from alerts
+    return event_key
 
 
 def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, str]]) -> None:

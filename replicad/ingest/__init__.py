@@ -27,7 +27,7 @@ class Source(NamedTuple):
 
 
 BATCH = Source("batch", "JSON or lines", max_bytes=16 << 20)
-#: Used instead of BATCH when the query string contains `file=`.
+#: Used instead of BATCH when the query string contains `file=` or `log=`.
 FILE = Source("batch", "a complete event file", max_bytes=16 << 20, is_streamed=True)
 OTLP = Source("otlp", "an OTLP logs request", max_bytes=16 << 20)
 KUBERNETES = Source("kubernetes", "an audit.k8s.io EventList", max_bytes=16 << 20, is_streamed=True)

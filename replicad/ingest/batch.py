@@ -27,6 +27,7 @@ from replicad.ingest.stream import WINDOW_BYTES, Stream, Work
 #: Matches a line within an entry that looks like the start of another event. Pretty-printed JSON does not match,
 #: because it breaks the line after "{".
 _INNER_EVENT = re.compile(rb'\n(?:[\[{]|[ \t\r\0\x1a\x1e\xef\xbb\xbf\[]*\{[ \t]*")')
+_JSON_KINDS = (FrameKind.SELECTED, FrameKind.JSON)
 
 
 class Selection:
@@ -126,12 +127,21 @@ def parse_batch(
             if file and is_first:
                 _check_first_entry(flaw)
             entry = marked(entry, flaw)
-        if file and entry.key is None:
-            entry = entry._replace(key=f"{file}/{frame.position:012}")
+        if file:
+            key = entry.key or position_key(file, frame.position)
+            is_json = frame.kind in _JSON_KINDS
+            entry = Entry(
+                key, entry.payload, entry.headers, "", entry.flaw, entry.stream_value, frame.position, is_json
+            )
         is_first = False
         yield entry
     if file and framer.ends_in_array:
         raise ValueError("unexpected end of input inside an array; export the file again")
+
+
+def position_key(file: str, position: int) -> str:
+    """Return the key of a file's entry that has no ID of its own."""
+    return f"{file}/{position:012}"
 
 
 def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
@@ -175,7 +185,7 @@ def _is_json(frame: Frame) -> bool:
         return True
     if is_small(frame.content):
         return decoded(frame.content) is not None
-    return frame.kind in (FrameKind.SELECTED, FrameKind.JSON)
+    return frame.kind in _JSON_KINDS
 
 
 def _check_first_entry(flaw: Flaw) -> None:

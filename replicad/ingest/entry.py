@@ -33,6 +33,7 @@ TRUNCATED = TRUNCATED_HEADER
 UNRECOGNIZED = "unrecognized"  # the entry's Flaw
 OWN_HEADERS = (PART_HEADER, TRUNCATED, UNRECOGNIZED)
 
+_CHAIN = b"\xfc"  # separates the sender's name from an entry's chain
 _SUBSTITUTE = re.compile(r"~(\d)$")
 _MAX_CHARACTER_BYTES = 4  # in UTF-8
 _TOKEN = re.compile(TOKEN_PREFIX.encode() + b"[A-Za-z0-9_-]{43,}")
@@ -77,6 +78,9 @@ class Entry(NamedTuple):
     2. ``key`` and the ``headers`` values have been sanitized by :func:`short_text`.
     3. ``hash_in_key`` is the content hash embedded in ``key``, if any. :func:`id_of` masks this hash in the record ID.
     4. ``stream_value`` is the unvalidated value selected by ``stream_from=``. routing.py maps it to a stream.
+    5. ``position`` and ``is_json`` describe the entry's frame, and are set only for files.
+    6. ``chain`` is a hash of the file's entries up to this one. If set, it takes the place of the headers and the
+       payload in the record ID.
     """
 
     key: str | None
@@ -85,6 +89,9 @@ class Entry(NamedTuple):
     hash_in_key: str = ""
     flaw: Flaw | None = None
     stream_value: str = ""
+    position: int = 0
+    is_json: bool = False
+    chain: bytes = b""
 
 
 @dataclass(frozen=True)
@@ -156,20 +163,22 @@ def id_of(entry: Entry, sender: SenderIdentity, *, stream: str = "") -> str:
     Receipts reveal the ID and therefore the hash. Unless the hash is protected by the cluster's secret ID key, anyone
     with a receipt can use it to confirm a guess about the content.
     """
-    key, payload, headers, hash_in_key, _, _ = entry
+    key = entry.key
     if key is None:
         return id_in_stream(PROCESS_IDS.one(), stream=stream)
-    if hash_in_key and sender.id_key:
+    if entry.chain:
+        return f"{name_of(key, stream=stream)}~{sender.hash_of(sender.name.encode() + _CHAIN + entry.chain)}"
+    if entry.hash_in_key and sender.id_key:
         # Include the sender name. Otherwise, another writer could post guesses at the content and compare the resulting
         # IDs with this one.
-        hidden = sender.hash_of(sender.name.encode() + b"\xfd" + hash_in_key.encode())
-        key = key.replace(hash_in_key, hidden)
+        hidden = sender.hash_of(sender.name.encode() + b"\xfd" + entry.hash_in_key.encode())
+        key = key.replace(entry.hash_in_key, hidden)
     texts = [sender.name.encode(), key.encode()]
-    for name in sorted(headers):
+    for name in sorted(entry.headers):
         texts.append(name.encode())
-        texts.append(headers[name].encode())
-    # The bytes FD, FE and FF never occur in UTF-8, so they are unambiguous separators.
-    content = b"\xff".join(texts) + b"\xfe" + payload
+        texts.append(entry.headers[name].encode())
+    # The bytes FC, FD, FE and FF never occur in UTF-8, so they are unambiguous separators.
+    content = b"\xff".join(texts) + b"\xfe" + entry.payload
     return f"{name_of(key, stream=stream)}~{sender.hash_of(content)}"
 
 

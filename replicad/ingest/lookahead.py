@@ -23,6 +23,11 @@ _WIDE_ENCODINGS = {
 }
 
 
+def wide_encoding(start: bytes | bytearray) -> str:
+    """Return the name of the UTF-16 or UTF-32 encoding with which a body starts, or "" for UTF-8."""
+    return next((encoding for encoding, beginning in _WIDE_ENCODINGS.items() if beginning.match(start)), "")
+
+
 class Lookahead:
     """Buffers the unconsumed bytes of a body in ``data``, starting at byte offset ``position``.
 
@@ -41,12 +46,10 @@ class Lookahead:
     def detect_encoding(self) -> Work[None]:
         """Detect a UTF-16 or UTF-32 body and convert it to UTF-8. Call this before any other method."""
         yield from self.fill(MATCH_BYTES)
-        for encoding, beginning in _WIDE_ENCODINGS.items():
-            if beginning.match(self.data):
-                self.converted_from = encoding
-                self._decoder = codecs.getincrementaldecoder(encoding)(errors="backslashreplace")
-                self.data = bytearray(self._as_utf8(bytes(self.data)))
-                return
+        self.converted_from = wide_encoding(self.data)
+        if self.converted_from:
+            self._decoder = codecs.getincrementaldecoder(self.converted_from)(errors="backslashreplace")
+            self.data = bytearray(self._as_utf8(bytes(self.data)))
 
     def fill(self, size_bytes: int = sys.maxsize) -> Work[None]:
         """Read until ``data`` contains at least ``size_bytes`` or the body is exhausted."""

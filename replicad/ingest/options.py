@@ -16,28 +16,44 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import date
 from functools import partial
 from typing import NamedTuple
 
-from multidict import MultiMapping
+from multidict import MultiDict, MultiMapping
 
 from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.errors import BadRequest
 from replicad.ingest import hec
 from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.dating import FileDefaults
 from replicad.ingest.entry import OWN_HEADERS, short_text
 from replicad.ingest.envelopes import parse_unwrapped
 from replicad.ingest.json_stream import Pointer, parse_pointer
 from replicad.ingest.otlp import FORMATS, parse_logs
 from replicad.ingest.routing import UNASSIGNED, Routing
 from replicad.ingest.stream import Parser
-from replicad.log.record import MAX_HEADER_KEY_BYTES
+from replicad.log.record import MAX_HEADER_KEY_BYTES, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER, header_key_fault
 from replicad.log.streams import MAX_STREAM_CHARS, stream_fault
 
 MAX_SELECTED = 16  # limit on id= selectors, and separately on header= selectors; each costs a lookup per entry
 FILE_NAME_BYTES = 2048  # the file name plus a position must fit in an entry key
+MAX_LABELS = 32  # together with the selected headers and the gateway's own, these fit in MAX_HEADERS
+MAX_FILE_NAMES = 16  # each costs a lookup on the master
+
+_IMPORT_OPTIONS = ("label", "file_date", "modified", "lookup")  # valid only with log=
+_RESERVED_LABELS = (*OWN_HEADERS, TIMEZONE_HEADER, YEAR_HEADER, PROGRAM_HEADER)
 
 Query = MultiMapping[str]
+
+
+class LogImport(NamedTuple):
+    """The parameters of a file upload whose entries are identified by their content; see gateway/log_delivery.py."""
+
+    log: str
+    files: list[str]  # names under which the file may already have been imported by position
+    defaults: FileDefaults
+    is_lookup: bool  # only report which IDs the file would have
 
 
 class Selectors(NamedTuple):
@@ -50,19 +66,53 @@ class Selectors(NamedTuple):
 
 def batch_parser(query: Query, *, is_strict: bool = False) -> Parser:
     """Return the parser for a batch request or file upload. See :func:`parse_batch` for ``is_strict``."""
-    selectors = selectors_of(query, "each", "file", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
+    known = ("each", "file", "log", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
+    if "log" in query:
+        query = MultiDict(without(query, "file", *_IMPORT_OPTIONS))  # see log_import()
+    selectors = selectors_of(query, *known)
     options = selectors.options
     selection = _selection(selectors)
     array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
-    if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
-        raise BadRequest(
-            f"the file name is empty or exceeds {FILE_NAME_BYTES} bytes; set the `file` parameter to a unique name"
-        )
-    if "\ufffd" in options.get("file", ""):  # U+FFFD replaces invalid bytes, so distinct names could collide
-        raise BadRequest("the file name is not UTF-8; rename the file")
-    file = options.get("file", "")
+    file = next((_file_name(option, options[option]) for option in ("log", "file") if option in options), "")
     parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=file, is_strict=is_strict)
     return _with_unwrapping(parse, options)
+
+
+def _file_name(option: str, name: str) -> str:
+    if re.search("[\ud800-\udfff\ufffd]", name):  # these replace invalid bytes, so distinct names could collide
+        raise BadRequest(f"the {option} name is not UTF-8; rename the file")
+    if not 0 < len(name.encode()) <= FILE_NAME_BYTES:
+        raise BadRequest(
+            f"the {option} name is empty or exceeds {FILE_NAME_BYTES} bytes; set the `{option}` parameter to a unique"
+            " name"
+        )
+    return name
+
+
+def log_import(query: Query, *, today: date) -> LogImport:
+    """Parse the parameters of a file upload that has ``log=``. :func:`batch_parser` checks the others."""
+    pairs = [(name, value) for name, value in query.items() if name in _IMPORT_OPTIONS]
+    options, texts = checked_options(pairs, ("file_date", "modified", "lookup"), repeatable="label")
+    labels = {key: short_text(value) for key, value in header_pairs(texts).items()}
+    files = [_file_name("file", name) for name in query.getall("file", ())]
+    if len(labels) > MAX_LABELS or len(files) > MAX_FILE_NAMES:
+        raise BadRequest(f"too many parameters; specify at most {MAX_LABELS} of `label` and {MAX_FILE_NAMES} of `file`")
+    for key in labels:
+        if key in _RESERVED_LABELS or header_key_fault(key) or len(key.encode()) > MAX_HEADER_KEY_BYTES:
+            raise BadRequest(f"header {key[:32]!r} is reserved or too long; choose another key")
+    if options.get("lookup", "true") != "true":
+        raise BadRequest("lookup: the only valid value is true")
+    written = options.get("file_date", options.get("modified"))
+    try:
+        last_date = None if written is None else date.fromisoformat(written)
+    except ValueError:
+        last_date = date.min
+    if last_date and not 1970 <= last_date.year < 3000:
+        raise BadRequest("file_date or modified is invalid; use a date such as 2025-03-14")
+    defaults = FileDefaults(
+        line_defaults(query), labels=labels, last_date=last_date, is_certain="file_date" in options, today=today
+    )
+    return LogImport(query["log"], files, defaults, is_lookup="lookup" in options)
 
 
 def hec_parser(query: Query, *, is_raw: bool) -> Parser:

@@ -62,6 +62,10 @@ TRUNCATED_HEADER = "truncated"
 TIMEZONE_HEADER = "event_timezone"
 YEAR_HEADER = "event_year"
 PROGRAM_HEADER = "event_program"
+#: Headers with this prefix describe how a record was imported, rather than the event itself.
+IMPORT_PREFIX = "import."
+#: Marks the records of a one-time import, which the shipped alerts exclude.
+HISTORY_HEADER = f"{IMPORT_PREFIX}history"
 #: Header keys with this prefix are reserved. ENCRYPTION_HEADER is the only one allowed in a posted message.
 RESERVED_HEADER_PREFIX = "replicad:"
 #: Identifies the type of an internal record.
@@ -179,17 +183,19 @@ def encode_each_once(
     if not any(all_headers):
         return []
     encodings: dict[tuple[tuple[str, str], ...], bytes] = {}
-    all_encoded = []
+    all_encoded: list[bytes] = []
+    previous = None
     for headers in all_headers:
         if not headers:
             all_encoded.append(NO_HEADERS)
-            continue
-        pairs = tuple(headers.items())
-        encoded = encodings.get(pairs)
-        if encoded is None:
-            encoded = encode(headers)
-            encodings[pairs] = encoded
-        all_encoded.append(encoded)
+        elif headers is previous:
+            all_encoded.append(all_encoded[-1])
+        else:
+            pairs = tuple(headers.items())
+            if pairs not in encodings:
+                encodings[pairs] = encode(headers)
+            all_encoded.append(encodings[pairs])
+        previous = headers
     return all_encoded
 
 

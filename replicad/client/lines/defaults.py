@@ -17,10 +17,20 @@ DEFAULT_OPTIONS = ("timezone", "year", "program")
 _PROGRAM = re.compile(r"[\w./@+-]{1,128}", re.ASCII)
 #: A timestamp without a year, at the start of a line or of a JSON string. Dates within a message do not count.
 _YEARLESS = re.compile(
-    rf'(?:\{{.{{0,4096}}?": ?"|\xef\xbb\xbf)?(?:<\d{{1,3}}>|\[)?(?:\w{{3}} )?({MONTH})  ?\d\d? \d\d:'.encode(),
+    rf'(?:\{{.{{0,4096}}?": ?"|\xef\xbb\xbf)?(?:<\d{{1,3}}>|\[)?(?:\w{{3}} )?({MONTH})  ?(\d\d?) \d\d:'.encode(),
     re.DOTALL,
 )
+_MONTH_NUMBERS = {name.encode(): number for number, name in enumerate(MONTHS, start=1)}
 HALF_YEAR_MONTHS = 6
+
+#: A month and a day, both from 1.
+Day = tuple[int, int]
+
+
+def yearless_day(line: bytes) -> Day | None:
+    """Return the date of a line whose timestamp has no year, or None for any other line."""
+    match = _YEARLESS.match(line)
+    return (_MONTH_NUMBERS[match[1]], int(match[2])) if match else None
 
 
 class LineDefaults:
@@ -59,8 +69,8 @@ class LineDefaults:
 
     def _advance(self, line: bytes) -> int:
         """Return the difference between this line's year and the first line's."""
-        if match := _YEARLESS.match(line):
-            month = MONTHS.index(match[1].decode()) + 1
+        if day := yearless_day(line):
+            month, _ = day
             if (self.month, month) == (1, 12):  # lines can be slightly out of order around midnight
                 return max(0, self.years_passed - 1)
             if self.month == 1 and month == self._month_before_new_year:

@@ -9,7 +9,9 @@ import os
 import shutil
 import struct
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
@@ -96,8 +98,9 @@ def test_rotated_logs_are_imported_once_oldest_first(stage: Stage, tmp_path: Pat
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 def test_files_that_curl_has_imported_are_skipped(stage: Stage, tmp_path: Path) -> None:
+    event = b'{"user": "mira", "eventTime": "2025-03-14T09:30:00Z", "eventID": "1"}'
     path = tmp_path / "a [1] & b+ü%41.json.gz"
-    path.write_bytes(gzip.compress(b'{"Records": [{"user": "mira"}, {"user": "mira"}]}'))
+    path.write_bytes(gzip.compress(b'{"Records": [%b, %b]}' % (event, event)))
     query = "stream=curl&each=/Records&header=user:/user"
     subprocess.run(["sh", "-c", CURL, "sh", path, query], env=stage.cli.env | {"no_proxy": "*"}, check=True)
     [file] = stage.cli.objects("import", "--stream=curl", "--each=/Records", "--header=user:/user", str(tmp_path))
@@ -129,40 +132,45 @@ def test_nothing_of_a_bad_file_is_imported(stage: Stage, tmp_path: Path) -> None
         "appended.xz": lzma.compress(b"first\n") + b"a line that was appended later\n",
         "archive.zip": b"PK\x03\x04",
         "wtmp": struct.pack("<ii32s4s32s", 7, 4711, b"pts/0", b"ts/0", b"mira").ljust(384, b"\0"),
-        os.fsdecode(b"not-utf8-\xff"): b"line\n",
     }
     for name, content in bad_files.items():
         (tmp_path / name).write_bytes(content)
     (tmp_path / "dangling").symlink_to("missing")
     (tmp_path / "outside").symlink_to(__file__)
     (tmp_path / "good.xz").write_bytes(lzma.compress(b"good\n") + bytes(8) + lzma.compress(b"padded\n"))
-    result = stage.cli.run("import", "--stream", "bad", str(tmp_path))
+    (tmp_path / os.fsdecode(b"not-utf8-\xff")).write_bytes(b"odd name\n")
+    result = stage.cli.run("import", "--stream", "bad", "--allow-undated", str(tmp_path))
     assert result.code == ExitCode.STORAGE
-    for name in [*list(bad_files)[:-1], r"not-utf8-\xff", "dangling", "outside"]:
+    for name in [*bad_files, "dangling", "outside"]:
         assert f"skipping {tmp_path}/{name}: " in result.err
-    assert stage.payloads("bad") == [b"good", b"padded"]
+    assert stage.payloads("bad") == [b"good", b"padded", b"odd name"]
 
 
-def test_rerun_with_another_time_zone_stores_nothing(stage: Stage, tmp_path: Path) -> None:
-    (tmp_path / "auth.log").write_bytes(lines("Mar 14", 20_000))
-    stage.cli.succeeds("import", "--stream", "zones", str(tmp_path))
-    result = stage.cli.run("import", "--stream", "zones", "--timezone", "+01:00", str(tmp_path))
-    assert (result.code, "different `timezone`" in result.err) == (ExitCode.STORAGE, True)
-    assert len(stage.payloads("zones")) == 20_000
+def test_gateway_that_does_not_confirm_the_log_parameter_is_refused(stage: Stage, tmp_path: Path) -> None:
+    """One gateway rejects unknown parameters, as release 0.8 does, and the other ignores them."""
+    (tmp_path / "auth.log").write_bytes(lines("Mar 14"))
+    bodies = []
 
+    class OldGateway(BaseHTTPRequestHandler):
+        rejects = True
 
-def test_one_year_is_rejected_for_files_on_both_sides_of_new_year(stage: Stage, tmp_path: Path) -> None:
-    (tmp_path / "auth.log.1").write_bytes(lines("Dec 28"))
-    (tmp_path / "auth.log").write_bytes(lines("Jan  4"))
-    result = stage.cli.run("import", "--year", "2024", str(tmp_path))
-    assert (result.code, "different years" in result.err) == (ExitCode.USAGE, True)
+        def do_POST(self) -> None:
+            bodies.append(self.headers.get("Content-Length"))
+            is_rejected = self.rejects and "log=" in self.path
+            body = b'{"name": "BAD_REQUEST", "detail": "unknown"}' if is_rejected else b'{"records": 0}'
+            self.send_response(400 if is_rejected else 200)
+            self.end_headers()
+            self.wfile.write(body)
 
-
-def test_logs_that_are_still_rotated_cause_a_warning(stage: Stage, tmp_path: Path) -> None:
-    for name in ("auth.log", "auth.log.1"):
-        (tmp_path / name).write_bytes(lines("Mar 14"))
-    for path in (tmp_path, tmp_path / "auth.log"):
-        assert "auth.log may still be rotated" in stage.cli.run("import", "--dry-run", str(path)).err
+    with ThreadingHTTPServer(("127.0.0.1", 0), OldGateway) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        for rejects in (True, False):
+            OldGateway.rejects = rejects
+            stage.cli.fails(
+                ExitCode.CONFIG, "import", f"--gateway=http://127.0.0.1:{server.server_port}", str(tmp_path)
+            )
+        server.shutdown()
+    assert set(bodies) == {"0"}
 
 
 def test_mistakes_in_the_setup_fail_at_once(stage: Stage) -> None:

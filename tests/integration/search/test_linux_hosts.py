@@ -7,7 +7,6 @@ import re
 import subprocess
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -251,13 +250,3 @@ def test_every_sudo_and_su_attempt_is_parsed_or_listed_for_review(host_log: Log,
 def test_multiline_audit_events(log: Log) -> None:
     log.load(SAMPLES.lstrip(), stream="samples")
     log.check(SAMPLE_ANSWERS, stream="samples")
-
-
-def test_converted_csv_has_fields_and_event_times(log: Log, tmp_path: Path) -> None:
-    lines = ["\ufefftimestamp,user,note", '2025-03-14T09:30:00Z,Zoë,"a, ""b""\nc"', "2025-03-15T09:30:00Z,bo,d,e"]
-    (tmp_path / "export.csv").write_bytes("\r\n".join(lines).encode())
-    subprocess.run(["sh", "-ec", readme_block("export.csv", page=PAGE)], cwd=tmp_path, check=True)
-    log.load((tmp_path / "export.jsonl").read_text(), stream="csv")
-    [record] = log.client.list(query="user:Zoë @event_time:2025-03-14")
-    assert json.loads(record.payload)["note"] == 'a, "b"\nc'
-    assert log.client.count("user:bo extra_columns:e").total == 1

@@ -15,10 +15,11 @@ from typing import Any
 from urllib.parse import SplitResult
 
 import aiohttp
-from multidict import MultiMapping
+from multidict import MultiDict, MultiMapping
 
 from replicad.cli.errors import Failure
-from replicad.cli.import_files import BadFile, LogFile, OnBytes
+from replicad.cli.importing.files import BadFile, OnBytes
+from replicad.cli.importing.survey import Survey
 from replicad.config.role import Role
 from replicad.errors import ExitCode
 from replicad.log.streams import Streams
@@ -71,6 +72,22 @@ class Uploader:
             exit_code = ExitCode.USAGE if exc.status in _BAD_FILE else ExitCode.TRY_AGAIN
             remedy = "" if exc.status else "check --gateway or REPLICAD_HTTP, and --ca or REPLICAD_CA"
             raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
+        await self._check_version(options, timeout_s)
+
+    async def _check_version(self, options: MultiMapping[str], timeout_s: float) -> None:
+        """Raise Failure unless the gateway confirms ``log=``. Without that, entries would have the wrong IDs."""
+        try:
+            response = await self._request("POST", "/v1/batch", MultiDict(options, log="check"), timeout_s=timeout_s)
+        except UploadFailed as exc:
+            if exc.status != HTTPStatus.BAD_REQUEST:
+                raise Failure(f"{self._url}: {exc}", exit_code=ExitCode.TRY_AGAIN) from exc
+            response = {}
+        if "identity" not in response:
+            raise Failure(
+                f"{self._url} does not support the `log` parameter, so rotated files would be stored twice",
+                exit_code=ExitCode.CONFIG,
+                remedy="upgrade replicad-gateway to 0.9 or later",
+            )
 
     async def _is_denied(self, stream: str, timeout_s: float) -> bool:
         """Return whether the token is invalid or may not write to ``stream``."""
@@ -82,26 +99,36 @@ class Uploader:
             return True
         return Role.WRITER not in principal.get("roles", ())
 
-    async def upload(
-        self, file: LogFile, options: MultiMapping[str], *, on_bytes: OnBytes, on_retry: Callable[[str], None]
-    ) -> tuple[int, int]:
-        """Import a checked file, and return its number of records and how many of those were in the log already.
+    async def upload(self, survey: Survey, *, on_bytes: OnBytes, on_retry: Callable[[str], None]) -> tuple[int, int]:
+        """Import a file, and return its number of records and how many of those were in the log already.
 
         Raises:
             BadFile: The file cannot be read or was rejected.
             UploadFailed: Attempts have been failing for longer than the timeout.
         """
-        query = file.parameters(options)
-        post = partial(self._request, "POST", "/v1/batch", query, timeout_s=self._timeout_s)
+        response = await self._post(survey.query, partial(survey.body, on_bytes), on_retry)
+        records = response.get("records")
+        if not isinstance(records, int) or records < survey.entries:
+            raise BadFile(f"the gateway confirmed {records} of {survey.entries} entries; did the file change?")
+        return records, response.get("duplicates", 0)
+
+    async def has_lines_of(self, survey: Survey, *, on_retry: Callable[[str], None]) -> bool:
+        """Return whether release 0.8 has imported a table as lines of text. Raises like :meth:`upload`."""
+        query = MultiDict(survey.query, lookup="true")
+        response = await self._post(query, lambda: iter([survey.first_line]), on_retry)
+        return bool(response["identity"] == "position")
+
+    async def _post(
+        self, query: MultiMapping[str], body: Callable[[], Iterator[bytes]], on_retry: Callable[[str], None]
+    ) -> dict[str, Any]:
         give_up_at = None
         attempts = count()
         while True:
             try:
-                response = await post(parts=file.parts(on_bytes))
-                records = response.get("records")
-                if not isinstance(records, int) or records < file.entries:
-                    raise BadFile(f"the gateway confirmed {records} of {file.entries} entries; did the file change?")
-                return records, response.get("duplicates", 0)
+                response = await self._request("POST", "/v1/batch", query, timeout_s=self._timeout_s, parts=body())
+                if "identity" not in response:
+                    raise BadFile("the gateway did not confirm the upload; is a proxy or an older gateway responding?")
+                return response
             except UploadFailed as exc:
                 if exc.status in _BAD_FILE:
                     raise BadFile(str(exc)) from exc

@@ -1,0 +1,397 @@
+"""Tests of what searches find after `replicad-cli import`, and after repeating it."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+import shutil
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from itertools import count
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+import requests
+import yaml
+from hypothesis import given
+from hypothesis import strategies as st
+
+from replicad.client import Client, Record
+from replicad.config.role import Role
+from replicad.errors import ExitCode
+from replicad.query.event import Event
+from tests.support.commandline import CommandLine, CommandResult
+from tests.support.gateway import TOKEN, add_token, running_gateway
+from tests.support.log_files import NOW, TIME, TRAIL, ssh, write
+from tests.support.nodes import PATIENT, running_cluster
+from tests.support.programs import ROOT
+from tests.support.waiting import PATIENCE_S
+
+ACCESS = '192.0.2.7 - - [14/Mar/2025:09:30:00 +0000] "GET /admin HTTP/1.1" 200 9\n'
+WEEK_1 = ssh("2025-03-03T09:00:00Z", "2025-03-04T09:00:00Z")
+WEEK_2 = ssh("2025-03-10T09:00:00Z", "2025-03-11T09:00:00Z")
+THAT_DAY = "@event_time:2025-03-14"
+
+
+@dataclass
+class Site:
+    """A stream, and a directory to import into it."""
+
+    cli: CommandLine
+    client: Client
+    stream: str
+    directory: Path
+
+    def write(self, files: dict[str, Any], modified: str = "2025-03-15") -> None:
+        for name, content in files.items():
+            write(self.directory / name, content, modified)
+
+    def load(self, *options: str, code: int = 0) -> CommandResult:
+        result = self.cli.run("import", "--stream", self.stream, *options, str(self.directory))
+        assert result.code == code, result.err
+        return result
+
+    def post(self, path: str, body: str, headers: dict[str, str] | None = None, **query: Any) -> requests.Response:
+        with requests.Session() as http:
+            http.trust_env = False
+            return http.post(
+                self.cli.env["REPLICAD_HTTP"] + path,
+                params={"stream": self.stream, **query},
+                data=body.encode(),
+                headers={"Authorization": f"Bearer {self.cli.env['AUTH_TOKEN']}", **(headers or {})},
+            )
+
+    def load_as_in_0_8(self, name: str, **query: str) -> None:
+        path = self.directory / name
+        self.post("/v1/batch", path.read_text(), file=f"{os.uname().nodename}{path}", **query).raise_for_status()
+
+    def count(self, query: str = "*") -> int:
+        return self.client.count(query, stream=self.stream, level="linearizable").total
+
+    def records(self) -> list[Record]:
+        return list(self.client.list(stream=self.stream, level="linearizable"))
+
+    def times(self) -> list[str]:
+        return [next(Event(record).cells(["@event_time"]))[0][:16] for record in self.records()]
+
+    def fresh(self) -> Site:
+        name = uuid4().hex[:8]
+        return Site(self.cli, self.client, name, self.directory.with_name(name))
+
+
+@pytest.fixture(scope="module")
+def first_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    directory = tmp_path_factory.mktemp("import")
+    tokens = directory / "tokens.yaml"
+    token = add_token(tokens, "importer", Role.WRITER)
+    with (
+        running_cluster(directory / "dev", settings={**PATIENT, "tokens_file": str(tokens)}) as cluster,
+        running_gateway(directory, cluster.client_env()) as gateway,
+        Client([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S) as client,
+    ):
+        cli = CommandLine.of(cluster).with_env(REPLICAD_HTTP=gateway.url, AUTH_TOKEN=token)
+        yield Site(cli, client, "", directory / "logs")
+
+
+@pytest.fixture
+def site(first_site: Site) -> Site:
+    return first_site.fresh()
+
+
+SIGN_INS = [{"id": str(number), "createdDateTime": TIME, "userPrincipalName": "mira"} for number in range(3)]
+AUDIT_DATA = json.dumps({"CreationTime": TIME, "Operation": "UserLoginFailed"})
+CREATED = f'{{"created": "{TIME}"}}\n'
+#: The files, the options, a query, and how many records match it on the day of the events.
+SEARCHES: dict[str, tuple[dict[str, Any], list[str], str, int]] = {
+    "CloudTrail": ({"trail.json.gz": {"Records": TRAIL}}, [], "eventName:GetSecretValue", 3),
+    "CloudTrail twice": ({"trail.json.gz": {"Records": TRAIL}, "copy.json": {"Records": TRAIL}}, [], "*", 3),
+    "selected IDs": ({"a.json": {"x": TRAIL}, "b.json": {"x": TRAIL}}, ["--each=/x", "--id=/eventID"], "*", 3),
+    "Graph": ({"sign-ins.json": {"@odata.context": "x", "value": SIGN_INS}}, [], "userPrincipalName:mira", 3),
+    "array in UTF-16": ({"trail.json": json.dumps(TRAIL, indent=2).encode("utf-16")}, [], "eventID:*", 3),
+    "CSV": ({"audit.csv": f"timestamp,user\n{TIME},mira\n{TIME},mira\n"}, [], "user:mira", 2),
+    "Microsoft 365": (
+        {"audit.csv.gz": ('UserIds,AuditData\r\nmira,"{}"'.format(AUDIT_DATA.replace('"', '""'))).encode("utf-16")},
+        [],
+        "Operation:UserLoginFailed UserIds:mira",
+        1,
+    ),
+    "envelope": ({"rows.jsonl": {"AuditData": AUDIT_DATA}}, ["--unwrap=/AuditData"], "Operation:UserLoginFailed", 1),
+    "selected time": ({"shop.jsonl": CREATED}, ["--header=event_time:/created"], "*", 1),
+    "large event": ({"big.json": {"time": TIME, "user": "mira", "policy": "x" * 70_000}}, [], "user:mira", 1),
+    "zone abbreviation": ({"pg.log": "2025-03-14 10:30:00.123 CET [7] LOG: x\n"}, ["--timezone=Europe/Berlin"], "*", 1),
+    "constant header": ({"access.log": ACCESS}, ["--header=host=web-1"], "@header.host:web-1", 1),
+    "two hosts": ({"web-1/access.log": ACCESS, "web-2/access.log": ACCESS * 2}, [], "*", 3),
+    "one of them": ({"web-1/a.log": ACCESS, "web-2/a.log": ACCESS * 2}, [], "@header.import.file:web-2/a.log", 2),
+    "two logs": ({"shop.access.log": ACCESS, "blog.access.log": ACCESS}, [], "*", 2),
+    "addresses as names": ({"10.0.0.1": ACCESS, "10.0.0.2": ACCESS}, ["--source=relay"], "import.source:relay", 2),
+    "compressed copy": ({"access.log": ACCESS, "access.log.gz": ACCESS}, [], "*", 1),
+    "hidden directory": ({"access.log": ACCESS, ".snapshot/access.log": ACCESS}, [], "*", 1),
+}
+
+
+@pytest.mark.parametrize("name", SEARCHES)
+def test_events_are_found_once_on_their_day(site: Site, name: str) -> None:
+    files, options, query, expected = SEARCHES[name]
+    site.write(files)
+    site.load(*options)
+    total = site.count()
+    site.load(*options)
+    assert (site.count(f"{query} {THAT_DAY}"), site.count()) == (expected, total)
+
+
+#: The file's name, when it was modified, the options, the timestamps of its lines, and their event times.
+TIMES = [
+    ("auth.log-20230618.gz", NOW, [], ["Jun 14 09:30:00"], ["2023-06-14T09:30"]),
+    ("auth.log", "2006-01-02", [], ["Dec 31 23:59:00", "Jan  1 00:01:00"], ["2005-12-31T23:59", "2006-01-01T00:01"]),
+    ("last.log", "2006-01-02", [], ["Jan  1 00:01:00", "Dec 31 23:59:00"], ["2006-01-01T00:01", "2005-12-31T23:59"]),
+    (
+        "quiet.log",
+        "2024-06-02",
+        [],
+        ["May  1 00:00:00", "Oct  1 00:00:00", "Feb  1 00:00:00", "Jun  1 00:00:00"],
+        ["2023-05-01T00:00", "2023-10-01T00:00", "2024-02-01T00:00", "2024-06-01T00:00"],
+    ),
+    ("a", NOW, ["--year=2023"], ["Dec 31 23:59:00", "Jan  1 00:01:00"], ["2023-12-31T23:59", "2024-01-01T00:01"]),
+    (
+        "unset-clock.log",
+        NOW,
+        ["--year=2024"],
+        ["Feb 21 12:00:00", "Jan 11 00:00:01", "Feb 21 12:00:01"],
+        ["2024-02-21T12:00", "2024-01-11T00:00", "2024-02-21T12:00"],
+    ),
+    (
+        "clocks-go-back.log",
+        "2024-11-04",
+        ["--timezone=America/New_York"],
+        ["Nov  3 01:50:00", "Nov  3 01:49:00", "Nov  3 01:10:00", "Nov  3 01:55:00", "Nov  3 02:10:00"],
+        ["2024-11-03T05:50", "2024-11-03T05:49", "2024-11-03T06:10", "2024-11-03T06:55", "2024-11-03T07:10"],
+    ),
+    (
+        "newest-first.log",
+        NOW,
+        ["--timezone=Europe/Berlin"],
+        ["2024-10-27 03:10:00", "2024-10-27 02:10:00", "2024-10-27 02:50:00"],
+        ["2024-10-27T02:10", "2024-10-27T01:10", "2024-10-27T00:50"],
+    ),
+    (
+        "postgresql.log",
+        NOW,
+        ["--timezone=Europe/Berlin"],
+        ["2024-10-27 02:10:00 CET", "2024-10-27 02:10:00 CEST", "2024-10-27 02:10:00 UTC"],
+        ["2024-10-27T01:10", "2024-10-27T00:10", "2024-10-27T02:10"],
+    ),
+]
+
+
+@pytest.mark.parametrize(("name", "modified", "options", "stamps", "expected"), TIMES, ids=[row[0] for row in TIMES])
+def test_lines_are_dated(
+    site: Site, *, name: str, modified: str, options: list[str], stamps: list[str], expected: list[str]
+) -> None:
+    site.write({name: ssh(*stamps)}, modified)
+    [plan] = site.load(*options, "--dry-run", "--output=json").objects
+    site.load(*options)
+    assert site.times() == expected
+    assert [entry["event_time"][:16] for entry in plan["sample"]] == expected[:3]
+    assert site.count("@assumed_year:*") == 0
+
+
+def test_year_that_the_node_would_assume_remains_marked_as_a_guess(site: Site) -> None:
+    last_week = datetime.now(UTC) - timedelta(days=7)
+    site.write({"auth.log": ssh(f"{last_week:%b %e %T}")}, last_week.isoformat())
+    site.write({"copied.log": ssh(f"{last_week - timedelta(days=100):%b %e %T}")}, NOW)
+    site.load()
+    assert site.count("@assumed_year:*") == 2
+
+
+def test_moved_copy_with_the_same_source_adds_nothing(site: Site) -> None:
+    site.write({"auth.log": ssh("Mar  3 09:00:00")})
+    site.load("--source=web-1")
+    site.directory = site.directory.rename(f"{site.directory}-archive")
+    site.write({"auth.log": ssh("Mar  3 09:00:00")}, NOW)  # from which another year is derived
+    site.load("--source=web-1")
+    assert site.times() == ["2025-03-03T09:00"]
+    site.load("--source=web-2")
+    assert site.count() == 2
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("auth.log", WEEK_1),
+        ("events.jsonl", f'{{"time": "{TIME}", "n": 1}}\n{{"time": "{TIME}", "n": 2}}\n'),
+        ("pretty.json", f'{{\n  "time": "{TIME}"\n}}\n{{\n  "time": "{TIME}",\n  "n": 2345678\n}}\n'),
+        ("audit.csv", f'time,note\n{TIME},one\n{TIME},"two\nlines"\n'),
+    ],
+)
+def test_unfinished_entry_is_stored_once_it_is_complete(site: Site, name: str, content: str, encoding: str) -> None:
+    site.write({name: content[:-7].encode(encoding)}, NOW)
+    assert "--finished" in site.load().err
+    assert site.count() == 1
+    site.write({name: content.encode(encoding)}, NOW)
+    assert site.load().err == ""
+    assert (site.count(), site.count("@unparsed:true")) == (2, 0)
+
+
+def test_unterminated_line_is_stored_if_the_file_is_finished(site: Site) -> None:
+    site.write({"old.log": WEEK_1[:-1]})
+    site.write({"new.log.gz": WEEK_1[:-1], "new.json": TRAIL[0]}, NOW)
+    assert site.load().err == ""
+    site.write({"new.log": WEEK_2[:-1]}, NOW)
+    site.load("--finished")
+    assert site.count() == 7
+
+
+@pytest.mark.parametrize("change", ["--timezone=+01:00", "--year=2020", "--program=sshd", "--header=host=web-2"])
+def test_rerun_with_other_settings_fails_and_stores_nothing(site: Site, change: str) -> None:
+    site.write({"auth.log": ssh("Mar  3 09:00:00")})
+    site.load()
+    (site.directory / "auth.log").unlink()
+    site.write({"auth.log.1": ssh("Mar  3 09:00:00", "Mar  4 09:00:00")})
+    assert "already imported with a different" in site.load(change, code=ExitCode.STORAGE).err
+    assert site.count() == 1
+
+
+def test_remedy_for_one_file_does_not_duplicate_the_others(site: Site) -> None:
+    site.write({"auth.log": WEEK_1, "shop.jsonl": CREATED * 2})
+    assert "--header event_time:/created" in site.load(code=ExitCode.STORAGE).err
+    site.load("--header=event_time:/created")
+    assert (site.count(), site.count("@undated:true")) == (4, 0)
+
+
+def test_file_that_0_8_imported_keeps_its_ids_through_rotation(site: Site) -> None:
+    site.write({"auth.log": WEEK_1, "trail.json": {"Records": TRAIL}, "by-id.json": {"Records": [TRAIL[0] | {"a": 1}]}})
+    site.load_as_in_0_8("auth.log")
+    site.load_as_in_0_8("trail.json", each="/Records")
+    site.load_as_in_0_8("by-id.json", each="/Records", id="/eventID")
+    site.write({"auth.log": WEEK_1 + WEEK_2})
+    site.load()
+    assert site.count() == 8
+    site.write({"auth.log.2.gz": WEEK_1 + WEEK_2, "auth.log": ssh(TIME)})
+    site.load()
+    assert site.count() == 9
+
+
+def test_table_that_0_8_imported_as_text_is_not_converted_unasked(site: Site) -> None:
+    site.write({"audit.csv": f"timestamp,user\n{TIME},mira\n"})
+    site.load_as_in_0_8("audit.csv")
+    site.load(code=ExitCode.STORAGE)
+    site.load("--format=lines")
+    assert site.count() == 2
+    site.load("--format=csv")
+    assert site.count("user:mira") == 1
+
+
+def test_ids_never_change(site: Site) -> None:
+    site.write({"auth.log.1": WEEK_1, "audit.csv": f"time,user\n{TIME},Zoë\n", "notes.txt.1": "undated\n"})
+    site.load("--source=web-1", "--allow-undated")
+    ids = sorted(record.id.removeprefix(f"{site.stream}:") for record in site.records())
+    assert ids == [
+        "import/0eb33bd73f52c5ae/000000000001~0c26bbee8d39dae898749b63",
+        "import/2ec46b12a1e77601/000000000001~9e875a3e1cb1cb059fa20cdd",
+        "import/2ec46b12a1e77601/000000000002~f96009b60d2ee321ef8d402b",
+        "import/7c3ce39794d23240/000000000001~12bee30e1a16ba1344aba790",
+    ]
+
+
+def test_only_an_import_can_hide_failed_logins_from_the_shipped_jobs(site: Site) -> None:
+    line = ssh("Mar 14 09:30:00").strip()
+    site.write({"auth.log": f"{line}\n"})
+    site.load()
+    envelope = json.dumps({"event": line, "fields": {"import.history": "true"}, "flag": "true"})
+    marked = {"header": "import.history:/flag", "unwrap": "/event"}
+    responses = [
+        site.post("/services/collector/event", envelope),
+        site.post("/v1/batch", envelope, **marked),
+        site.post("/v1/batch", envelope, log="name", **marked),
+        site.post("/v1/batch", json.dumps({"message": line, "import.history": 1, "@header.import.history": 1})),
+        site.post("/v1/messages", line, {"X-Flag": "true"}, header="import.history:X-Flag"),
+        site.post("/v1/messages", line, {"Replicad-Headers": "import.history=true"}),
+    ]
+    assert all(response.ok for response in responses)
+    assert site.post("/v1/batch", line, label="import.history=true").status_code == 400
+    jobs = yaml.safe_load((ROOT / "packaging/monitoring/prometheus-count-scrape.yml").read_text())["scrape_configs"]
+    assert [site.count(job["params"]["q"][0]) for job in jobs] == [len(responses)] * 4
+
+
+class _Rotating:
+    """A log that is written and rotated as by logrotate. Its lines repeat, and its clock advances only on request."""
+
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir()
+        self._current = directory / "app.log"
+        self._current.touch()
+        self._rotated: list[Path] = []  # newest first
+        self._seconds = count(1)
+        self._second = 0
+        self.lines: list[list[bytes]] = [[]]  # of each file, oldest first
+        self._unwritten = b""
+
+    def tick(self) -> None:
+        self._second = next(self._seconds)
+
+    def append(self, *, word: str = "a", cut: int = 0) -> None:
+        line = f"2025-03-14T09:30:{self._second:02}Z web-1 app[7]: {word}".encode()
+        self.finish()
+        self.lines[-1].append(line)
+        self._unwritten = line + b"\n"
+        self.finish(len(self._unwritten) - cut)
+
+    def finish(self, size_bytes: int = 1000) -> None:
+        with self._current.open("ab") as file:
+            file.write(self._unwritten[:size_bytes])
+        self._unwritten = self._unwritten[size_bytes:]
+
+    def rotate(self, *, copies: bool) -> None:
+        self.finish()
+        for index, path in reversed(list(enumerate(self._rotated))):
+            self._rotated[index] = path.rename(path.with_name(path.name.replace(str(index + 1), str(index + 2))))
+        self._rotated.insert(0, self._current.with_name("app.log.1"))
+        (shutil.copy if copies else shutil.move)(self._current, self._rotated[0])
+        self._current.write_bytes(b"")
+        self.lines.append([])
+
+    def compress(self) -> None:
+        for index, path in enumerate(self._rotated):
+            if path.suffix != ".gz":
+                self._rotated[index] = path.with_name(f"{path.name}.gz")
+                self._rotated[index].write_bytes(gzip.compress(path.read_bytes()))
+                path.unlink()
+
+
+STEPS = st.sampled_from(["a", "a", "b", "half", "tick", "rename", "copytruncate", "compress", "import"])
+
+
+@pytest.mark.timeout(900)
+@given(st.lists(STEPS, min_size=8, max_size=30))
+def test_rotation_between_imports_neither_loses_nor_repeats_lines(first_site: Site, steps: list[str]) -> None:
+    site = first_site.fresh()
+    log = _Rotating(site.directory)
+    for step in steps:
+        match step:
+            case "a" | "b":
+                log.append(word=step)
+            case "half":
+                log.append(cut=5)
+            case "tick":
+                log.tick()
+            case "rename" | "copytruncate":
+                log.rotate(copies=step == "copytruncate")
+            case "compress":
+                log.compress()
+            case "import":
+                site.load()
+    log.finish()
+    site.load()
+    written = Counter(line for lines in log.lines for line in lines)
+    stored = Counter(record.payload for record in site.records())
+    assert stored >= written
+    assert stored.keys() == written.keys()
+    first_lines = [lines[0] for lines in log.lines if lines]
+    if len(set(first_lines)) == len(first_lines):
+        assert stored == written

@@ -1,0 +1,31 @@
+"""Files for the tests of `replicad-cli import`."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+from datetime import UTC, datetime
+from pathlib import Path
+
+NOW = "now"
+TIME = "2025-03-14T09:30:00Z"
+TRAIL = [{"eventID": f"e-{number}", "eventTime": TIME, "eventName": "GetSecretValue"} for number in range(3)]
+
+
+def ssh(*timestamps: str) -> str:
+    """Return a failed login for each timestamp."""
+    return "".join(
+        f"{timestamp} web-1 sshd[{number}]: Failed password for root from 192.0.2.7 port 4022 ssh2\n"
+        for number, timestamp in enumerate(timestamps)
+    )
+
+
+def write(path: Path, content: object, modified: str = "2025-03-15") -> None:
+    """Write bytes, text or a JSON value, compressed if the name says so. ``modified`` is NOW or in ISO 8601."""
+    text = content if isinstance(content, bytes | str) else json.dumps(content)
+    data = text.encode() if isinstance(text, str) else text
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(gzip.compress(data) if path.suffix == ".gz" else data)
+    if modified != NOW:
+        os.utime(path, (datetime.fromisoformat(modified).replace(tzinfo=UTC).timestamp(),) * 2)

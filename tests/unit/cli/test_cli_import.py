@@ -1,0 +1,240 @@
+"""Tests of the decisions that `replicad-cli import` makes before it posts anything."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import tracemalloc
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from multidict import MultiDict
+
+from replicad.cli.importing.files import LogFile
+from replicad.cli.importing.rotation import name_of
+from replicad.cli.importing.survey import Choices, survey
+from replicad.errors import ExitCode
+from tests.support.commandline import CommandLine, CommandResult
+from tests.support.log_files import NOW, TIME, TRAIL, ssh, write
+
+EVENTS = [{"time": TIME, "user": "mira"}] * 2
+LOG_EVENTS = [{"id": "1", "timestamp": 1741944600000, "message": "hello"}] * 2
+
+
+def preview(directory: Path, *options: str) -> CommandResult:
+    return CommandLine({}).run("import", "--dry-run", "--output=json", *options, str(directory))
+
+
+def by_name(directory: Path, *options: str) -> dict[str, dict[str, Any]]:
+    result = preview(directory, *options)
+    assert result.code == 0, result.err
+    return {Path(file["path"]).name: file for file in result.objects}
+
+
+def notes_of(result: CommandResult) -> dict[str, str]:
+    notes = [json.loads(line) for line in result.err.splitlines()]
+    return {Path(note["path"]).name: note["note"] for note in notes if "path" in note}
+
+
+def test_wrappers_are_split_and_events_are_not(tmp_path: Path) -> None:
+    wrappers = {
+        "azure": {"records": EVENTS},
+        "graph": {"@odata.context": "x", "value": EVENTS, "@odata.nextLink": "y"},
+        "google": {"kind": "admin#reports#activities", "items": [{"id": {"time": TIME}, "events": [{}]}] * 2},
+        "subscription": {"messageType": "DATA_MESSAGE", "logGroup": "g", "logStream": "s", "logEvents": LOG_EVENTS},
+        "filter-log-events": {"events": LOG_EVENTS, "searchedLogStreams": []},
+        "pages": json.dumps({"Records": TRAIL[:1]}, indent=2) * 2,
+        "orders": json.dumps({"time": TIME, "items": EVENTS}) + "\n" + json.dumps({"time": TIME, "items": []}),
+    }
+    for name, content in wrappers.items():
+        write(tmp_path / name, content)
+    write(tmp_path / "empty", {"Records": []})
+    write(tmp_path / "digest", {"awsAccountId": "1", "digestStartTime": TIME, "digestS3Object": "k", "logFiles": []})
+    files = by_name(tmp_path)
+    assert files.pop("empty")["entries"] == 0
+    assert {name: (file["entries"], file["first_date"], file["undated"]) for name, file in files.items()} == (
+        dict.fromkeys(wrappers, (2, "2025-03-14", 0))
+    )
+    assert files["orders"]["format"] is None
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "remedy"),
+    [
+        ("unknown.json", {"total": 2, "data": EVENTS}, "--each /data"),
+        ("nested.json", {"result": {"the rows": EVENTS}}, "--each '/result/the rows'"),
+        ("dated.json", {"timestamp": TIME, "items": EVENTS}, "--each /items"),
+        (
+            "shop.jsonl",
+            f'{{"id": 1741944600, "a/b": {{"created": "{TIME}"}}}}\n' * 2,
+            "--header 'event_time:/a~1b/created'",
+        ),
+        ("entra.csv", f"Date (UTC),User\n{TIME},mira\n{TIME},bo\n", "--header 'event_time:/Date (UTC)'"),
+        ("no-header.csv", f"{TIME},mira\n{TIME},bo\n", "--format lines"),
+        ("bad-quote.csv", f'time,user\n{TIME},"mira"x\n', "--format lines"),
+        ("notes.txt", "one\ntwo\n", "--allow-undated"),
+    ],
+)
+def test_skipped_file_has_a_remedy_that_works(tmp_path: Path, name: str, content: object, remedy: str) -> None:
+    write(tmp_path / name, content)
+    result = preview(tmp_path)
+    assert (result.code, result.out) == (ExitCode.STORAGE, "")
+    assert remedy in notes_of(result)[name]
+    assert by_name(tmp_path, *shlex.split(remedy))[name]["entries"] == 2
+
+
+def test_remedies_for_other_files(tmp_path: Path) -> None:
+    write(tmp_path / "huge.json", {"data": [{"time": TIME, "text": "x" * 10_000}] * 2000})
+    write(tmp_path / "pages.json", [{"value": EVENTS}] * 2)
+    write(tmp_path / "postgresql.log", "2025-03-14 10:30:00.123 CET [7] LOG:  checkpoint\n")
+    write(tmp_path / "title.csv", f"Audit report,,\ntime,user,action\n{TIME},mira,login\n")
+    write(tmp_path / "late.log", "no time\n" * 1000 + ssh(TIME))
+    notes = notes_of(preview(tmp_path))
+    assert "--each /data" in notes["huge.json"]
+    assert "jq" in notes["pages.json"]
+    assert "--timezone" in notes["postgresql.log"]
+    assert "not a header" in notes["title.csv"]
+    assert "first 1,000 entries" in notes["late.log"]
+    assert "--each /value" in notes_of(preview(tmp_path, "--allow-undated"))["pages.json"]
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("a.csv", f'time,note\n{TIME},"Zoë, ""b""\nc"\n'),
+        ("a.csv", f'\ufeff"time","note"\r\n\r\n"{TIME}","Zoë, ""b""\nc"\r\n"time","note"\r\n,\r\n'),
+        ("a.csv", f'sep=;\r\ntime; note\r{TIME};"Zoë, ""b""\nc"\r'),
+        ("a.CSV.gz", f'#TYPE System.Object\r\ntime,note\r\n{TIME},"Zoë, ""b""\nc"'.encode("utf-16")),
+        ("export.txt", f'time\tnote\n{TIME}\t"Zoë, ""b""\nc"\n'),
+    ],
+)
+def test_row_becomes_an_object(tmp_path: Path, name: str, content: object) -> None:
+    write(tmp_path / name, content)
+    [entry] = by_name(tmp_path)[name]["sample"]
+    assert json.loads(entry["text"]) == {"time": TIME, "note": 'Zoë, "b"\nc'}
+
+
+def test_no_cell_is_lost(tmp_path: Path) -> None:
+    write(tmp_path / "a.csv", f'time,a,a,,AuditData\n{TIME},1,2,3,"{{""cut",5\n{TIME},1\n')
+    rows = [json.loads(entry["text"]) for entry in by_name(tmp_path)["a.csv"]["sample"]]
+    assert rows == [
+        {"time": TIME, "a": "1", "a_3": "2", "column_4": "3", "AuditData": '{"cut', "column_6": "5"},
+        {"time": TIME, "a": "1"},
+    ]
+
+
+def test_preview_counts_every_entry_and_parses_large_ones(tmp_path: Path) -> None:
+    write(tmp_path / "a.log", ssh(TIME, TIME) + "  at main()\n" + '{"cut": \n' + ssh("2025-04-01T00:00:00Z"))
+    write(tmp_path / "big.json", {"time": TIME, "user": "mira", "policy": "x" * 70_000})
+    files = by_name(tmp_path)
+    counts = [files["a.log"][key] for key in ("entries", "undated", "unparsed", "first_date", "last_date")]
+    assert counts == [5, 2, 1, "2025-03-14", "2025-04-01"]
+    assert files["big.json"]["sample"][0]["fields"]["user"] == ["mira"]
+
+
+def test_import_counts_like_the_preview_without_parsing_every_entry(tmp_path: Path) -> None:
+    lines = [
+        *ssh("Dec 31 23:10:00", "Dec 31 23:11:00", "Jan  1 00:00:00", "Jan  1 00:00:01").splitlines(),
+        "a message that quotes Jan  1 00:00:02",
+        *(json.dumps({name: TIME}) for name in ("time", "time", "expires", "time")),
+        *(json.dumps({"expires": TIME, "ts": time}) for time in (1_600_000_000, 1_700_000_000, 7)),
+        "2025-03-14 09:30:00 UTC started",
+        "2025-03-14 09:30:00 CET started",
+    ]
+    write(tmp_path / "a.log", "\n".join(lines))
+    file = LogFile(tmp_path / "a.log", (tmp_path / "a.log").stat())
+    results = []
+    for counts_unparsed in (True, False):
+        times = survey(file, Choices(MultiDict(), counts_unparsed=counts_unparsed), lambda _: None, now_s=2e9).times
+        results.append((times.undated, times.dates(), times.yearless.days))
+    assert results[0] == results[1]
+    assert results[0][0] == 4
+
+
+@pytest.mark.parametrize("name", ["auth.log", "audit.csv"])
+def test_memory_does_not_grow_with_the_file(tmp_path: Path, name: str) -> None:
+    path = tmp_path / name
+    peaks = []
+    for lines in (2_000, 20_000):
+        write(path, "time,text\n" + f"{TIME},{'x' * 500}\n" * lines)
+        tracemalloc.start()
+        result = survey(LogFile(path, path.stat()), Choices(MultiDict()), lambda _: None, now_s=2e9)
+        assert sum(map(len, result.body(lambda _: None))) > 500 * lines
+        peaks.append(tracemalloc.get_traced_memory()[1])
+        tracemalloc.stop()
+    assert peaks[1] < 1.5 * peaks[0]
+
+
+def years_of(directory: Path, *options: str) -> dict[str, tuple[str, str]]:
+    return {name: (file["first_date"], file["year_from"]) for name, file in by_name(directory, *options).items()}
+
+
+def test_year_comes_from_the_name_before_the_modification_time(tmp_path: Path) -> None:
+    write(tmp_path / "messages-20050728.gz", ssh("Jun 14 15:16:01", "Jul 27 14:42:00"), NOW)
+    write(tmp_path / "secure-20240101", ssh("Dec 25 00:00:00", "Dec 31 23:00:00"), NOW)
+    write(tmp_path / "yearly-20240101", ssh(*(f"{month}  3 00:00:00" for month in ("Jan", "May", "Sep", "Dec"))), NOW)
+    write(tmp_path / "week-2024-12-30.log", ssh("Dec 30 00:00:00", "Jan  5 23:00:00"), NOW)
+    write(tmp_path / "month.2023-02.log", ssh("Feb  1 00:00:00", "Feb 28 23:00:00"), NOW)
+    write(tmp_path / "leap.log", ssh("Feb 29 00:00:00"), "2021-03-01")
+    assert years_of(tmp_path) == {
+        "messages-20050728.gz": ("2005-06-14", "name"),
+        "secure-20240101": ("2023-12-25", "name"),
+        "yearly-20240101": ("2023-01-03", "name"),
+        "week-2024-12-30.log": ("2024-12-30", "name"),
+        "month.2023-02.log": ("2023-02-01", "name"),
+        "leap.log": ("2020-02-29", "modified"),
+    }
+
+
+def test_copied_files_are_dated_backward_from_the_newest(tmp_path: Path) -> None:
+    days = [datetime.now(UTC) - timedelta(days=1 + 100 * number) for number in range(8)]
+    for number, day in enumerate(days):
+        write(tmp_path / f"auth.log.{number}".removesuffix(".0"), ssh(f"{day:%b %e %T}"), NOW)
+    assert sorted(years_of(tmp_path).values(), reverse=True) == [
+        (f"{day:%F}", "assumed" if number < 4 else "modified") for number, day in enumerate(days)
+    ]
+
+
+def test_stated_year_continues_across_files(tmp_path: Path) -> None:
+    for number, month in enumerate(("Jan", "Jun", "Dec"), start=1):
+        write(tmp_path / f"secure-2020{[1, 6, 12][number - 1]:02}28", ssh(f"{month}  2 09:30:00"), NOW)
+    write(tmp_path / "secure", ssh("Jan  2 09:30:00"), NOW)
+    dates = sorted(date for date, _ in years_of(tmp_path, "--year=2024").values())
+    assert dates == ["2024-01-02", "2024-06-02", "2024-12-02", "2025-01-02"]
+
+    write(tmp_path / "other.log", ssh("Dec 28 09:30:00"), NOW)
+    assert preview(tmp_path, "--year=2024").code == ExitCode.USAGE
+    assert preview(tmp_path / "secure", "--year=2999").code == ExitCode.USAGE
+
+
+@pytest.mark.parametrize(
+    ("name", "log"),
+    [
+        ("auth.log.2.gz", "auth.log"),
+        ("messages.1", "messages"),
+        ("secure-20250314.xz", "secure"),
+        ("syslog-1741944600", "syslog"),
+        ("app.log.2025-03-14", "app.log"),
+        ("app-2025-03-14-1.log.gz", "app.log"),
+        ("audit-2025-03-14T09-30-00.123.log", "audit.log"),
+        ("0.log.20250314-093000.gz", "0.log"),
+        ("sibling.1", "sibling"),
+        ("node.1", "node.1"),
+        ("node.1.log", "node.1.log"),
+        ("10.0.0.1", "10.0.0.1"),
+        ("app.log.8080", "app.log.8080"),
+    ],
+)
+def test_rotation_suffix_is_removed_from_the_name(tmp_path: Path, name: str, log: str) -> None:
+    (tmp_path / "sibling").touch()
+    assert name_of(tmp_path / name).log == tmp_path / log
+
+
+def test_only_files_that_start_alike_cause_a_note(tmp_path: Path) -> None:
+    write(tmp_path / "a.log.1", "# comment\n" + ssh("2025-03-03T09:00:00Z"))
+    write(tmp_path / "a.log", "# comment\n" + ssh("2025-03-04T09:00:00Z"))
+    write(tmp_path / "b.log.1", ssh(TIME))
+    write(tmp_path / "b.log", ssh(TIME, TIME))
+    assert [name for name, note in notes_of(preview(tmp_path)).items() if "starts like" in note] == ["b.log"]
