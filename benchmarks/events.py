@@ -77,7 +77,7 @@ async def through_post_stream(channel: aio.Channel, token: str, count: int, *, w
 
     def requests() -> Iterator[PostStreamRequest]:
         for sequence, batch in enumerate(batches):
-            messages = [Message(id=event.id, payload=payload_of(event), headers=event.headers) for event in batch]
+            messages = [Message(id=str(event.id), payload=payload_of(event), headers=event.headers) for event in batch]
             yield PostStreamRequest(sequence=sequence, messages=messages, write_concern=CONCERN)
 
     path = "/replicad.v1.Log/PostStream"

@@ -58,6 +58,7 @@ from replicad.client.tls import ClientTls
 from replicad.client.types import (
     FilterOptions,
     Filters,
+    Id,
     NewMaster,
     OnProgress,
     Outcome,
@@ -204,7 +205,7 @@ class AsyncClient:
         self,
         payload: Payload,
         *,
-        id: str | None = None,
+        id: Id | None = None,
         stream: StreamChoice = None,
         headers: Mapping[str, str] | None = None,
         expected_size: int | None = None,
@@ -220,9 +221,11 @@ class AsyncClient:
         message ID. To retry later, post the message with the same ID and stream.
 
         Args:
-            payload: Bytes, a string (stored as UTF-8) or a dict (stored as JSON with sorted keys). In a dict, a
-                ``Decimal``, a ``UUID`` and a timezone-aware ``datetime`` become strings, the last in UTC.
-            id: A unique ID of 1 to 128 printable ASCII characters. Default: a new UUIDv7.
+            payload: Bytes, a string (stored as UTF-8), or a dict or dataclass (stored as JSON with sorted keys). In
+                JSON, an ``Enum`` becomes its value and a set a sorted list. Decimals, UUIDs, paths, IP addresses,
+                dates, times and durations become strings. A ``datetime`` needs a time zone, and is stored in UTC.
+            id: A unique ID of 1 to 128 printable ASCII characters, or a value such as an int or a UUID, which is
+                converted to a string. Default: a new UUIDv7.
             stream: The stream to post to, or False for none. The ID is prefixed with ``STREAM:`` unless it already has
                 that prefix. Default: the client's stream.
             headers: String keys and values to store with the message.
@@ -425,7 +428,7 @@ class AsyncClient:
 
     # --- read -------------------------------------------------------------------------------------------------------
 
-    async def get(self, id: str, *, stream: StreamChoice = None) -> Record:
+    async def get(self, id: Id, *, stream: StreamChoice = None) -> Record:
         """Return the committed record with this exact ID. Requires the ``reader`` role.
 
         Args:
@@ -489,7 +492,8 @@ class AsyncClient:
                   untrusted values through the other filters, which treat every character literally.
                 * ``where``: Matches records in which every field in this dict has exactly this value, as with
                   ``field:="value"``. Values are compared as :meth:`post` would store them, so ``7`` matches ``"7"``
-                  but not ``7.0``. None, lists and built-in fields are rejected.
+                  but not ``7.0``. A ``Decimal`` matches every equal number. None, lists and built-in fields are
+                  rejected.
                 * ``stream``: A name, ``NAME.*`` for all streams under a name, or a list of these. A single name is also
                   prefixed to ``id``. False reads everything the token can access. Default: the client's stream, if any.
                 * ``id``: Matches the record with this ID. If there is none, matches log shipper events that are stored
@@ -499,7 +503,7 @@ class AsyncClient:
                 * ``text``: Matches payloads that contain this string as whole words, ignoring case. If you pass a
                   list, every string must match. Encrypted payloads never match.
                 * ``since``, ``until``: The inclusive start and exclusive end of a time range. Pass a timezone-aware
-                  datetime or a string in command-line syntax, such as "1h" (ago) or "2027-01-31".
+                  datetime, a date, or a string in command-line syntax, such as "1h" (ago) or "2027-01-31".
                 * ``clock``: Whether ``since`` and ``until`` refer to "arrival" time (the default) or "event" time.
                 * ``include_system``: Include replicad's system records; without them, offsets have gaps. Filtering on
                   a "replicad:" ID or header, or on a "node:" author, always includes them.
@@ -873,7 +877,7 @@ class AsyncClient:
         recent = await counting.recent_fields(request, partial(self._nodes.search, rpcs.FIELDS))
         return await counting.with_further_hints(recent, match, self._nodes.page) if all_notes else recent
 
-    async def outcome(self, id: str, *, stream: StreamChoice = None) -> Outcome:
+    async def outcome(self, id: Id, *, stream: StreamChoice = None) -> Outcome:
         """Check whether a message is in the log, typically after OutcomeUnknown. Requires the ``reader`` role.
 
         Args:
@@ -1121,7 +1125,7 @@ class AsyncClient:
 
     async def receipt(
         self,
-        id: str | None = None,
+        id: Id | None = None,
         *,
         offset: int | None = None,
         stream: StreamChoice = None,

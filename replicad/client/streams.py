@@ -14,8 +14,9 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from replicad.client.payloads import id_text
 from replicad.client.retry import copy_error
-from replicad.client.types import Filters, Principal, StreamChoice
+from replicad.client.types import Filters, Id, Principal, StreamChoice
 from replicad.errors import BadRequest, ErrorVariant, Forbidden, NotFound
 from replicad.log.streams import ID_HAS_STREAM, id_in_stream, stream_fault, stream_of, streams_text
 from replicad.query.filters import Filter
@@ -46,6 +47,8 @@ def filter_of(
         arguments["stream"] = default_stream or None
     elif stream is False:
         arguments["stream"] = None
+    if filters.get("id") is not None:
+        arguments["id"] = id_text(filters["id"])
     where = arguments.pop("where", None)
     match = Filter.of(**arguments, timezone=timezone)
     check_texts(match.texts)
@@ -57,13 +60,14 @@ def filter_of(
 
 
 @contextmanager
-def looking_up(key: str, *, stream: str) -> Iterator[str]:
+def looking_up(key: Id, *, stream: str) -> Iterator[str]:
     """Yield ``key`` with the stream prefix added, for use in an ID lookup. Raises BadRequest.
 
     If the ``with`` block raises NotFound, a remark about stream prefixes is added to the error message. ``key`` need
     not be a valid message ID, because log shippers can use any string as an event ID.
     """
-    if not isinstance(key, str) or not key:
+    key = id_text(key)
+    if not key:
         raise BadRequest(f"id must be a non-empty str, not {key!r}")
     record_id = Filter.of(id=id_in_stream(key, stream=stream)).id  # rejects strings that cannot be sent in a request
     try:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from datetime import datetime
+from datetime import date, time
 from decimal import Decimal
-from typing import Any, Literal, NamedTuple, TypedDict
+from enum import Enum
+from pathlib import PurePath
+from typing import Any, ClassVar, Literal, NamedTuple, Protocol, TypedDict
 from uuid import UUID
 
 from replicad.core.health import Problem
@@ -16,7 +18,15 @@ from replicad.wire.records import Record
 
 __all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Problem", "Record", "RecordBatches", "Status"]
 
-Payload = bytes | str | Mapping[str, Any]  # a string is stored as UTF-8, a mapping as JSON
+
+class Dataclass(Protocol):
+    """An instance of any dataclass."""
+
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+Payload = bytes | str | Mapping[str, Any] | Dataclass  # a string is stored as UTF-8, the last two as JSON
+Id = str | int | UUID | Decimal | Enum | date | time | PurePath  # stored as text
 RecordBatches = AsyncGenerator[list[Record], None]  # lists of records, in order
 OnProgress = Callable[[float], None]  # called with the fraction of a search completed, from 0 to 1
 StreamChoice = str | Literal[False] | None  # a stream name, False for no stream, or None for the default
@@ -25,14 +35,14 @@ StreamChoice = str | Literal[False] | None  # a stream name, False for no stream
 class FilterOptions(TypedDict, total=False):
     """All read filters except the query; see :meth:`AsyncClient.list`."""
 
-    where: Mapping[str, str | int | float | datetime | Decimal | UUID] | None
+    where: Mapping[str, object] | None
     stream: Sequence[str] | StreamChoice
-    id: str | None
+    id: Id | None
     author: str | None
     headers: Mapping[str, str] | None
     text: str | Sequence[str] | None
-    since: datetime | str | None
-    until: datetime | str | None
+    since: date | str | None
+    until: date | str | None
     clock: str
     include_system: bool
     extract: str | None
@@ -48,13 +58,13 @@ class NewMessage(NamedTuple):
     """A message with an ID or headers, for :meth:`AsyncClient.post_many`.
 
     Attributes:
-        payload: Bytes, a string (stored as UTF-8) or a dict (stored as JSON).
+        payload: Bytes, a string (stored as UTF-8), or a dict or dataclass (stored as JSON).
         id: 1 to 128 printable ASCII characters, or None to generate a UUIDv7.
         headers: Keys and values to store with the message.
     """
 
     payload: Payload
-    id: str | None = None
+    id: Id | None = None
     headers: Mapping[str, str] | None = None
 
 

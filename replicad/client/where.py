@@ -2,7 +2,7 @@
 
 No input can widen the result, for these reasons:
 
-1. Names are escaped and values are quoted, so each pair is exactly one condition.
+1. Names are escaped and values are quoted or numeric, so each pair is exactly one condition.
 2. The caller's query must be valid by itself, so it cannot close the parentheses around it, as ``a) OR (b`` would.
 3. That query comes last. Otherwise, a slash in it and one in a value could enclose a regular expression.
 4. Built-in fields and reserved headers are rejected, because a condition on them can add system records to a read.
@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from decimal import Decimal
+from enum import Enum
 
 from replicad.client.payloads import json_bytes
 from replicad.errors import BadRequest
@@ -45,6 +47,8 @@ def _condition(name: str, value: object) -> str:
             f"where does not support the reserved field {name!r:.100}; use the id, author, stream or headers filter, "
             "or a query"
         )
+    if isinstance(value, Enum):
+        value = value.value
     # Nodes compare the text in the payload, so encode the value as a post would.
     encoded = json_bytes({name: value}, argument="where")
     [stored] = json.loads(encoded, parse_int=str, parse_float=str).values()
@@ -55,4 +59,6 @@ def _condition(name: str, value: object) -> str:
             f"where[{name!r:.100}] must be a single value, not {type(value).__name__}; omit the field to match any "
             "value, or use a query for missing fields and alternatives"
         )
+    if isinstance(value, Decimal):  # 9.90 is stored with its zero, and only a range compares numbers
+        return f"{quote_field(name)}:[{stored} TO {stored}]"
     return f"{quote_field(name)}:={in_quotes(stored)}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -65,8 +65,8 @@ class Filter:
         author: str | None = None,
         headers: Mapping[str, str] | None = None,
         text: str | Sequence[str] | None = None,
-        since: datetime | str | None = None,
-        until: datetime | str | None = None,
+        since: date | str | None = None,
+        until: date | str | None = None,
         clock: str = "arrival",
         include_system: bool = True,
         extract: str | None = None,
@@ -189,8 +189,10 @@ def zone_of(timezone: str | None) -> tzinfo:
         raise BadRequest(str(exc)) from exc
 
 
-def _time_of(name: str, time: datetime | str | None, *, now: datetime, zone: tzinfo) -> datetime | None:
+def _time_of(name: str, time: date | str | None, *, now: datetime, zone: tzinfo) -> datetime | None:
     """Convert a ``since`` or ``until`` value to a timezone-aware datetime. "1h" means one hour before ``now``."""
+    if isinstance(time, date) and not isinstance(time, datetime):
+        time = time.isoformat()
     if isinstance(time, str):
         try:
             return parse_filter_time(time, now=now, zone=zone)

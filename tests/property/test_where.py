@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC
+from decimal import Decimal
 
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
@@ -22,6 +23,7 @@ FRAGMENTS = [*PARTS, " OR ", " AND ", "NOT ", ") OR (", '" OR "', "a:/", "/ ", "
 texts = st.lists(st.sampled_from(FRAGMENTS), max_size=5).map("".join) | st.text(max_size=5)
 names = texts.filter(lambda name: name and not is_builtin_field(name) and not name.startswith(RESERVED_HEADER_PREFIX))
 scalars = st.one_of(st.booleans(), st.integers(), st.floats(allow_nan=False, allow_infinity=False), st.uuids())
+decimals = st.decimals(allow_nan=False, allow_infinity=False)
 many_examples = settings(max_examples=10 * settings().max_examples)  # each takes only milliseconds
 
 
@@ -59,6 +61,15 @@ def test_result_is_the_intersection(name: str, value: str, other: str, query: st
         assert combined.matches(event) == (stored == value and alone.matches(event))
 
 
-@given(scalars | st.decimals(allow_nan=False, allow_infinity=False) | st.datetimes(timezones=st.just(UTC)))
+@given(scalars | decimals | st.datetimes(timezones=st.just(UTC)) | st.dates() | st.times() | st.timedeltas())
 def test_a_posted_value_matches_itself(value: object) -> None:
     assert compiled(where={"f": value}).matches(event_with(payload_bytes({"f": value})))
+
+
+@given(decimals, decimals)
+@example(Decimal("9.90"), Decimal("9.9"))
+@example(Decimal("-100"), Decimal("-1E+2"))
+@example(Decimal("0E-10"), Decimal("-0"))
+@example(Decimal("1" * 40), Decimal("1" * 39 + "2"))
+def test_decimals_match_if_they_are_equal(posted: Decimal, wanted: Decimal) -> None:
+    assert compiled(where={"f": wanted}).matches(event_with(payload_bytes({"f": posted}))) == (posted == wanted)

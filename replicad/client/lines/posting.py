@@ -60,7 +60,7 @@ class LineCounts:
         if self.split:
             pieces = [message for message in messages if type(message.payload) is _Piece]
             self.confirmed -= len(pieces)
-        self.confirmed_bytes += sum([len(message.payload) for message in messages]) + len(messages)
+        self.confirmed_bytes += sum([len(cast(bytes, message.payload)) for message in messages]) + len(messages)
         self.duplicates += len([posted for posted in results if posted.duplicate])
         offsets = [posted.offset for posted in results]  # unordered, because duplicates keep their original offsets
         lowest = min(offsets)

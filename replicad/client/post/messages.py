@@ -14,8 +14,8 @@ from operator import add
 from typing import NamedTuple, cast
 
 from replicad.client.ids import UuidV7Source
-from replicad.client.payloads import json_bytes
-from replicad.client.types import NewMessage, Payload
+from replicad.client.payloads import fields_of, id_text, json_bytes
+from replicad.client.types import Id, NewMessage, Payload
 from replicad.errors import BadRequest
 from replicad.log.record import are_valid_ids, encode_each_once, encode_headers, header_key_fault, id_fault
 
@@ -39,7 +39,7 @@ Part = Content | BadRequest  # a frame of post_many input, or the error for an i
 
 
 def payload_bytes(payload: object) -> bytes:
-    """Encode a payload. Raises BadRequest unless it is bytes, a string or a JSON-serializable mapping."""
+    """Encode a payload. Raises BadRequest unless it is bytes, a string, or a JSON-serializable mapping or dataclass."""
     if isinstance(payload, bytes | bytearray | memoryview):
         return bytes(payload)
     if isinstance(payload, str):
@@ -47,16 +47,17 @@ def payload_bytes(payload: object) -> bytes:
             return payload.encode()
         except UnicodeEncodeError as exc:
             raise BadRequest(f"payload can't be encoded as UTF-8: {exc}") from exc
-    if isinstance(payload, Mapping):
-        return json_bytes(payload, argument="payload")
     if isinstance(payload, BadRequest):  # from _frozen()
         raise payload
-    raise BadRequest(f"payload must be bytes, str or dict, not {type(payload).__name__}")
+    if (fields := fields_of(payload)) is not None:
+        return json_bytes(fields, argument="payload")
+    raise BadRequest(f"payload must be bytes, str, dict or a dataclass, not {type(payload).__name__}")
 
 
-def checked_id(message_id: str) -> str:
-    """Validate a message ID. Raises BadRequest if the log would reject it."""
-    fault = id_fault(message_id) if isinstance(message_id, str) else f"id must be str, not {type(message_id).__name__}"
+def checked_id(value: Id) -> str:
+    """Convert a message ID to text. Raises BadRequest if the log would reject it."""
+    message_id = id_text(value)
+    fault = id_fault(message_id)
     if fault is not None:
         raise BadRequest(fault)
     return message_id
@@ -90,7 +91,7 @@ class Snapshot:
     """
 
     payloads: list[Payload] = field(default_factory=list)
-    ids: list[str | None] = field(default_factory=list)
+    ids: list[Id | None] = field(default_factory=list)
     headers: list[Mapping[str, str] | None] = field(default_factory=list)
 
     def __len__(self) -> int:
@@ -175,15 +176,16 @@ def content_of(messages: Snapshot, ids: UuidV7Source) -> Content:
     return Content(message_ids, payloads, headers, sum(map(len, payloads)) + sum(map(len, headers)))
 
 
-def _all_ids(given: Sequence[str | None], source: UuidV7Source) -> list[str]:
+def _all_ids(given: Sequence[Id | None], source: UuidV7Source) -> list[str]:
     """Validate the IDs, generating one for each None. Raises BadRequest."""
     missing = given.count(None)
     if missing == len(given):
         return source.many(missing)
     new_ids = iter(source.many(missing))
     ids = [next(new_ids) if message_id is None else message_id for message_id in given]
-    if set(map(type, ids)) == {str} and are_valid_ids(ids):
-        return ids
+    texts = cast("list[str]", ids)
+    if set(map(type, ids)) == {str} and are_valid_ids(texts):
+        return texts
     return list(map(checked_id, ids))
 
 

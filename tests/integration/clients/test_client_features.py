@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import pytest
 
@@ -168,7 +169,7 @@ async def test_dicts_are_stored_as_json_and_found_by_id(client: AsyncClient) -> 
 
     def reused_dict() -> Iterator[dict[str, object]]:
         event: dict[str, object] = {}
-        for value in (1, {"a set"}, 3):
+        for value in (1, object(), 3):
             event["n"] = value
             yield event
 
@@ -268,6 +269,16 @@ async def test_where_matches_exactly_in_every_read(client: AsyncClient) -> None:
         assert (await anext(tail)).offset == offsets[2]
     async with client.consume("where", follow=False, **filters) as subscription:
         assert [record.offset async for records in subscription for record in records] == [offsets[2]]
+
+
+async def test_values_of_a_model_identify_and_select_records(client: AsyncClient) -> None:
+    ids = [UUID(int=7), UUID(int=8)]
+    await client.post({"price": Decimal("9.90")}, id=ids[0], stream="model")
+    async for _ in client.post_many([NewMessage({"price": Decimal("9.91")}, id=ids[1])], stream="model"):
+        pass
+    counts = await client.count(where={"price": Decimal("9.9")}, by="@id", stream="model", level="linearizable")
+    assert [row.values for row in counts.rows] == [(f"model:{ids[0]}",)]
+    assert (await client.get(ids[1], stream="model")).json() == {"price": "9.91"}
 
 
 @pytest.mark.parametrize("newest_first", [False, True])

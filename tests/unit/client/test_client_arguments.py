@@ -31,7 +31,7 @@ NOT_ITERABLE = "must be an iterable of messages, such as a list, not"
 
 #: A call, and the error that it raises: its class, and what its text begins with.
 WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
-    "payload": (lambda client: client.post(7), BadRequest, "payload must be bytes, str or dict, not int"),
+    "payload": (lambda client: client.post(7), BadRequest, "payload must be bytes, str, dict or a dataclass, not int"),
     "id": (lambda client: client.post("x", id="é"), BadRequest, "ID 'é'"),
     "header": (lambda client: client.post("x", headers={"": "v"}), BadRequest, "headers: header key ''"),
     "concern": (lambda client: client.post("x", write_concern=1.5), BadRequest, "unknown write concern '1.5'"),
@@ -98,7 +98,7 @@ WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
         BadRequest,
         f"expected_size {OUT_OF_RANGE} -1",
     ),
-    "id's type": (lambda client: client.post("x", id=7), BadRequest, "id must be str, not int"),
+    "id's type": (lambda client: client.post("x", id=7.5), BadRequest, "id must be a value such as a str"),
     "number's type": (
         lambda client: client.post("x", expected_size="3"),
         BadRequest,
@@ -196,7 +196,7 @@ async def test_invalid_message_from_an_async_iterable_is_rejected(server: Script
         yield 7
 
     async with AsyncClient(server.address, token="") as client:
-        with pytest.raises(BadRequest, match="payload must be bytes, str or dict, not int"):
+        with pytest.raises(BadRequest, match="payload must be bytes, str, dict or a dataclass, not int"):
             await all_posted_async(client.post_many(messages()))
 
 

@@ -301,7 +301,7 @@ async def test_the_input_may_reuse_its_buffer_and_its_dict(log: Log, client: Asy
 
 
 async def test_an_id_of_another_type_fails_only_its_message(log: Log, client: AsyncClient) -> None:
-    messages = [b"before", NewMessage(b"", id=7), b"after"]  # type: ignore[arg-type]
+    messages = [b"before", NewMessage(b"", id=7.5), b"after"]  # type: ignore[arg-type]
     results = [each async for some in client.post_many(messages) for each in some]  # type: ignore[arg-type]
     assert ([type(each) for each in results], log.payloads) == ([Posted, BadRequest, Posted], [b"before", b"after"])
 

@@ -62,7 +62,7 @@ def test_equal_headers_are_encoded_once_and_a_reused_dict_counts_as_it_was() -> 
 @pytest.mark.parametrize(
     ("field", "wrong"),
     [
-        *(("id", wrong) for wrong in ("", "x" * 129, "é", "\n", "replicad:x", 7, b"x")),
+        *(("id", wrong) for wrong in ("", "x" * 129, "é", "\n", "replicad:x", 7.5, b"x")),
         *(("headers", wrong) for wrong in ({"k": ["v"]}, {"k": 1}, {1: "v", "k": "v"}, {"replicad:k": "v"}, ["k"])),
     ],
 )
