@@ -137,7 +137,8 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
             "--since",
             type=timestamp,
             metavar="TIME",
-            help="Only records at or after this time: ISO 8601 (default: UTC), an age such as 2h or 7d, or Unix time.",
+            help="Only records at or after this time: ISO 8601, today, yesterday, an age such as 2h or 1mo, or Unix "
+            "time.",
         ),
         click.option("--until", type=timestamp, metavar="TIME", help="Only records before this time."),
         click.option(

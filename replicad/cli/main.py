@@ -135,6 +135,12 @@ Examples:
   # Show the last 10 records
   replicad-cli list -n 10
 
+  # Search for words and field values
+  replicad-cli list '"login failed" user.name:anna' --since yesterday
+
+  # Count the past month's events by address
+  replicad-cli count --by source.ip --top 10 --clock event --since 1mo
+
   # Print the number of records on each node
   replicad-cli status --output json | jq .size
 

@@ -841,8 +841,8 @@ components:
       name: since
       in: query
       description: >-
-        Only records at or after this time. Accepts ISO 8601 (UTC unless an offset is specified), an age such as 2h or
-        7d, or a Unix timestamp in seconds (10 digits) or milliseconds (13 digits).
+        Only records at or after this time. Accepts ISO 8601 (in `timezone` unless it has an offset), an age such as 2h
+        or 1mo, `today`, `yesterday`, or a Unix timestamp in seconds (10 digits) or milliseconds (13 digits).
       schema: {type: string}
       example: "2026-01-31T12:00:00Z"
     until:

@@ -6,6 +6,7 @@ On invalid input, each parser raises a ValueError whose message describes the ac
 from __future__ import annotations
 
 import re
+from calendar import monthrange
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
@@ -18,6 +19,8 @@ SIZE_UNITS = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
 DURATION_UNITS = {"y": YEAR_S, "w": WEEK_S, "d": DAY_S, "h": 3600, "m": 60, "s": 1, "ms": 0.001}
 
 _NUMBER_AND_UNIT = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?([A-Za-z]*)")
+MONTHS = re.compile(r"([1-9][0-9]{0,3}) ?mo")  # calendar months, which are not a fixed duration
+_DAYS_AGO = {"today": 0, "yesterday": 1}
 _1970 = datetime(1970, 1, 1, tzinfo=UTC)
 
 #: datetime.fromisoformat accepts any separator in place of the T, so it would parse 1799010100000 as a date in 1799. A
@@ -89,13 +92,17 @@ def parse_time(value: object, *, zone: tzinfo = UTC) -> datetime:
 def parse_filter_time(text: str, *, now: datetime, zone: tzinfo = UTC) -> datetime:
     """Parse the value of a ``since`` or ``until`` filter.
 
-    Accepts ISO 8601 (in ``zone`` unless it states one), an age such as ``2h`` or ``7d``, ``now``, or a Unix time in
-    seconds or milliseconds.
+    Accepts ISO 8601, an age such as ``2h`` or ``1mo``, ``now``, ``today``, ``yesterday``, or a Unix time in seconds or
+    milliseconds. Days and months follow the calendar in ``zone``, which also applies to a time that states none.
     """
     age = "0s" if text == "now" else text.removeprefix("-").removesuffix(" ago")  # journalctl style: -2h, 2h ago
     with suppress(ValueError, OverflowError):
         if match := _UNIX_TIME.fullmatch(text):
             time = _1970 + timedelta(seconds=float(match["seconds"] or 0), milliseconds=int(match["ms"] or 0))
+        elif text in _DAYS_AGO:
+            time = parse_time(now.astimezone(zone).date() - timedelta(days=_DAYS_AGO[text]), zone=zone)
+        elif match := MONTHS.fullmatch(age):
+            time = _months_before(now.astimezone(zone), int(match[1])).astimezone(UTC)
         elif _has_unit(age) and _NUMBER_AND_UNIT.fullmatch(age):
             time = now - timedelta(seconds=parse_duration(age))
         else:
@@ -103,9 +110,16 @@ def parse_filter_time(text: str, *, now: datetime, zone: tzinfo = UTC) -> dateti
         if time >= _1970:
             return time
     raise ValueError(
-        "use a value such as 2027-01-31T12:00:00Z or 2027-01-31 (1970 or later), an age such as 2h or 7d, or a Unix"
-        " time in seconds (10 digits) or milliseconds (13 digits)"
+        "use a value such as 2027-01-31T12:00:00Z or 2027-01-31 (1970 or later), an age such as 2h, 7d or 1mo, today,"
+        " yesterday, or a Unix time in seconds (10 digits) or milliseconds (13 digits)"
     )
+
+
+def _months_before(time: datetime, months: int) -> datetime:
+    """Return the same day and time of an earlier month, or its last day if it is too short."""
+    year, month_index = divmod(12 * time.year + time.month - 1 - months, 12)
+    _, last_day = monthrange(year, month_index + 1)
+    return time.replace(year=year, month=month_index + 1, day=min(time.day, last_day))
 
 
 def _in_base_unit(value: object, units: Mapping[str, float]) -> float | None:

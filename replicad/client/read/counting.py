@@ -14,7 +14,6 @@ rules keep the result exact:
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
@@ -45,7 +44,7 @@ from replicad.log.limits import MAX_UINT32
 from replicad.query.filters import Filter
 from replicad.query.hints import HintCode
 from replicad.text.periods import MONTH_MS, WEEK_MS, YEAR_MS, Periods, periods_of
-from replicad.text.units import parse_period
+from replicad.text.units import MONTHS, parse_period
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, count_periods
 from replicad.wire.sums import EXACT, SUM_TEXT, sum_text
@@ -57,7 +56,6 @@ MAX_VALUE_CHARS = 32_000_000  # total for all rows
 ENOUGH_FIELDS = 10_000
 
 RESTARTS = 2  # how many times a count restarts after retention deletes part of its range
-_MONTHS = re.compile(r"([1-9][0-9]{0,3}) ?mo")
 COUNT_LEVELS = ("committed", "linearizable")
 
 Values = tuple[str | None, ...]
@@ -218,7 +216,7 @@ def parse_every(every: timedelta | str) -> Periods:
     """Convert the ``every`` argument of :meth:`AsyncClient.count`. Raises BadRequest."""
     text = f"{every.total_seconds():f}s" if isinstance(every, timedelta) else str(every)
     try:
-        if months := _MONTHS.fullmatch(text):
+        if months := MONTHS.fullmatch(text):
             return Periods(int(months[1]) * MONTH_MS, every_months=int(months[1]))
         every_ms = round(parse_period(text) * 1000)
     except ValueError as exc:

@@ -1,9 +1,10 @@
 // The search toolbar: query box, time and stream menus, and live toggle.
 
+import { gatewayNow } from "./api.js";
 import { currentState, goTo, searchFor } from "./state.js";
 import { offerStreams } from "./streams.js";
 import { $, oneLine, setText } from "./text.js";
-import { ageMs, isoText, parseTime, timeText, zoneName } from "./times.js";
+import { ageMs, calendarMs, isoText, parseTime, timeText, zoneName } from "./times.js";
 import { button } from "./widgets.js";
 
 const PRESETS = new Map([
@@ -92,7 +93,7 @@ function submitRange() {
   const range = {};
   for (const name of ["since", "until"]) {
     const text = $(name).value.trim();
-    const ms = parseTime(text, zone);
+    const ms = parseTime(text, zone) ?? calendarMs(text, zone, gatewayNow());
     if (text && ms === null && ageMs(text) === null) {
       const remedy = "Enter a time such as 2027-01-31 12:00, or an age such as 2h or 7d.";
       setText($("range-fault"), `“${oneLine(text)}” is not a valid time in ${zoneName(zone)}. ${remedy}`);

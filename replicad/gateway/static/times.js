@@ -4,6 +4,7 @@ export const MINUTE_MS = 60_000;
 export const DAY_MS = 86_400_000;
 const UNITS_MS = { ms: 1, s: 1000, m: MINUTE_MS, h: 60 * MINUTE_MS, d: DAY_MS, w: 7 * DAY_MS, y: 366 * DAY_MS };
 const AGE = /^-?(\d+(?:\.\d+)?) ?(ms|[smhdwy])(?: ago)?$/; // as in text/units.py
+const MONTHS = /^-?([1-9]\d{0,3}) ?mo(?: ago)?$/;
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d{1,3})?)?)? ?(Z|[+-]\d\d:\d\d)?$/;
 
 export const zoneName = (zone) => (zone ? Intl.DateTimeFormat().resolvedOptions().timeZone : "UTC");
@@ -30,6 +31,22 @@ export function timeText(ms, zone, { withMs = ms % 1000 !== 0 } = {}) {
 export function ageMs(text) {
   const match = (text === "now" ? "0s" : text).match(AGE);
   return match && Math.round(match[1] * UNITS_MS[match[2]]);
+}
+
+/** Parse "today", "yesterday" or an age such as "1mo" by the calendar in `zone`. Return null for other input. */
+export function calendarMs(text, zone, nowMs) {
+  const wall = new Date(nowMs + aheadMs(nowMs, zone));
+  const [, months] = text.match(MONTHS) ?? [];
+  if (months) {
+    const day = wall.getUTCDate();
+    wall.setUTCMonth(wall.getUTCMonth() - months + 1, 0); // the last day of that month
+    wall.setUTCDate(Math.min(day, wall.getUTCDate()));
+  } else if (text === "today" || text === "yesterday") {
+    wall.setUTCHours(text === "today" ? 0 : -24, 0, 0, 0);
+  } else {
+    return null;
+  }
+  return Math.max(0, zone ? Date.parse(wall.toISOString().slice(0, -1)) : wall.getTime());
 }
 
 /** Parse a timestamp, using `zone` unless it includes an offset. Return null if it is invalid. */

@@ -17,7 +17,7 @@ from replicad.v1 import log_pb2 as pb
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 
-from datetime import date
+from datetime import UTC, date, datetime
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
@@ -26,6 +26,8 @@ from selenium.webdriver.support.select import Select
 
 from replicad.client import NewMessage
 from replicad.ingest.journal import parse_journal
+from replicad.text.units import parse_filter_time
+from replicad.text.zones import parse_zone
 from scripts.sample_events import EVENTS, FIRST_IP, GUESSES, SECOND_ACCOUNT, sample_events
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.gateway import TOKEN
@@ -466,7 +468,7 @@ def test_a_range_that_hides_matches_leads_to_them(page: Browser, site: Site) -> 
     activate(page, "Last 7 days")
     wait_for_total(page, 0)
     assert state_of(page)["since"] == ["7d"]
-    visit(page, since="yesterday")
+    visit(page, since="recently")
     page.wait_for("#failure", "is not a valid time")
 
 
@@ -509,6 +511,19 @@ def test_local_times_follow_summer_time(page: Browser, site: Site) -> None:
     assert state_of(page)["since"] == ["2023-10-28T23:00:00Z"]
     assert state_of(page)["until"] == ["2023-10-29T23:00:00Z"]
     page.wait_for("#ticks", "12:00")
+
+
+@pytest.mark.parametrize("text", ["today", "yesterday", "1mo", "15mo ago"])
+def test_days_and_months_are_those_of_the_gateway(page: Browser, text: str) -> None:
+    page.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Berlin"})
+    now = datetime(2025, 3, 30, 22, 30, tzinfo=UTC)
+    script = "import('./static/times.js').then((times) => times.calendarMs(arguments[0], 'local', arguments[1]))"
+    expected = parse_filter_time(text, now=now, zone=parse_zone("Europe/Berlin"))
+    assert page.value(script, text, 1000 * now.timestamp()) == 1000 * expected.timestamp()
+    visit(page, q=new_id())
+    page.find("#time-menu summary").click()
+    page.find("#since").send_keys(text, Keys.ENTER)
+    page.wait_for("#range-label", "Since 20")
 
 
 LOGINS = [
