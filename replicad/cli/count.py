@@ -13,7 +13,7 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
-from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option, use_timezone
+from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
@@ -65,14 +65,8 @@ def count_options(command: Callable[..., None]) -> Callable[..., None]:
             "--every",
             type=_checked_period,
             metavar="PERIOD",
-            help="Group by time period, such as 10m, 1d, 1w (ISO weeks), 1mo (calendar months) or 1y.",
-        ),
-        click.option(
-            "--timezone",
-            metavar="ZONE",
-            is_eager=True,
-            callback=use_timezone,
-            help="Time zone for --since, --until and periods of whole days, such as America/New_York.  [default: UTC]",
+            help="Group by time period, such as 10m, 1d, 1w (ISO weeks), 1mo (calendar months) or 1y. With "
+            "--timezone, it must be whole days.",
         ),
         filter_options,
         click.option("--from", "from_offset", type=offset, metavar="N", help="Only records at or after this offset."),

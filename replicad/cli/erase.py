@@ -38,6 +38,7 @@ from replicad.log.order_book import ORDER_BYTES_PER_RECORD, ErasureKeys, OrderBo
 from replicad.security.order_files import read_orders, save_orders
 from replicad.security.signing_key import Signer, load_erasure_signer
 from replicad.text.human import count_text, escape_text
+from replicad.text.zones import parse_zone
 
 SAVED_ORDERS = "erasure.orders"
 
@@ -288,11 +289,12 @@ class _Planner:
     ) -> Selection:
         """Show and return the records that match ``terms``, or else the listed ones."""
         progress = self.output.progress_line()
+        zone = parse_zone(filters["timezone"]) if filters["timezone"] else None
 
         def show(record: Record) -> None:
             progress.close()
             with suppress(OutputClosed):  # otherwise `| head` would exit with 0 before ordering the erasure
-                self.output.records([record])
+                self.output.records([record], zone=zone)
 
         selection = Selection(self.client, include_system=filters["include_system"], show=show)
         with closing(progress):

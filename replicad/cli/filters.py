@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from replicad.cli.errors import service_failure
-from replicad.cli.options import header_option, stream_filter, timestamp
+from replicad.cli.options import header_option, stream_filter, timestamp, timezone_option
 from replicad.cli.output import Output
 from replicad.cli.tables import width_of
 from replicad.errors import BadRequest, ErrorVariant
@@ -141,6 +141,7 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
             "time.",
         ),
         click.option("--until", type=timestamp, metavar="TIME", help="Only records before this time."),
+        timezone_option("--since, --until and the times of results, but not for dates in QUERY"),
         click.option(
             "--clock",
             type=click.Choice(("arrival", "event")),

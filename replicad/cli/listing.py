@@ -40,6 +40,9 @@ The author is the name of the token or certificate that posted the message.
   events, consumer positions and retention.
 JSON fields: offset, epoch, time, id, stream, author, headers, committed,
   encrypted, decrypted, erased, payload (base64), text (only for UTF-8).
+With --clock event or --order event, text shows the event time, and JSON and
+  CSV add event_time (empty if undated). Otherwise, --timezone adds
+  local_time. Their time field is always the arrival time in UTC.
 Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext.
 With --fields, piped output contains only the values. A missing value is
@@ -210,9 +213,7 @@ async def _print_records(
 ) -> None:
     output = Output(session)
     hints = HintPrinter(output, read_options)
-    printer = RecordPrinter(
-        output, fields=fields, full=full, extract=read_options["extract"], order=read_options["order"]
-    )
+    printer = RecordPrinter(output, read_options, fields=fields, full=full)
     read_options["query"] = printer.query_for(read_options["query"])
     client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
     with closing(output.progress_line()) as progress:

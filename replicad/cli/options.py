@@ -269,7 +269,19 @@ def count(text: str) -> int:
     return offset(text, "a count")
 
 
-def use_timezone(ctx: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
+def timezone_option(applies_to: str, *, expose_value: bool = True) -> Callable[[_Function], _Function]:
+    """Add --timezone to a command that reads."""
+    return click.option(
+        "--timezone",
+        metavar="ZONE",
+        is_eager=True,
+        expose_value=expose_value,
+        callback=_use_timezone,
+        help=f"Time zone, such as America/New_York, for {applies_to}.  [default: UTC]",
+    )
+
+
+def _use_timezone(ctx: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
     """Make :func:`timestamp` use this zone. The option must be eager, so that it is parsed before any timestamp."""
     if text is not None:
         try:

@@ -12,6 +12,7 @@ import errno
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import tzinfo
 from functools import partial
 from io import TextIOWrapper
 from typing import TYPE_CHECKING, TextIO
@@ -140,15 +141,17 @@ class Output:
             line.announce(work)
             yield
 
-    def records(self, records: Iterable[Record], *, summary: Callable[[Record], str] | None = None) -> None:
+    def records(
+        self, records: Iterable[Record], *, summary: Callable[[Record], str] | None = None, zone: tzinfo | None = None
+    ) -> None:
         """Print one record per line. On a terminal, a non-empty ``summary`` replaces the payload, headers and ID."""
         render: Callable[[Record], str]
         if self.json:
             render = record_json
         elif self.terminal:
-            render = partial(self._record_pretty, summary=summary)
+            render = partial(self._record_pretty, summary=summary, zone=zone)
         else:
-            render = record_text
+            render = partial(record_text, zone=zone)
         self.lines(map(render, records))
 
     def lines(self, lines: Iterable[str]) -> None:
@@ -172,7 +175,7 @@ class Output:
         """Apply a terminal style to ``text`` if colors are enabled."""
         return click.style(text, fg=fg, bold=bold, dim=dim) if self._color else text
 
-    def _record_pretty(self, record: Record, summary: Callable[[Record], str] | None) -> str:
+    def _record_pretty(self, record: Record, summary: Callable[[Record], str] | None, zone: tzinfo | None) -> str:
         """Format a record for a terminal, with the payload before the headers and ID."""
         author = escape_text(record.author)
         self._author_width = max(self._author_width, len(author))
@@ -184,7 +187,7 @@ class Output:
             payload = self.style(f"(epoch {record.epoch} begins)", dim=True)
         parts = [
             self.style(f"{record.offset:>6}", fg="cyan"),
-            self.style(time_text(record.time_ms).replace("T", " ").removesuffix("Z"), dim=True),
+            self.style(time_text(record.time_ms, zone).replace("T", " ").removesuffix("Z"), dim=True),
             self.style(f"{author:<{self._author_width}}", fg="green"),
             payload,
         ]
@@ -197,12 +200,12 @@ class Output:
         return "  ".join(parts)
 
 
-def record_text(record: Record) -> str:
+def record_text(record: Record, zone: tzinfo | None = None) -> str:
     """Format a record as a tab-separated line: offset, time, state, ID, author, headers and payload."""
     return "\t".join(
         (
             str(record.offset),
-            time_text(record.time_ms),
+            time_text(record.time_ms, zone),
             "committed" if record.committed else "uncommitted",
             record.id,
             escape_text(record.author),

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,7 +12,8 @@ from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_term
 from replicad.text.csv_text import csv_head, fields_csv
 from replicad.text.human import escape_text
 from replicad.text.json_text import to_json
-from replicad.wire.record_text import CSV_HEAD, record_csv
+from replicad.text.zones import parse_zone
+from replicad.wire.record_text import TimeView
 
 if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Explanation, Record
@@ -65,14 +66,15 @@ class RecordPrinter:
     The header row is not printed until the first records arrive, so that an early failure produces no output.
     """
 
-    def __init__(
-        self, output: Output, *, fields: Sequence[str], full: bool, extract: str | None = None, order: str = "arrival"
-    ) -> None:
-        if extract and not fields and not output.json:
+    def __init__(self, output: Output, options: Mapping[str, Any], *, fields: Sequence[str], full: bool) -> None:
+        """``options`` holds the parsed filter options, and --order if the command has it."""
+        if options["extract"] and not fields and not output.json:
             raise click.UsageError("--extract requires --fields with the names of its groups, or --output json")
         self._output = output
         self._fields = fields
-        self._order = order
+        self._order = options.get("order", "arrival")
+        zone = parse_zone(options["timezone"]) if options["timezone"] else None
+        self._view = TimeView.of(clock=options["clock"], order=self._order, zone=zone)
         self._summary = None if full else journal_line
         self._columns = Columns(number_column=0)
         self._missing = list(fields)  # fields not seen in any record so far
@@ -100,14 +102,18 @@ class RecordPrinter:
         if self._order == "event" and not self._has_decrypted and any(record.decrypted for record in records):
             self._has_decrypted = True
             output.note("encrypted records are sorted by arrival time, because the nodes cannot read their event time")
+        view = self._view
+        time_fields = explanation.event_time_fields if explanation else ()
         if self._fields:
-            self._print_fields(records, explanation.event_time_fields if explanation else ())
+            self._print_fields(records, time_fields)
         elif output.csv:
-            output.write("".join(map(record_csv, records)))
-        elif output.terminal and not output.json and explanation and "event" in (explanation.clock, self._order):
-            output.records([self._at_event_time(record, explanation) for record in records], summary=self._summary)
+            output.write("".join([view.csv_line(record, time_fields) for record in records]))
+        elif output.json and view.column:
+            output.lines(view.json_line(record, time_fields) for record in records)
         else:
-            output.records(records, summary=self._summary)
+            if view.is_event and explanation:
+                records = [self._at_event_time(record, explanation) for record in records]
+            output.records(records, summary=self._summary, zone=view.zone)
         self.is_empty = False
 
     def finish(self) -> None:
@@ -134,7 +140,7 @@ class RecordPrinter:
 
     def _print_csv_head(self) -> None:
         if self._output.csv:
-            self._output.write(csv_head(self._fields) if self._fields else CSV_HEAD)
+            self._output.write(csv_head(self._fields) if self._fields else self._view.csv_head)
 
     def _print_fields(self, records: Sequence[Record], event_time_fields: Sequence[str]) -> None:
         output = self._output
@@ -164,7 +170,7 @@ class RecordPrinter:
         for flag in list(self._flag_hints):
             if flag not in self._fields and "true" in event.values(flag):
                 self._output.note(self._flag_hints.pop(flag))
-        return list(event.cells(self._fields))
+        return list(event.cells(self._fields, self._view.zone))
 
 
 def _on_terminal(values: Sequence[str]) -> str:

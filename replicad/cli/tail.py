@@ -111,7 +111,7 @@ def command(
         from_offset = start
     output = Output(session)
     hints = HintPrinter(output, read_options)
-    printer = RecordPrinter(output, fields=fields, full=full, extract=read_options["extract"])
+    printer = RecordPrinter(output, read_options, fields=fields, full=full)
     read_options["query"] = printer.query_for(read_options["query"])
     encryption = find_encryption(key_file)
 

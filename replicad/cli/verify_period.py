@@ -27,6 +27,7 @@ from replicad.cli.options import (
     stream_filter,
     timeout_option,
     timestamp,
+    timezone_option,
 )
 from replicad.cli.output import Output
 from replicad.cli.proofs import proof_option
@@ -74,11 +75,12 @@ def period_options(function: Callable[..., None]) -> Callable[..., None]:
             "--since",
             type=timestamp,
             metavar="TIME",
-            help="The start of the period: ISO 8601 (default: UTC), an age such as 365d, or Unix time.",
+            help="The start of the period: ISO 8601, an age such as 365d or 12mo, or Unix time.",
         ),
         click.option(
             "--until", type=timestamp, metavar="TIME", help="The end of the period.  [default: --max-gap before now]"
         ),
+        timezone_option("--since, --until and --accept-gap; the report is in UTC", expose_value=False),
         click.option(
             "--max-gap",
             "max_gap_s",

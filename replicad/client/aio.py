@@ -504,6 +504,8 @@ class AsyncClient:
                   list, every string must match. Encrypted payloads never match.
                 * ``since``, ``until``: The inclusive start and exclusive end of a time range. Pass a timezone-aware
                   datetime, a date, or a string in command-line syntax, such as "1h" (ago) or "2027-01-31".
+                * ``timezone``: The zone for dates, "today", "yesterday" and strings without an offset in ``since`` and
+                  ``until``, such as "Asia/Shanghai". Default: UTC.
                 * ``clock``: Whether ``since`` and ``until`` refer to "arrival" time (the default) or "event" time.
                 * ``include_system``: Include replicad's system records; without them, offsets have gaps. Filtering on
                   a "replicad:" ID or header, or on a "node:" author, always includes them.
@@ -828,7 +830,7 @@ class AsyncClient:
             >>> counts.total, [(row.values, row.count) for row in counts.rows]
             (3, [(('anna',), 2), (('li',), 1)])
         """
-        match = filter_of({"query": query, **filters}, default_stream=self._stream, timezone=timezone)
+        match = filter_of({"query": query, "timezone": timezone, **filters}, default_stream=self._stream)
         request = counting.count_request(
             match,
             by=by,
@@ -853,6 +855,7 @@ class AsyncClient:
         query: str | None = None,
         *,
         limit: int = PAGE_RECORDS,
+        timezone: str | None = None,
         min_offset: int | None = None,
         all_notes: bool = False,
         **filters: Unpack[FilterOptions],
@@ -862,6 +865,7 @@ class AsyncClient:
         Args:
             query: See :meth:`list`. Default: all records.
             limit: The maximum number of records to examine. The search stops early at 10,000 distinct fields.
+            timezone: See :meth:`list`.
             min_offset: Wait until the node has the record at this offset.
             all_notes: See :meth:`count`.
             **filters: See :meth:`list`.
@@ -872,7 +876,7 @@ class AsyncClient:
             >>> [(field.name, field.example) for field in recent.fields]
             [('user.name', 'anna'), ('verb', 'stamp')]
         """
-        match = filter_of({"query": query, **filters}, default_stream=self._stream)
+        match = filter_of({"query": query, "timezone": timezone, **filters}, default_stream=self._stream)
         request = counting.fields_request(match, limit=limit, min_offset=min_offset)
         recent = await counting.recent_fields(request, partial(self._nodes.search, rpcs.FIELDS))
         return await counting.with_further_hints(recent, match, self._nodes.page) if all_notes else recent

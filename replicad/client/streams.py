@@ -34,9 +34,7 @@ def chosen_stream(stream: StreamChoice, *, default: str) -> str:
     return stream
 
 
-def filter_of(
-    filters: Filters, *, default_stream: str, include_system: bool = False, timezone: str | None = None
-) -> Filter:
+def filter_of(filters: Filters, *, default_stream: str, include_system: bool = False) -> Filter:
     """Build the filter for a read. Raises BadRequest.
 
     ``default_stream`` and ``include_system`` apply unless ``filters`` overrides them.
@@ -50,7 +48,7 @@ def filter_of(
     if filters.get("id") is not None:
         arguments["id"] = id_text(filters["id"])
     where = arguments.pop("where", None)
-    match = Filter.of(**arguments, timezone=timezone)
+    match = Filter.of(**arguments)
     check_texts(match.texts)
     if where is None:
         return match

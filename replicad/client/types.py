@@ -33,7 +33,7 @@ StreamChoice = str | Literal[False] | None  # a stream name, False for no stream
 
 
 class FilterOptions(TypedDict, total=False):
-    """All read filters except the query; see :meth:`AsyncClient.list`."""
+    """All read filters except the query and the time zone; see :meth:`AsyncClient.list`."""
 
     where: Mapping[str, object] | None
     stream: Sequence[str] | StreamChoice
@@ -52,6 +52,7 @@ class Filters(FilterOptions, total=False):
     """All read filters."""
 
     query: str | None
+    timezone: str | None
 
 
 class NewMessage(NamedTuple):

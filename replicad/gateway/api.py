@@ -81,7 +81,7 @@ from replicad.process import exposition
 from replicad.text.csv_text import csv_head, fields_csv
 from replicad.text.json_text import to_json
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.record_text import CSV_HEAD, record_csv, record_parts
+from replicad.wire.record_text import TimeView, record_parts
 from replicad.wire.records import Record
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
@@ -285,14 +285,14 @@ class Api:
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send one page of records, as JSON or CSV."""
         token = requests.token_of(request)
-        query, is_csv, columns, with_fields, timeline = requests.list_options(request)
+        query, is_csv, columns, with_fields, timeline, view = requests.list_options(request)
 
         async def send_page() -> web.StreamResponse:
             response = await self._cluster.list_records(token, query)
             explanation = await page_explanation(query, response, partial(self._cluster.list_records, token))
             page = RecordPage.of(response, explanation)
             if is_csv:
-                return await _send_csv(request, page, columns)
+                return await _send_csv(request, page, columns, view)
             return await send_json(request, _page_parts(page, with_fields=with_fields))
 
         if timeline is None:
@@ -305,7 +305,7 @@ class Api:
                 timeline_page(self._cluster, token, timeline, report=progress.report, reserve_memory=reserve)
             )
             if is_csv:
-                return await _send_csv(request, page, columns)
+                return await _send_csv(request, page, columns, view)
             return await progress.send_result(_page_parts(page, with_fields=with_fields))
 
         return await self._run_long_query(request, token, peer, send_timeline)
@@ -541,7 +541,9 @@ def _route_of(path: str) -> str:
     return hec.PATHS.get(path, path)
 
 
-async def _send_csv(request: web.BaseRequest, page: RecordPage, columns: Sequence[str]) -> web.StreamResponse:
+async def _send_csv(
+    request: web.BaseRequest, page: RecordPage, columns: Sequence[str], view: TimeView
+) -> web.StreamResponse:
     """Send a page of results as CSV. The page metadata goes in HTTP headers because CSV has no place for it."""
     headers = {**HEADERS, **explanation_headers(page.explanation), "Content-Type": "text/csv; charset=utf-8"}
     if page.begin:
@@ -552,17 +554,18 @@ async def _send_csv(request: web.BaseRequest, page: RecordPage, columns: Sequenc
         headers[NEXT_CURSOR] = page.next_cursor
     response = web.StreamResponse(headers=headers)
     if request.method != "HEAD":
-        await write_all(request, response, _csv_chunks(page, columns))
+        await write_all(request, response, _csv_chunks(page, columns, view))
     return await send(request, response)
 
 
-def _csv_chunks(page: RecordPage, columns: Sequence[str]) -> Iterator[bytes]:
+def _csv_chunks(page: RecordPage, columns: Sequence[str], view: TimeView) -> Iterator[bytes]:
     """Return the CSV header and one row per record, restricted to ``columns`` if any are specified."""
+    # Other requests can only run between chunks. Even a short row can be slow to parse, so emit one chunk per row.
     if not columns:
-        lines = map(record_csv, page.records)
-        return in_chunks(chain([CSV_HEAD], lines))
-    # Other requests can only run between chunks. Even a short row can be slow to build, so emit one chunk per row.
-    field_lines = (fields_csv(event.cells(columns)) for event in events_of(page))
+        lines = (view.csv_line(record, page.explanation.event_time_fields) for record in page.records)
+        parts = chain([view.csv_head], lines)
+        return map(str.encode, parts) if view.is_event else in_chunks(parts)
+    field_lines = (fields_csv(event.cells(columns, view.zone)) for event in events_of(page))
     return map(str.encode, chain([csv_head(columns)], field_lines))
 
 

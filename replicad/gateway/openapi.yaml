@@ -289,6 +289,7 @@ paths:
         - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/read_timezone"
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
@@ -350,10 +351,6 @@ paths:
             buckets start at multiples of their width since 1970.
           schema: {type: string}
           example: 1h
-        - name: timezone
-          in: query
-          description: The zone in which days begin, for buckets of whole days and for `since` and `until`.
-          schema: {type: string, default: UTC}
         - name: buckets
           in: query
           description: >-
@@ -373,6 +370,7 @@ paths:
         - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/read_timezone"
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
@@ -401,6 +399,7 @@ paths:
         - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/read_timezone"
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
@@ -489,6 +488,7 @@ paths:
         - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/read_timezone"
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/include_system"
       responses:
@@ -639,6 +639,7 @@ paths:
         - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/read_timezone"
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
@@ -851,6 +852,13 @@ components:
       description: Only records before this time, in the same formats as `since`.
       schema: {type: string}
       example: "2126-01-31"
+    read_timezone:
+      name: timezone
+      in: query
+      description: >-
+        The zone for `since`, `until`, buckets of whole days and CSV. Without `fields`, CSV gains an `event_time` column
+        if `clock` or `order` is `event`, or else a `local_time` column if this is set.
+      schema: {type: string, default: UTC}
     include_system:
       name: include_system
       in: query

@@ -45,6 +45,7 @@ from replicad.text.units import parse_filter_time
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Request, checked_name, place_of
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
+from replicad.wire.record_text import TimeView
 from replicad.wire.timeline import ORDERS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
@@ -62,7 +63,7 @@ _OURS = re.compile("replicad-", re.IGNORECASE)
 _HEADER_NAME = re.compile("[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.1
 _SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]{1,4096}")
-_FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "clock", "include_system", "extract")
+_FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "timezone", "clock", "include_system", "extract")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
 
 
@@ -82,6 +83,7 @@ class ListOptions(NamedTuple):
     columns: list[str]  # CSV columns; empty for whole records
     with_fields: bool  # include each record's fields (JSON only)
     timeline: TimelineOptions | None  # replaces ``request`` if order=event
+    view: TimeView  # CSV only
 
 
 class CountOptions(NamedTuple):
@@ -244,7 +246,9 @@ def list_options(request: web.BaseRequest) -> ListOptions:
     columns = _columns(options, request.query.getall("field", []))
     if record_filter.extract and page_format == "csv" and not columns:
         raise BadRequest("CSV includes the groups of `extract` only as columns; list their names in `fields`")
-    return ListOptions(query, page_format == "csv", columns, wants_fields(request), timeline)
+    zone = zone_of(timezone_option(options)) if "timezone" in options else None
+    view = TimeView.of(clock=record_filter.clock, order=options.get("order", "arrival"), zone=zone)
+    return ListOptions(query, page_format == "csv", columns, wants_fields(request), timeline, view)
 
 
 def _timeline_options(request: web.BaseRequest, options: Mapping[str, str], match: Filter) -> TimelineOptions | None:
@@ -348,7 +352,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
     """Parse the parameters of a count query."""
     known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset", "format")
     options, record_filter = _options_and_filter(
-        request, *known, "timezone", "distinct", "sum", "progress", "skip_costly", repeatable=("by",)
+        request, *known, "distinct", "sum", "progress", "skip_costly", repeatable=("by",)
     )
     count_format = options.get("format", "json")
     if count_format not in ("json", "prometheus"):

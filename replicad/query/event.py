@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import tzinfo
 from itertools import product
 from typing import NamedTuple
 
@@ -261,18 +262,18 @@ class Event:
             self._parse()
         return self._event_ms
 
-    def cells(self, names: Iterable[str]) -> Iterator[Values]:
-        """Return the named fields as table cells, with TIME_FIELDS formatted as text."""
-        return map(self._cell, names)  # lazy, because each cell can be as large as the payload
+    def cells(self, names: Iterable[str], zone: tzinfo | None = None) -> Iterator[Values]:
+        """Return the named fields as table cells, with TIME_FIELDS formatted in ``zone``."""
+        return (self._cell(name, zone) for name in names)  # lazy, because each cell can be as large as the payload
 
-    def _cell(self, name: str) -> Values:
+    def _cell(self, name: str, zone: tzinfo | None) -> Values:
         """Return a column's values. Nested fields form one JSON value, unless they only repeat a message."""
         if name == OFFSET_COLUMN:
             return (str(self.record.offset),)
         if name == PAYLOAD_COLUMN:
             return (self._payload_cell(),)
         if name in TIME_FIELDS:
-            return (time_text(self.time_ms(name)),)
+            return (time_text(self.time_ms(name), zone),)
         if is_builtin_field(name):
             return self.values(name)
         prefix = f"{name}."

@@ -178,7 +178,7 @@ def timestamp_of(time_ms: int) -> Timestamp:
 
 
 def zone_of(timezone: str | None) -> tzinfo:
-    """Convert a count's ``timezone`` argument, which defaults to UTC. Raises BadRequest."""
+    """Convert a ``timezone`` argument, which defaults to UTC. Raises BadRequest."""
     if timezone is None:
         return UTC
     if not isinstance(timezone, str):

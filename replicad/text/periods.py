@@ -103,9 +103,8 @@ class Periods:
 
     def start_text(self, start_ms: int) -> str:
         """Format a period's start in ISO 8601, with the zone's UTC offset if there is a zone."""
-        if not self.timezone or start_ms > _LAST_ZONE_MS:
-            return time_text(start_ms)
-        return self._local(start_ms).isoformat(timespec="milliseconds")
+        is_local = self.timezone and start_ms <= _LAST_ZONE_MS
+        return time_text(start_ms, parse_zone(self.timezone) if is_local else None)
 
     def _local(self, time_ms: int) -> datetime:
         return _datetime_of(time_ms).astimezone(parse_zone(self.timezone))

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import codecs
 from binascii import b2a_base64
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
+from typing import TYPE_CHECKING, NamedTuple
 
 from replicad.text.csv_text import CELL_CHARS, csv_cell
 from replicad.text.json_text import time_text, to_json
@@ -17,6 +18,53 @@ CSV_HEAD = "\ufeffoffset,time,id,author,headers,payload\r\n"  # Excel needs the 
 PART_BYTES = 12 << 10  # payload bytes encoded at a time; must be a multiple of 3 for base64
 
 _FLAG = {True: "true", False: "false"}
+
+
+class TimeView(NamedTuple):
+    """The clock and zone in which a request shows its records.
+
+    The ``time`` of a record in CSV and JSON is always its arrival in UTC, so any other view adds a column.
+    """
+
+    is_event: bool = False
+    zone: tzinfo | None = None
+
+    @classmethod
+    def of(cls, *, clock: str, order: str, zone: tzinfo | None) -> TimeView:
+        return cls("event" in (clock, order), zone)
+
+    @property
+    def column(self) -> str:
+        """The name of the added column, or "" if there is none."""
+        if self.is_event:
+            return "event_time"
+        return "local_time" if self.zone else ""
+
+    @property
+    def csv_head(self) -> str:
+        return CSV_HEAD.replace("\r", f",{self.column}\r") if self.column else CSV_HEAD
+
+    def csv_line(self, record: Record, time_fields: Sequence[str]) -> str:
+        """Like :func:`record_csv`, with the added column. ``time_fields`` is the nodes' search.event_time."""
+        if not self.column:
+            return record_csv(record)
+        line = record_csv(record).removesuffix("\r\n")
+        return f"{line},{self._time(record, time_fields) or ''}\r\n"
+
+    def json_line(self, record: Record, time_fields: Sequence[str]) -> str:
+        """Like :func:`record_json`, with the added field."""
+        line = record_json(record).removesuffix("}")
+        return f'{line},"{self.column}":{to_json(self._time(record, time_fields))}}}'
+
+    def _time(self, record: Record, time_fields: Sequence[str]) -> str | None:
+        if not self.is_event:
+            return time_text(record.time_ms, self.zone)
+        from replicad.query.event import Event, time_fields_with  # noqa: PLC0415 - the parsers load slowly
+
+        event = Event(record, time_fields_with(time_fields))
+        if "true" in event.values("@undated"):
+            return None
+        return time_text(event.time_ms("@event_time"), self.zone)
 
 
 def record_csv(record: Record) -> str:

@@ -128,7 +128,7 @@ def list_command(session: Session, /, *, key_file: Path | None, fields: list[str
     )
     selection = Range(request.from_offset or 0, filter=request.filter, limit=limit, end=request.before_offset)
     description = describe(selection, last) if session.evidence else ""
-    printer = RecordPrinter(output, fields=fields, full=full, extract=options["extract"], order=options["order"])
+    printer = RecordPrinter(output, options, fields=fields, full=full)
     encryption = None if session.evidence else find_encryption(key_file)
     with _searching(output, request, options, is_evidence=session.evidence) as search:
         explanation = search.explanation()

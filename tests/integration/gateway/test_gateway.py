@@ -170,6 +170,12 @@ async def test_every_response_format_includes_explanation(http: HttpClient) -> N
         assert unquote(table.headers["Replicad-Query"]) == explanation["query"]
         assert unquote(table.headers["Replicad-Notes"]).splitlines() == explanation["notes"]
         assert table.headers["Replicad-Clock"] == "event"
+    in_tokyo = options.replace("until=2024-01-01", "until=2023-05-03T12:00&timezone=Asia/Tokyo")
+    url = f"/v1/records?{in_tokyo}&format=csv&newest_first=true"
+    async with http.session.get(url, headers={"Authorization": f"Bearer {TOKEN}"}) as table:
+        head, newest, *_ = (await table.text()).splitlines()
+        assert head.endswith(",payload,event_time")
+        assert newest.endswith(",2023-05-02T19:00:00.000+09:00")
     async with http.stream(filters) as events:
         first = await events.next()
         assert (first["event"], json.loads(first["data"])["query"]) == ("explanation", explanation["query"])

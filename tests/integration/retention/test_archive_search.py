@@ -27,6 +27,7 @@ RESULTS = [
     ["list"],
     ["list", "--output=json", "--newest-first", "--limit=7"],
     ["list", "--output=csv", "--from=40"],
+    ["list", "--output=csv", "--timezone=Asia/Tokyo"],
     ["list", "--last=9", "--limit=4"],
     ["list", "--order=event", "--fields=@offset,@event_time,a"],
     ["list", "--order=event", "--last=9"],

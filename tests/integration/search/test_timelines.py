@@ -33,6 +33,10 @@ def test_investigation_with_a_failover(tmp_path: Path, monkeypatch: pytest.Monke
 
         assert output("list", "--order=event", "--fields=n", "-n", "3") == list(map(str, expected[-3:]))
         assert output("list", "--order=event", "--fields=n", "--newest-first", "--limit=1") == [str(expected[-1])]
+        first_second = ("--clock=event", "--until=2023-11-14T23:13:21", "--timezone=Europe/Berlin")
+        assert output("list", *first_second, "--fields=@event_time") == ["2023-11-14T23:13:20.000+01:00"] * 30
+        page = client.page(clock="event", until="2023-11-14T23:13:21", timezone="Europe/Berlin", level="linearizable")
+        assert len(page.records) == 30
         assert output("count", "--by=ip", "--distinct=user") == ["b,150,2", "a,150,1"]
         assert output("count", "--by=ip", "--sum=n", "--top=1", "--output=csv")[1:] == ['"b",150,22500']
         assert output("count", "--sum=n") == ["44850"]

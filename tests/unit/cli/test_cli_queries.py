@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import csv
 import json
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from io import StringIO
 
 import click
@@ -15,6 +17,7 @@ from replicad.cli import listing
 from replicad.cli.count import print_counts
 from replicad.cli.fields import print_fields
 from replicad.cli.filters import caret_lines
+from replicad.cli.main import cli
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.cli.records import RecordPrinter
@@ -48,9 +51,12 @@ def counted(form: str, *rows: CountRow, by: tuple[str, ...] = (), every_ms: int 
     return printed(form, lambda output: print_counts(output, counts))
 
 
-def listed(form: str, event: object, fields: Sequence[str] = (), *, full: bool = False) -> list[str]:
+def listed(form: str, event: object, fields: Sequence[str] = (), *, full: bool = False, **given: str) -> list[str]:
+    options = {"extract": None, "clock": "arrival", "timezone": None, **given}
     record = Record(7, 1, 0, "id-7", "shop", {"kind": "x"}, json.dumps(event).encode(), True)
-    return printed(form, lambda output: RecordPrinter(output, fields=fields, full=full).print([record], EXPLANATION))
+    return printed(
+        form, lambda output: RecordPrinter(output, options, fields=fields, full=full).print([record], EXPLANATION)
+    )
 
 
 @pytest.mark.parametrize("cut", ["top", "rarest"])
@@ -173,11 +179,38 @@ def test_a_column_can_be_an_object_or_the_offset() -> None:
     assert listed("csv", event, ["a.b"])[1] == '"{""c"":""ü""}"'
 
 
-def test_only_a_terminal_shows_a_record_at_the_time_of_its_event(capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("option", ["clock", "order"])
+def test_records_are_shown_at_the_time_of_their_event(option: str, capsys: pytest.CaptureFixture[str]) -> None:
+    def shown(form: str, event: object) -> list[str]:
+        return listed(form, event, full=False, timezone="Europe/Berlin", **{option: "event"})
+
     event = {"created": 1688990400}
-    assert "2023-07-10 12:00:00" in listed("terminal", event)[0]
-    for form in "pipe", "json", "csv":
-        assert "1970-01-01" in listed(form, event)[-1]
+    local = "2023-07-10T14:00:00.000+02:00"
+    arrival = "1970-01-01T00:00:00.000Z"
+    assert local.replace("T", " ") in shown("terminal", event)[0]
+    assert shown("pipe", event)[0].split("\t")[1] == local
+    for content, expected in ((event, local), ({}, None)):
+        [row] = csv.DictReader(shown("csv", content))
+        assert list(row) == ["offset", "time", "id", "author", "headers", "payload", "event_time"]
+        assert (row["time"], row["event_time"]) == (arrival, expected or "")
+        fields = json.loads(shown("json", content)[0])
+        assert (fields["time"], fields["event_time"]) == (arrival, expected)
     assert not capsys.readouterr().err
-    listed("terminal", {})
+    shown("terminal", {})
     assert "show their arrival" in capsys.readouterr().err
+
+
+def test_arrival_times_are_shown_in_the_zone() -> None:
+    local = "1970-01-01T05:30:00.000+05:30"
+    assert listed("pipe", {}, timezone="+05:30")[0].split("\t")[1] == local
+    assert listed("pipe", {}, ["@time"], timezone="+05:30") == [local]
+    assert json.loads(listed("json", {}, timezone="+05:30")[0])["local_time"] == local
+    assert listed("csv", {})[0] == "offset,time,id,author,headers,payload"
+
+
+@pytest.mark.parametrize("name", ["list", "tail", "count", "fields", "verify-period"])
+def test_the_zone_applies_to_the_range_wherever_it_is_given(name: str) -> None:
+    command = cli.get_command(click.Context(cli), name)
+    assert command
+    options = command.make_context(name, ["--since", "2025-03-14", "--timezone", "Europe/Berlin"]).params
+    assert options["since"] == datetime(2025, 3, 13, 23, tzinfo=UTC)

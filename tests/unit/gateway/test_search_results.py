@@ -31,6 +31,7 @@ from replicad.gateway.tuning import GatewayTuning
 from replicad.query.hints import Hint
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import record_of
+from replicad.wire.record_text import TimeView
 
 
 def by_bucket(times_ms: list[int], every_ms: int) -> list[tuple[int, int]]:
@@ -120,9 +121,9 @@ async def test_the_headers_of_a_stale_page_say_so() -> None:
 def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:
     records = [pb.Record(payload=b'{"created": "2023-07-10"}'), pb.Record(payload=b"{}")]
     page = pb.ListResponse(records=records, explanation=pb.Explanation(query_version=3, event_time_fields=["created"]))
-    assert len(list(_csv_chunks(RecordPage.of(page, explanation_of(page.explanation)), ["created"]))) == 1 + len(
-        records
-    )
+    for columns, view in ((["created"], TimeView()), ([], TimeView(is_event=True))):
+        chunks = _csv_chunks(RecordPage.of(page, explanation_of(page.explanation)), columns, view)
+        assert len(list(chunks)) == 1 + len(records)
 
 
 @pytest.mark.parametrize("padding", [0, 200_000])
@@ -144,7 +145,7 @@ def test_a_record_has_its_fields_as_a_query_sees_them(padding: int) -> None:
 
 def test_the_column_with_the_payload_cannot_be_forged() -> None:
     page = pb.ListResponse(records=[pb.Record(payload=b'{"@payload":1}'), pb.Record(payload=b"\xff")])
-    chunks = _csv_chunks(RecordPage.of(page, Explanation("*", "arrival")), ["@payload"])
+    chunks = _csv_chunks(RecordPage.of(page, Explanation("*", "arrival")), ["@payload"], TimeView())
     assert list(chunks)[1:] == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
 
 
