@@ -9,6 +9,7 @@ tests/integration/docs/test_docstring_examples.py runs the examples with ``clien
 from __future__ import annotations
 
 import asyncio
+import warnings
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import timedelta
@@ -635,7 +636,8 @@ class AsyncClient:
             level: "committed" or "linearizable"; see :meth:`list`.
             min_offset: Wait until the node has the record at this offset.
             explained: See :meth:`list`.
-            **filters: See :meth:`list`.
+            **filters: See :meth:`list`. With ``since`` or ``until``, also pass ``clock``, normally "event". Omitting it
+                is deprecated, and selects arrival time.
 
         Raises:
             BadRequest: The cursor is invalid.
@@ -682,6 +684,14 @@ class AsyncClient:
         """Validate the arguments of a read that ends. Raises BadRequest."""
         if order not in ORDERS:
             raise BadRequest(f"order must be 'arrival' or 'event', not {order!r}")
+        if order == "event" and "clock" not in filters and (filters.get("since") or filters.get("until")):
+            # Python hides a DeprecationWarning unless it points at the main script, which Client's calls never do.
+            warnings.warn(
+                "replicad: a time range without a clock is deprecated in event order, because since and until then "
+                'refer to arrival time; pass clock="event" or clock="arrival"',
+                FutureWarning,
+                stacklevel=3,
+            )
         return Range(
             checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),
