@@ -40,10 +40,10 @@ export function currentState() {
   };
 }
 
-/** Return the order of the rows. Search results are sorted by the clock that is shown, or else by arrival. */
+/** Return the order of the rows. Except in live mode, they are sorted by the clock that is shown, or else by arrival. */
 export function orderOf({ order, oldest, clock, live, around }) {
   const isSortable = !live && !around;
-  const byEvent = isSortable && order !== "arrival" && clock === "event";
+  const byEvent = !live && order !== "arrival" && clock === "event";
   return { isSortable, byEvent, oldestFirst: isSortable && oldest };
 }
 

@@ -494,6 +494,29 @@ def test_the_chart_zooms_and_back_returns(page: Browser, site: Site, device: str
     page.wait_for("#rows-state", "Found 30 records")
 
 
+def test_surrounding_records_follow_the_clock(page: Browser, site: Site) -> None:
+    stream = f"s{new_id()}"
+    seconds = [n % 3 if n < 120 else 1 for n in range(140)]  # more ties than one load
+    events = [NewMessage({"time": 1_700_000_000 + second}, id=f"{stream}:{n}") for n, second in enumerate(seconds)]
+    offsets = post_and_wait(site, events)
+    newest_first = [str(offset) for _, offset in sorted(zip(seconds, offsets, strict=True), reverse=True)]
+    middle = newest_first.index(str(offsets[91]))
+    visit(page, stream=stream, clock="event", record=offsets[91])
+    page.wait_for("#payload")
+    activate(page, "Surrounding records")
+    page.wait_for("#rows tr:nth-child(51)")
+    assert page.texts("#rows .offset") == newest_first[middle - 25 : middle + 26]
+    for button, rows in (("#older", 76), ("#newer", 101), ("#older", 121), ("#newer", 140)):
+        page.find(button).click()
+        page.wait_for(f"#rows tr:nth-child({rows})")
+    assert (page.texts("#rows .offset"), page.texts("#older, #newer")) == (newest_first, [])
+
+    visit(page, stream=stream, clock="arrival", around=offsets[91])
+    page.wait_for("#around-order", "arrival")
+    page.wait_for("#rows tr:nth-child(51)")
+    assert page.texts("#rows .offset") == list(map(str, offsets[116:65:-1]))
+
+
 def test_local_times_follow_summer_time(page: Browser, site: Site) -> None:
     times = ["2023-10-28T22:30:00Z", "2023-10-29T00:30:00Z", "2023-10-29T01:30:00Z"]
     page.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Berlin"})
