@@ -636,8 +636,7 @@ class AsyncClient:
             level: "committed" or "linearizable"; see :meth:`list`.
             min_offset: Wait until the node has the record at this offset.
             explained: See :meth:`list`.
-            **filters: See :meth:`list`. With ``since`` or ``until``, also pass ``clock``, normally "event". Omitting it
-                is deprecated, and selects arrival time.
+            **filters: See :meth:`list`. Here, ``since`` and ``until`` refer to event time unless you pass ``clock``.
 
         Raises:
             BadRequest: The cursor is invalid.
@@ -653,6 +652,8 @@ class AsyncClient:
         """
         if not checked_number("limit", limit):
             raise BadRequest("limit must be at least 1")
+        if filters.get("since") or filters.get("until"):
+            filters.setdefault("clock", "event")
         read_range = self._list_range(
             None,
             filters,

@@ -125,10 +125,30 @@ paths:
           description: >-
             Import the body as a file with this name, with no size limit. Entries without an ID are identified by their
             position in the file. Fails with 409 if an entry was imported with a different timezone, year or program.
+            With `log`, up to 16 names under which the file may already have been imported.
           schema: {type: string, minLength: 1, maxLength: 2048}
+        - name: log
+          in: query
+          description: >-
+            Like `file`, but entries are identified by this name and the content up to each entry, so that all rotated
+            files of a log can share the name.
+          schema: {type: string, minLength: 1, maxLength: 2048}
+        - name: label
+          in: query
+          description: Requires `log`. Headers for every record, as KEY=VALUE. They are not part of the IDs.
+          schema: {type: array, maxItems: 32, items: {type: string, pattern: "^[^=]+="}}
+        - name: file_date
+          in: query
+          description: Requires `log`. When the file was written, which determines the year of lines that have none.
+          schema: {type: string, format: date}
+        - name: modified
+          in: query
+          description: Like `file_date`, but sets a year only where the nodes would assume another.
+          schema: {type: string, format: date}
+        - {name: lookup, in: query, description: Requires `log`. Store nothing., schema: {type: string, enum: ["true"]}}
       requestBody:
         description: >-
-          Limited to 16 MiB unless `file` is set. Any Content-Type is accepted, optionally compressed with gzip, deflate
+          Limited to 16 MiB unless `file` or `log` is set. Any Content-Type is accepted, optionally compressed with gzip, deflate
           or zstd.
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
@@ -928,6 +948,7 @@ components:
             properties:
               records: {type: integer, description: The number of records. Large entries are split into several.}
               duplicates: {type: integer, description: How many of these records were already in the log.}
+              identity: {type: string, enum: [content, position], description: "Only with `log`: how the entries are identified."}
               other_settings: {type: integer, description: "How many duplicates keep an earlier timezone, year or program. Omitted if 0."}
               unrecognized: {type: integer, description: The number of entries stored but not recognized as events. Omitted if 0.}
               first_unrecognized:

@@ -281,12 +281,13 @@ async def test_values_of_a_model_identify_and_select_records(client: AsyncClient
     assert (await client.get(ids[1], stream="model")).json() == {"price": "9.91"}
 
 
-async def test_a_page_warns_if_its_range_has_no_clock(client: AsyncClient) -> None:
+async def test_a_page_selects_by_the_clock_that_it_sorts_by(client: AsyncClient) -> None:
     posted = await client.post({"time": "2025-03-14T09:30:00Z"})
     day: dict[str, Any] = {"id": posted.id, "since": "2025-03-14", "until": "2025-03-15", "min_offset": posted.offset}
+    assert len((await client.page(**day)).records) == 1
+    assert not (await client.page(**day, clock="arrival")).records
     with pytest.warns(FutureWarning, match="pass clock="):
-        assert not (await client.page(**day)).records
-    assert len((await client.page(**day, clock="event")).records) == 1
+        assert not [record async for record in client.list(**day, order="event")]
 
 
 @pytest.mark.parametrize("newest_first", [False, True])
