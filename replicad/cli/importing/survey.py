@@ -159,6 +159,8 @@ class Survey:
         for entry in entries:
             yield last
             last = entry
+        if "each" in self.query and last.payload.startswith(b"]"):
+            raise BadFile("its last document is truncated or malformed after the array of events")
         has_line_break = ending.has_line_break(self._encoding)
         if self.may_grow and not self._table and _may_be_unfinished(last, has_line_break=has_line_break):
             self.has_held_back = True

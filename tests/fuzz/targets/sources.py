@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import re
+import tempfile
+import time
 from codecs import BOM_UTF8
 from collections.abc import Iterable
+from datetime import date
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from unittest.mock import patch
 
+from multidict import MultiDict
+
+from replicad.cli.importing.files import BadFile, LogFile
+from replicad.cli.importing.survey import Choices, NoEvents, survey
+from replicad.cli.importing.years import derive_years
 from replicad.errors import BadRequest
 from replicad.ingest.compression import STEP_BYTES
 from replicad.ingest.entry import Entry, SenderIdentity, messages_of
@@ -16,6 +26,7 @@ from replicad.ingest.framing import Framer
 from replicad.ingest.journal import parse_journal
 from replicad.ingest.json_stream import parse_pointer
 from replicad.ingest.kubernetes import parse_events
+from replicad.ingest.options import batch_parser, log_import
 from replicad.ingest.stream import Parser
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.posts import checked_messages
@@ -80,7 +91,38 @@ def _target(name: str, parser: Parser, covers: str, seeds: str, *, refuses: bool
     return Target(f"sources.{name}", partial(_parse, parser), allowed, (f"ingest.{covers}",), partial(_seeds, seeds))
 
 
+def _import(data: bytes) -> None:
+    """Check that the upload of a file contains exactly the entries that were counted, and that they can be dated."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "export.csv" if len(data) % 2 else "auth.log-20250314")
+        path.write_bytes(data)
+        choices = Choices(MultiDict(timezone="Europe/Berlin"), allows_undated=True)
+        result = survey(LogFile(path, path.stat()), choices, lambda _: None, now_s=time.time())
+        body = b"".join(result.body(lambda _: None))
+    query = MultiDict(result.query, log="log")
+    if result.times.yearless.days:
+        [years] = derive_years([(result.file, result.times.yearless)], today=date(2027, 1, 1))
+        query.update(years.parameters())
+    defaults = log_import(query, today=date(2027, 1, 1)).defaults
+    # Binary data is detected by looking ahead, possibly into an entry that is then held back.
+    if not (result.file.is_compressed or (result.has_held_back and re.search(rb"[\0-\x08\x0e-\x1f]", data))):
+        entries = entries_of(batch_parser(query), body)
+        assert len(entries) == result.entries
+        check_accepted(entry._replace(headers=defaults.next_headers(entry.payload)) for entry in entries)
+
+
+def _imported_files() -> list[bytes]:
+    return [
+        b'time,AuditData\r\n2024-10-27 02:10:00 CET,"{""a"": 1}"\r\n2024-10-27 02:10:00,"b\nc"\n',
+        b"Dec 31 23:59:00 web-1 sshd[7]: a\nOct 27 02:50:00 b\nOct 27 02:10:00 c\nFeb 29 00:00:00 d",
+        b'{"Records": [{"eventID": "1", "eventTime": "2025-03-14T09:30:00Z"}]}',
+        b'{"total": 1, "data": [{"ts": 1741944600}]}\n{\n  "created": "2025-03-14 09:30:00",\n',
+        "time\tuser\n2025-03-14T09:30:00Z\tmira\n".encode("utf-16"),
+    ]
+
+
 TARGETS = (
+    Target("sources.import", _import, (BadFile, NoEvents), (), _imported_files),
     _target("batch", partial(BATCH, array_pointer=("items",)), "batch.parse_batch", "[ks]*.json*", refuses=False),
     _target(
         "unwrap",
