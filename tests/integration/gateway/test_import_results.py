@@ -56,7 +56,7 @@ class Site:
         assert result.code == code, result.err
         return result
 
-    def post(self, path: str, body: str, headers: dict[str, str] | None = None, **query: Any) -> requests.Response:
+    def post(self, path: str, body: str, headers: Any = None, **query: Any) -> requests.Response:
         with requests.Session() as http:
             http.trust_env = False
             return http.post(
