@@ -17,14 +17,19 @@ from typing import Any
 from replicad.errors import IdConflict, Unavailable
 from replicad.gateway.delivery import Delivery, other_settings_error
 from replicad.ingest.batch import position_key
-from replicad.ingest.dating import EVENT_TIME_KEY
+from replicad.ingest.dating import EVENT_TIME_KEY, SEARCHED_BYTES, TIMESTAMP
 from replicad.ingest.entry import UNRECOGNIZED, Entry, EntryMessage, messages_of
 from replicad.ingest.options import LogImport
 from replicad.log.record import IMPORT_PREFIX, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER
 
 LOG_HASH_CHARS = 16  # only groups a file's IDs; the hash at their end makes them unique
+BANNER_LINES = 100  # that may precede a file's first timestamp
 
 _PARAMETERS = {TIMEZONE_HEADER: "`timezone`", YEAR_HEADER: "`year`", PROGRAM_HEADER: "`program`"}
+
+
+def _by_position(entry: Entry, name: str) -> Entry:
+    return entry._replace(key=position_key(name, entry.position))
 
 
 class LogDelivery(Delivery):
@@ -44,38 +49,65 @@ class LogDelivery(Delivery):
         self._number = 0  # of the last entry, from 1
         self._ignores_own_keys = False
         self._has_same_settings = False
+        self._start: list[Entry] = []  # held until the earlier name is known
         self.earlier_name = ""
 
     async def add(self, entry: Entry) -> None:
-        self._number += 1
-        has_own_key = not (entry.key or "").startswith(self._position_prefix)
-        if self._number == 1:
-            self.earlier_name = await self._find_earlier_name(entry)
-            # The earlier import did not select IDs, or it would not have identified this entry by position.
-            self._ignores_own_keys = has_own_key and bool(self.earlier_name)
+        if not self._number:
+            self._start.append(entry)
+            # The files of a log may all start with the same banner, so only a timestamp tells them apart.
+            if entry.is_json or TIMESTAMP.search(entry.payload, 0, SEARCHED_BYTES) or len(self._start) == BANNER_LINES:
+                await self._add_start()
+        elif not self._upload.is_lookup:
+            await super().add(self._identified(entry))
+
+    async def flush(self) -> None:
+        if self._start:
+            await self._add_start()
+        await super().flush()
+
+    async def _add_start(self) -> None:
+        start = self._start
+        self._start = []
+        self.earlier_name = await self._find_earlier_name(first=start[0], last=start[-1])
+        # The earlier import did not select IDs, or it would not have identified this entry by position.
+        self._ignores_own_keys = self._has_own_key(start[0]) and bool(self.earlier_name)
         if self._upload.is_lookup:
+            self.duplicates = int(await self._is_stored(self._identified(start[0])))
             return
+        for entry in start:
+            await super().add(self._identified(entry))
+
+    def _has_own_key(self, entry: Entry) -> bool:
+        return not (entry.key or "").startswith(self._position_prefix)
+
+    def _identified(self, entry: Entry) -> Entry:
+        """Return the file's next entry with the key and hash from which its ID is derived."""
+        self._number += 1
         self._chain.update(len(entry.payload).to_bytes(8))
         self._chain.update(entry.payload)
-        if has_own_key and not self._ignores_own_keys:
-            await super().add(entry)
-        elif self.earlier_name:
-            await super().add(entry._replace(key=position_key(self.earlier_name, entry.position)))
-        else:
-            key = f"{self._key_prefix}{self._number:012}"
-            chain = self._chain.digest()
-            # This is several times faster than entry._replace().
-            await super().add(Entry(key, entry.payload, entry.headers, "", entry.flaw, entry.stream_value, chain=chain))
+        if self._has_own_key(entry) and not self._ignores_own_keys:
+            return entry
+        if self.earlier_name:
+            return _by_position(entry, self.earlier_name)
+        key = f"{self._key_prefix}{self._number:012}"
+        # This is several times faster than entry._replace().
+        return Entry(key, entry.payload, entry.headers, "", entry.flaw, entry.stream_value, chain=self._chain.digest())
 
-    async def _find_earlier_name(self, first: Entry) -> str:
-        """Return the first name under which the log contains the file's first entry, or "". Raises ServiceError."""
-        stream = self._routing.stream_for(first.stream_value)
+    async def _find_earlier_name(self, *, first: Entry, last: Entry) -> str:
+        """Return a name under which the log contains both entries, or else the first, or "". Raises ServiceError."""
+        fallback = ""
         for name in self._upload.files:
-            entry = first._replace(key=position_key(name, first.position))
-            message = next(iter(messages_of(entry, self._sender, payload_bytes=self._payload_bytes, stream=stream)))
-            if await self._stored_headers(message) is not None:
-                return name
-        return ""
+            if await self._is_stored(_by_position(first, name)):
+                if last is first or await self._is_stored(_by_position(last, name)):
+                    return name
+                fallback = fallback or name
+        return fallback
+
+    async def _is_stored(self, entry: Entry) -> bool:
+        stream = self._routing.stream_for(entry.stream_value)
+        message = next(iter(messages_of(entry, self._sender, payload_bytes=self._payload_bytes, stream=stream)))
+        return await self._stored_headers(message) is not None
 
     async def _stored_headers(self, message: EntryMessage) -> dict[str, str] | None:
         return await self._cluster.own_headers(self._token, message.id, author=self._sender.name)
@@ -89,6 +121,7 @@ class LogDelivery(Delivery):
         if changed := self._changed_settings(stored=stored, posted=message.headers):
             raise other_settings_error(conflict, _PARAMETERS.get(changed[0], f"header {changed[0][:32]!r}"))
         self._has_same_settings = True
+        self.other_settings = int(stored.get(YEAR_HEADER) != message.headers.get(YEAR_HEADER))
 
     def _changed_settings(self, *, stored: Mapping[str, str], posted: Mapping[str, str]) -> list[str]:
         """Return the headers that differ because of what the user stated, rather than what was derived."""

@@ -66,6 +66,8 @@ PROGRAM_HEADER = "event_program"
 IMPORT_PREFIX = "import."
 #: Marks the records of a one-time import, which the shipped alerts exclude.
 HISTORY_HEADER = f"{IMPORT_PREFIX}history"
+#: Marks a YEAR_HEADER as a guess.
+GUESSED_YEAR_HEADER = f"{IMPORT_PREFIX}guessed_year"
 #: Header keys with this prefix are reserved. ENCRYPTION_HEADER is the only one allowed in a posted message.
 RESERVED_HEADER_PREFIX = "replicad:"
 #: Identifies the type of an internal record.

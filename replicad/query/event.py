@@ -17,6 +17,7 @@ from itertools import product
 from typing import NamedTuple
 
 from replicad.log.record import (
+    GUESSED_YEAR_HEADER,
     PART_HEADER,
     PROGRAM_HEADER,
     TIMESTAMP_PREFIX,
@@ -393,7 +394,8 @@ class Event:
         best = best or self._first_time(own_fields, _READ_TIME_FIELDS)
         if best is None:
             return None, None
-        return best.time_ms, None if YEAR_HEADER in record.headers else best.added_year
+        is_year_stated = YEAR_HEADER in record.headers and GUESSED_YEAR_HEADER not in record.headers
+        return best.time_ms, None if is_year_stated else best.added_year
 
     def _overridden_time(self, own_fields: Fields, layers: list[Layer], event_ms: int) -> RecordTime | None:
         """Return a timestamp that contradicts the event time in a shipper's header or envelope."""

@@ -78,7 +78,8 @@ def test_an_event_has_one_id_in_every_framing_encoding_and_compression(
     parts = in_parts(body, random.randint(1, 100))
     for declared in (compression.declared, ""):
         parts = list(decompressed(parts, declared))
-    assert entries_of(parser, parts) == [Entry(str(number), event.encode(), {}) for number, event in enumerate(events)]
+    entries = [entry._replace(position=0, is_json=False) for entry in entries_of(parser, parts)]  # not part of the ID
+    assert entries == [Entry(str(number), event.encode(), {}) for number, event in enumerate(events)]
 
 
 @given(st.lists(st.dictionaries(st.sampled_from(["MESSAGE", "PRIORITY", "__CURSOR"]), st.binary(), min_size=1)), sizes)

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import closing
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult
@@ -20,9 +21,9 @@ from multidict import MultiDict
 from replicad.address import is_loopback
 from replicad.cli.connect import run_until_signal
 from replicad.cli.errors import Failure, Interrupted
-from replicad.cli.importing.files import BadFile, find_files, imported_directory
+from replicad.cli.importing.files import BadFile, OtherSettings, find_files, imported_directory
 from replicad.cli.importing.report import Report, name_text, some_names
-from replicad.cli.importing.rotation import Identities, age_order, earlier_names, name_of
+from replicad.cli.importing.rotation import Identities, age_order, earlier_names, keeps_suffix, name_of
 from replicad.cli.importing.survey import Choices, NoEvents, Survey, survey
 from replicad.cli.importing.upload import Uploader, UploadFailed
 from replicad.cli.importing.years import DoubtfulYear, derive_years, stated_years
@@ -39,7 +40,7 @@ from replicad.cli.output import Output
 from replicad.client.settings import CA_VARIABLE, TOKEN_VARIABLE, checked_token
 from replicad.errors import BadRequest, ExitCode
 from replicad.ingest.options import MAX_SELECTED, batch_parser, batch_routing, log_import
-from replicad.log.record import HISTORY_HEADER, IMPORT_PREFIX
+from replicad.log.record import GUESSED_YEAR_HEADER, HISTORY_HEADER, IMPORT_PREFIX
 from replicad.text.human import escape_text
 
 LABEL_CHARS = 512  # of a path in a header, because proxies limit the length of a URL
@@ -54,7 +55,7 @@ _SELECTS_HEADER = re.compile(r"[^:=]*(?::|$)|[^:]*:/(?!/)")
     epilog=epilog(
         """\
 Rerunning an import with the same token name adds only new lines, even if
-  the files have been rotated or compressed in the meantime.
+  the files have been rotated or compressed. When in doubt, it says so.
 A file is skipped, and the exit code is 11, if it is corrupt, binary or
   unreadable, has no event times, or wraps its events in an unknown way.
 JSON fields: one object per file, with path, format, entries, first_date,
@@ -74,13 +75,13 @@ Examples:
     ),
 )
 @click.argument("paths", nargs=-1, required=True, type=click.Path(readable=False, path_type=Path))
-@click.option("--dry-run", is_flag=True, help="Post nothing, and show each file's dates and first entries.")
+@click.option("--dry-run", is_flag=True, help="Show each file's dates and first entries, without a gateway.")
 @stream_option
 @click.option(
     "--source",
     metavar="NAME",
-    help="Identify the files by this name and their path within the imported directory, so that they can be moved.  "
-    "[default: the host name and that directory]",
+    help="Name the imported directory, so that it can be moved. Each directory needs a name of its own.  "
+    "[default: the host name and its path]",
 )
 @line_default_options
 @click.option(
@@ -139,6 +140,9 @@ def command(
     """
     if source is not None and not 0 < len(source.strip("/ ")) <= LABEL_CHARS:
         raise click.UsageError(f"--source must have 1 to {LABEL_CHARS} characters; check for an unset shell variable")
+    if source is not None and (len(paths) > 1 or paths[0].is_file()):
+        # Otherwise, a file's name within the source would depend on which other paths are given.
+        raise click.UsageError("--source names a directory; specify exactly one, and the same one in every run")
     query = _query_of(session, options)
     choices = Choices(query, file_format, allows_undated=allow_undated, is_finished=finished, counts_unparsed=dry_run)
     with closing(Report(Output(session))) as report:
@@ -203,6 +207,10 @@ def _credentials(gateway: SplitResult | None) -> tuple[SplitResult, str]:
         raise click.UsageError(str(exc)) from exc
 
 
+def _keeps_suffix(result: Survey) -> bool:
+    return bool(result.entries) and "id" not in result.query and keeps_suffix(result.file.path, result.fingerprint)
+
+
 class _Import:
     """The steps of one run."""
 
@@ -222,8 +230,16 @@ class _Import:
         logs = [[log[index] for index in age_order([result.file for result in log])] for log in by_log.values()]
         for log in logs:
             self._identify(log)
+        self._report.note_rotated_names([result.file.path for log in logs for result in log if _keeps_suffix(result)])
         self._date(logs, today=datetime.now(UTC).date())
-        return [result for log in logs for result in log]
+        return [result for log in logs for result in log if self._has_valid_year(result)]
+
+    def _has_valid_year(self, result: Survey) -> bool:
+        if result.years and result.years.has_impossible_day and not self._choices.allows_undated:
+            remedy = "import this file with the right --year, or with --allow-undated"
+            self._report.skip(result.file.path, f"it has lines of February 29, but would not get a leap year; {remedy}")
+            return False
+        return True
 
     def _survey(self) -> list[Survey]:
         if missing := [path for path in self._paths if not os.path.lexists(path)]:
@@ -294,25 +310,41 @@ class _Import:
                     )
                 result.years = plan
                 result.query.update(plan.parameters())
+                if plan.is_from_copy:
+                    result.query.add("label", f"{GUESSED_YEAR_HEADER}=true")
 
     async def upload(self, surveys: Sequence[Survey], uploader: Uploader) -> None:
         report = self._report
         report.show_plan(surveys)
         files = [result.file for result in surveys]
+        conflicting_logs = set[Path]()
         for result, on_bytes in zip(surveys, report.progress("importing", files), strict=True):
+            log = name_of(result.file.path).log
             try:
-                is_guessed_table = result.first_line and self._choices.format == "auto"
-                if is_guessed_table and await uploader.has_lines_of(result, on_retry=report.note_retry):
-                    raise BadFile(
-                        "an earlier release imported it as text; use --format lines to add only new lines, or"
-                        " --format csv to store all rows again as events"
-                    )
-                records, duplicates = await uploader.upload(result, on_bytes=on_bytes, on_retry=report.note_retry)
+                if log in conflicting_logs:
+                    raise BadFile("the options do not fit an older file of the same log")
+                await self._check_earlier_imports(result, uploader)
+                stored = await uploader.upload(result, on_bytes=on_bytes, on_retry=report.note_retry)
             except BadFile as exc:
                 report.skip(result.file.path, str(exc))
+                if isinstance(exc, OtherSettings):
+                    conflicting_logs.add(log)
             except UploadFailed as exc:
                 message = f"{name_text(result.file.path)} may be incomplete: {escape_text(str(exc))}"
                 raise Failure(message, exit_code=ExitCode.UNKNOWN_OUTCOME, remedy=_RERUN) from exc
             else:
-                report.show_imported(result, records=records, duplicates=duplicates)
+                report.show_imported(result, stored)
         report.summarize_import()
+
+    async def _check_earlier_imports(self, result: Survey, uploader: Uploader) -> None:
+        """Raise BadFile if the file's entries are in the log, but under IDs that these options would not find."""
+        look_up = partial(uploader.look_up, on_retry=self._report.note_retry)
+        is_guessed_table = result.first_line and self._choices.format == "auto"
+        if is_guessed_table and (await look_up(result.query, result.first_line)).is_by_position:
+            raise BadFile(
+                "an earlier release imported it as text; use --format lines to add only new lines, or"
+                " --format csv to store all rows again as events"
+            )
+        for option, query, payload in result.plainer_imports():
+            if (await look_up(query, payload)).is_stored:
+                raise OtherSettings(f"it was already imported without {option}; omit that, or use another stream")

@@ -36,6 +36,10 @@ class BadFile(Exception):
     """A file cannot be imported. The message gives the reason."""
 
 
+class OtherSettings(BadFile):
+    """A file has already been imported with different options."""
+
+
 @dataclass(slots=True)
 class LogFile:
     """A file to import.

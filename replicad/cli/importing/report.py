@@ -11,6 +11,7 @@ from typing import Any
 from replicad.cli.importing.files import BadFile, LogFile, OnBytes
 from replicad.cli.importing.formats import event_of
 from replicad.cli.importing.survey import Survey
+from replicad.cli.importing.upload import Stored
 from replicad.cli.importing.years import Origin
 from replicad.cli.output import Output
 from replicad.cli.tables import shortened
@@ -106,6 +107,13 @@ class Report:
             path=name_text(path),
         )
 
+    def note_rotated_names(self, paths: Sequence[Path]) -> None:
+        if paths:
+            self._output.note(
+                f"cannot tell whether rotation has renamed {some_names(paths)}; lines that were imported under another"
+                " name are stored again"
+            )
+
     def show_plan(self, surveys: Sequence[Survey]) -> None:
         """Print each file's dates, while there is still time to interrupt the import."""
         if not self._output.json:
@@ -130,7 +138,13 @@ class Report:
         entries_text = _number_of(sum(survey.entries for survey in self._done), "entry", "entries")
         self._summarize(f"would import {entries_text} from {_number_of(len(self._done), 'file', 'files')}")
 
-    def show_imported(self, survey: Survey, *, records: int, duplicates: int) -> None:
+    def show_imported(self, survey: Survey, stored: Stored) -> None:
+        records, duplicates, has_other_year = stored
+        if has_other_year:
+            name = name_text(survey.file.path)
+            self._output.note(
+                f"{name}: the entries from an earlier import keep their year, which may differ", path=name
+            )
         self._records += records
         self._duplicates += duplicates
         self._show(survey, _records_text(records, duplicates), records=records, duplicates=duplicates)

@@ -47,10 +47,12 @@ _DATE = re.compile(
 _NAMED_DAY = re.compile(
     r"(?<!\d)(?P<year>199\d|20\d\d)([-._]?)(?P<month>0[1-9]|1[0-2])\2(?P<day>[0-3]\d)(?:\d\d){0,3}(?!\d)"
 )
-#: As in auth.log.2, app.2.log, syslog-1798761600 and server.log.old.
-_NUMBER = re.compile(r"(?<=.)(?:\.(?P<number>\d{1,3})(?=$|\.log$)|-1\d{9}$|\.old$)")
+#: As in auth.log.2, app.2.log, auth.log.2.old, syslog-1798761600 and server.log.old.
+_NUMBER = re.compile(r"(?<=.)(?:\.(?P<number>\d{1,3})(?:\.old$|(?=$|\.log$))|-1\d{9}$|\.old$)")
 #: A number is a rotation suffix only after such a name, or next to a file without it. Compare 10.0.0.1 and node.2.
 _LOG_NAME = re.compile(r".*(?:log|\.(?:txt|out|err|jsonl?|ndjson|[ct]sv))|messages|secure|cron|debug|spooler")
+#: The usual values of logrotate's olddir.
+_OLD_DIRECTORY = re.compile(r"old(?:[-_]?(?:dir|logs?))?|archived?|rotated")
 
 
 class Name(NamedTuple):
@@ -73,7 +75,18 @@ def name_of(path: Path) -> Name:
         if (is_last and _LOG_NAME.fullmatch(stem)) or os.path.lexists(path.parent / stem):
             log = stem
             number = int(suffix["number"] or 1)
-    return Name(path.parent / uncompressed, path.parent / log, number, _date_in(uncompressed))
+    directory = path.parent
+    if log != uncompressed and _OLD_DIRECTORY.fullmatch(directory.name) and os.path.lexists(directory.parent / log):
+        directory = directory.parent
+    return Name(path.parent / uncompressed, directory / log, number, _date_in(uncompressed))
+
+
+def keeps_suffix(path: Path, fingerprint: Fingerprint) -> bool:
+    """Return whether a file is identified by a name that may be the result of a rotation."""
+    name = name_of(path)
+    if name.log == name.uncompressed:
+        return bool(_NUMBER.search(name.log.name))
+    return not fingerprint.first
 
 
 def _date_in(name: str) -> date | None:
@@ -187,5 +200,9 @@ class Identities:
         return identity
 
     def _log(self, path: Path, version: bytes = b"") -> str:
-        name = os.fsencode(f"{self.source.rstrip('/')}/{path.relative_to(self.directory)}")
+        source = self.source.rstrip("/")
+        if path.is_relative_to(self.directory):
+            name = os.fsencode(f"{source}/{path.relative_to(self.directory)}")
+        else:  # only the directory with the rotated files is imported
+            name = os.fsencode(f"{os.path.dirname(source)}/{path.name}")  # noqa: PTH120 - not a local path
         return sha256(name + b"\0" + version).hexdigest()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import re
 import shlex
 from collections import Counter
 from collections.abc import Iterator
@@ -21,14 +22,15 @@ from replicad.cli.importing.years import Years
 from replicad.ingest.entry import Entry, Flaw
 from replicad.ingest.json_stream import decoded, is_small
 from replicad.ingest.lookahead import wide_encoding
-from replicad.ingest.options import batch_parser
+from replicad.ingest.options import batch_parser, without
 from replicad.ingest.stream import Stream
 from replicad.text.units import DAY_S
 
 START_BYTES = 256 << 10  # examined to recognize a format
 GROWING_S = DAY_S  # a file that has changed within this time may still be written
 
-_AS_IT_IS = "use --format lines to store the whole document as one record"
+_AS_IT_IS = "with --format lines to store the whole document as one record"
+_ARCHIVE = re.compile(rb"PK\x03\x04|.{257}ustar(?:\0|  \0)", re.DOTALL)
 
 
 class Choices(NamedTuple):
@@ -77,6 +79,7 @@ class Survey:
     fingerprint: Fingerprint = field(default_factory=Fingerprint)
     has_held_back: bool = False
     years: Years | None = None
+    _default_id: str = ""  # the pointer that is used without --id
     _encoding: str = ""
     _table: Table | None = None
     _size_bytes: int | None = None  # of the content in UTF-8 before the entry that is held back
@@ -91,6 +94,24 @@ class Survey:
         """Read the first entries again. Raises BadFile."""
         with as_bad_file():
             return list(islice(self._parse(self._converted(self.file.content(lambda _: None))), count))
+
+    def plainer_imports(self) -> Iterator[tuple[str, MultiDict[str], bytes]]:
+        """Yield each option that changes the IDs, with the parameters and body to look up the first entry without it.
+
+        Raises BadFile.
+        """
+        has_other_id = self.query.getall("id", [self._default_id]) != [self._default_id]
+        if "id" not in self.query or not (has_other_id or "header" in self.query):
+            return
+        for entry in self.first_entries(1):
+            if entry.flaw:  # it has no ID of its own either way
+                return
+            query = MultiDict(without(self.query, "header", "each", "unwrap", "file"))
+            if entry.headers:
+                yield "--header", query, entry.payload
+            if has_other_id:
+                default_id = [("id", self._default_id)] if self._default_id else []
+                yield "--id", MultiDict(without(query, "id") + default_id), entry.payload
 
     def _converted(self, content: Iterator[bytes]) -> Iterator[bytes]:
         if self._table:
@@ -121,6 +142,8 @@ class Survey:
         with as_bad_file():
             content = self.file.content(on_bytes)
             first_parts = _first_parts(content)
+            if _ARCHIVE.match(b"".join(first_parts)):
+                raise BadFile("it is a tar or zip archive; extract it first")
             self.may_grow &= not self.file.is_compressed
             self._encoding = wide_encoding(b"".join(first_parts))
             start = b"".join(_in_utf8(iter(first_parts), self._encoding))
@@ -140,8 +163,9 @@ class Survey:
         if wrapper and self.query.get("each", f"/{wrapper.array}") == f"/{wrapper.array}":
             self.format = wrapper.name
             self.query["each"] = f"/{wrapper.array}"
-            if wrapper.event_id and "id" not in self.query:
-                self.query["id"] = f"/{wrapper.event_id}"
+            if wrapper.event_id:
+                self._default_id = f"/{wrapper.event_id}"
+                self.query.setdefault("id", self._default_id)
         elif "each" not in self.query:
             self._table = find_table(self.file.path.name, text, is_certain=choices.format == "csv")
             if self._table:

@@ -22,7 +22,7 @@ from replicad.ingest.stream import PART_BYTES
 AUDIT_DATA = "AuditData"  # the column in which Microsoft 365 exports each event as JSON
 DELIMITERS = ",\t;|"
 
-_AS_LINES = "use --format lines to store each line as text"
+_AS_LINES = "import this file with --format lines to store each line as text"
 _TABLE_NAME = re.compile(r"\.[ct]sv(?![a-z])", re.IGNORECASE)
 #: The lines that PowerShell and Excel put before the header row, and blank ones.
 _PREAMBLE = re.compile(r'\ufeff*(?:(?:"?#TYPE .*|"?sep=.*|[,;\t ]*)\r?\n)*')
@@ -98,6 +98,7 @@ class TableReader:
         self._may_grow = may_grow
         self._is_terminated = True  # the last line that was read ends with a line break
         self._is_at_end = False
+        self._row_lines: list[str] = []  # those that were read since the previous row
         self.has_held_back = False
 
     def parts(self, texts: Iterable[str]) -> Iterator[bytes]:
@@ -113,11 +114,15 @@ class TableReader:
 
     def _events(self, texts: Iterable[str]) -> Iterator[str]:
         reader = csv.reader(self._lines(texts), delimiter=self._table.delimiter, strict=True)
-        rows = filter(any, reader)
+        rows = filter(any, self._rows(reader))
+        header: list[str] = []
         try:
             header = next(rows, [])
             names = _unique_names(header)
             for row in rows:
+                # Many TSV writers do not escape quotes, so a value that starts with one could hide the next rows.
+                if self._table.delimiter == "\t" and self._spans_rows(header):
+                    raise csv.Error("a quoted value spans lines that look like rows")
                 if [row[0].lstrip('\ufeff"').rstrip('"'), *row[1:]] == header:  # exports are often concatenated
                     continue
                 if len(row) > len(names):
@@ -130,11 +135,20 @@ class TableReader:
                     return
                 yield audit_event or _ENCODE(cells)
         except csv.Error as exc:
-            if not (self._may_grow and self._is_at_end):
-                raise BadFile(
-                    f"line {reader.line_num} is not valid CSV: {exc}; fix its quotes, or {_AS_LINES}"
-                ) from exc
+            if not (self._may_grow and self._is_at_end) or self._spans_rows(header):
+                number = reader.line_num - len(self._row_lines) + 1
+                raise BadFile(f"the row in line {number} is invalid: {exc}; fix its quotes, or {_AS_LINES}") from exc
             self.has_held_back = True
+
+    def _rows(self, reader: Iterator[list[str]]) -> Iterator[list[str]]:
+        for row in reader:
+            yield row
+            self._row_lines.clear()
+
+    def _spans_rows(self, header: list[str]) -> bool:
+        """Return whether a line within the current row could be a row of its own."""
+        delimiters = len(header) - 1
+        return any(line.count(self._table.delimiter) >= delimiters and _has_time(line) for line in self._row_lines[1:])
 
     def _lines(self, texts: Iterable[str]) -> Iterator[str]:
         """Yield the lines after the preamble, with their line breaks."""
@@ -143,10 +157,13 @@ class TableReader:
         for text in texts:
             *lines, rest = [*io.StringIO(rest + text[skipped_chars:], newline="")] or [""]
             skipped_chars = max(0, skipped_chars - len(text))
-            yield from lines
+            for line in lines:
+                self._row_lines.append(line)
+                yield line
             if len(rest) > FILE.max_bytes:
                 raise BadFile(f"it has a line of more than {FILE.max_bytes} characters; {_AS_LINES}")
         self._is_terminated = rest.endswith(("\n", "\r"))
+        self._row_lines.append(rest)
         yield rest
         self._is_at_end = True
 

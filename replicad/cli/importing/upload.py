@@ -11,14 +11,14 @@ from functools import partial
 from http import HTTPStatus
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import SplitResult
 
 import aiohttp
 from multidict import MultiDict, MultiMapping
 
 from replicad.cli.errors import Failure
-from replicad.cli.importing.files import BadFile, OnBytes
+from replicad.cli.importing.files import BadFile, OnBytes, OtherSettings
 from replicad.cli.importing.survey import Survey
 from replicad.config.role import Role
 from replicad.errors import ExitCode
@@ -38,6 +38,27 @@ class UploadFailed(Exception):
     def __init__(self, reason: str, status: int = 0) -> None:
         super().__init__(reason)
         self.status = status
+
+
+class Stored(NamedTuple):
+    """The result of an upload.
+
+    Attributes:
+        records: Including the duplicates.
+        duplicates: The records that were in the log already.
+        has_other_year: Those were given another year when they were imported.
+    """
+
+    records: int
+    duplicates: int
+    has_other_year: bool
+
+
+class Lookup(NamedTuple):
+    """Whether the log contains an entry, and whether that has one of the IDs of release 0.8."""
+
+    is_stored: bool
+    is_by_position: bool
 
 
 class Uploader:
@@ -99,8 +120,8 @@ class Uploader:
             return True
         return Role.WRITER not in principal.get("roles", ())
 
-    async def upload(self, survey: Survey, *, on_bytes: OnBytes, on_retry: Callable[[str], None]) -> tuple[int, int]:
-        """Import a file, and return its number of records and how many of those were in the log already.
+    async def upload(self, survey: Survey, *, on_bytes: OnBytes, on_retry: Callable[[str], None]) -> Stored:
+        """Import a file.
 
         Raises:
             BadFile: The file cannot be read or was rejected.
@@ -110,13 +131,12 @@ class Uploader:
         records = response.get("records")
         if not isinstance(records, int) or records < survey.entries:
             raise BadFile(f"the gateway confirmed {records} of {survey.entries} entries; did the file change?")
-        return records, response.get("duplicates", 0)
+        return Stored(records, response.get("duplicates", 0), has_other_year="other_settings" in response)
 
-    async def has_lines_of(self, survey: Survey, *, on_retry: Callable[[str], None]) -> bool:
-        """Return whether release 0.8 has imported a table as lines of text. Raises like :meth:`upload`."""
-        query = MultiDict(survey.query, lookup="true")
-        response = await self._post(query, lambda: iter([survey.first_line]), on_retry)
-        return bool(response["identity"] == "position")
+    async def look_up(self, query: MultiMapping[str], entry: bytes, *, on_retry: Callable[[str], None]) -> Lookup:
+        """Look for the first entry of a file. Raises like :meth:`upload`."""
+        response = await self._post(MultiDict(query, lookup="true"), lambda: iter([entry]), on_retry)
+        return Lookup(is_stored=bool(response.get("duplicates")), is_by_position=response["identity"] == "position")
 
     async def _post(
         self, query: MultiMapping[str], body: Callable[[], Iterator[bytes]], on_retry: Callable[[str], None]
@@ -130,6 +150,8 @@ class Uploader:
                     raise BadFile("the gateway did not confirm the upload; is a proxy or an older gateway responding?")
                 return response
             except UploadFailed as exc:
+                if exc.status == HTTPStatus.CONFLICT:
+                    raise OtherSettings(str(exc)) from exc
                 if exc.status in _BAD_FILE:
                     raise BadFile(str(exc)) from exc
                 give_up_at = give_up_at or time.monotonic() + self._timeout_s

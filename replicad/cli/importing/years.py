@@ -5,11 +5,12 @@ ended, so each line gets the latest year that does not put it after that. This w
 in order, the years are instead counted back from the last line, which also works for a file that spans several years.
 
 Copying a file changes its modification time. If the last line was not written shortly before it, that time is only an
-upper bound, and a recent one adds nothing to what the nodes assume anyway.
+upper bound, so the year is marked as a guess.
 """
 
 from __future__ import annotations
 
+from calendar import isleap
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime, timedelta
@@ -93,17 +94,26 @@ class Years:
         days: The file's dates.
         last_date: When the file ended. Irrelevant for Origin.OPTION.
         first_year: The year of the first line, if the others are to be counted from there.
+        follows_a_guess: ``last_date`` comes from another file, whose year is a guess.
     """
 
     origin: Origin
     days: YearlessDays
     last_date: date
     first_year: int | None = None
+    follows_a_guess: bool = False
 
     @property
     def is_from_copy(self) -> bool:
         """Whether the year comes from a modification time that is too late to be that of the last line."""
-        return self.origin is Origin.MODIFIED and self.last_date - self.date_of(self.days.last) > QUIET
+        is_late = self.last_date - self.date_of(self.days.last) > QUIET
+        return self.origin is Origin.MODIFIED and (is_late or self.follows_a_guess)
+
+    @property
+    def has_impossible_day(self) -> bool:
+        """Whether a line of February 29 would get a year that has no such day."""
+        leap_days = [dated for dated in self.days.days if dated.day == (2, 29)]
+        return any(self.first_year and not isleap(self.first_year + dated.years_passed) for dated in leap_days)
 
     def parameters(self) -> dict[str, str]:
         """Return the gateway's parameters."""
@@ -136,7 +146,7 @@ def derive_years(log: Log, *, today: date) -> list[Years]:
             next_date = min(plans[newer].dates())
             plan = _ending(plans[older].origin, plans[older].days, next_date)
             if next_date - max(plan.dates()) <= HALF_YEAR:
-                plans[older] = replace(plan, origin=Origin.MODIFIED)
+                plans[older] = replace(plan, origin=Origin.MODIFIED, follows_a_guess=plans[newer].is_from_copy)
     return [_as_guess(plan, today) for plan in plans]
 
 
@@ -154,13 +164,32 @@ def _from_name(file: LogFile, days: YearlessDays, today: date) -> Years | None:
     # logrotate names a file after its last day, whereas applications use its first day.
     period_end = min(named + LONGEST_PERIOD, max(named, _modified(file, today)))
     is_short = min(Years(Origin.NAME, days, period_end).dates()) >= named - HALF_YEAR
-    return _ending(Origin.NAME, days, period_end if is_short else named)
+    ending = _ending(Origin.NAME, days, period_end if is_short else named)
+    starting = _starting(days, named)
+    modified = _modified(file, today)
+    if is_short or starting is None or starting.last_date > modified + timedelta(days=1):
+        return ending
+    # A file that covers a whole year fits both.
+    is_by_logrotate = name_of(file.path).uncompressed.name.endswith(f"-{named:%Y%m%d}")
+    may_end_there = named - max(ending.dates()) <= QUIET and modified - starting.last_date > QUIET
+    return ending if is_by_logrotate and may_end_there else starting
+
+
+def _starting(days: YearlessDays, first_date: date) -> Years | None:
+    """Date a file that starts around ``first_date``, or return None if its lines contradict that."""
+    start = latest_date(days.first.day, first_date + QUIET)
+    if start is None or not days.is_in_order or start < first_date - timedelta(days=DISORDER_DAYS):
+        return None
+    plan = Years(Origin.NAME, days, first_date, start.year)
+    return replace(plan, last_date=max(plan.dates()))
 
 
 def _from_modified(file: LogFile, days: YearlessDays, today: date) -> Years:
-    plan = Years(Origin.MODIFIED, days, _modified(file, today))
-    is_fresh_copy = plan.is_from_copy and today - plan.last_date <= QUIET
-    return plan if is_fresh_copy else _ending(Origin.MODIFIED, days, plan.last_date)
+    plan = _ending(Origin.MODIFIED, days, _modified(file, today))
+    if plan.is_from_copy and plan.first_year:  # any earlier year is possible, so February 29 decides
+        earlier = (replace(plan, first_year=plan.first_year - years) for years in range(4))
+        return next((candidate for candidate in earlier if not candidate.has_impossible_day), plan)
+    return plan
 
 
 def _modified(file: LogFile, today: date) -> date:

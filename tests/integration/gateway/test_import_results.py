@@ -148,6 +148,13 @@ def test_events_are_found_once_on_their_day(site: Site, name: str) -> None:
 TIMES = [
     ("auth.log-20230618.gz", NOW, [], ["Jun 14 09:30:00"], ["2023-06-14T09:30"]),
     ("auth.log", "2006-01-02", [], ["Dec 31 23:59:00", "Jan  1 00:01:00"], ["2005-12-31T23:59", "2006-01-01T00:01"]),
+    (
+        "auth-2024-03-01.log",
+        "2024-06-01",
+        [],
+        ["Mar  1 09:00:00", "May 30 09:00:00"],
+        ["2024-03-01T09:00", "2024-05-30T09:00"],
+    ),
     ("last.log", "2006-01-02", [], ["Jan  1 00:01:00", "Dec 31 23:59:00"], ["2006-01-01T00:01", "2005-12-31T23:59"]),
     (
         "quiet.log",
@@ -208,12 +215,25 @@ def test_year_that_the_node_would_assume_remains_marked_as_a_guess(site: Site) -
     assert site.count("@assumed_year:*") == 2
 
 
+def test_year_from_the_time_of_a_copy_keeps_the_order_and_is_marked_as_a_guess(site: Site) -> None:
+    days = [datetime.now(UTC) + timedelta(days=days) for days in (-20, -3, 15)]
+    stamps = [f"{day:%b} {min(day.day, 28):2} 09:00:00" for day in days]
+    site.write({"auth.log.1": ssh(stamps[0]), "auth.log": ssh(*stamps[1:])}, NOW)
+    site.load()
+    assert site.times() == sorted(site.times())
+    site.write({"leap.log": ssh("Feb 28 09:00:00", "Feb 29 09:00:00", "Mar  1 09:00:00")}, "2025-06-01")
+    site.load()
+    assert site.times()[3:] == ["2024-02-28T09:00", "2024-02-29T09:00", "2024-03-01T09:00"]
+    assert site.count("@assumed_year:*") == 6
+
+
 def test_moved_copy_with_the_same_source_adds_nothing(site: Site) -> None:
     site.write({"auth.log": ssh("Mar  3 09:00:00")})
     site.load("--source=web-1")
     site.directory = site.directory.rename(f"{site.directory}-archive")
     site.write({"auth.log": ssh("Mar  3 09:00:00")}, NOW)  # from which another year is derived
-    site.load("--source=web-1")
+    assert "keep their year" in site.load("--source=web-1").err
+    site.load("--source=web-1", str(site.directory.parent), code=ExitCode.USAGE)
     assert site.times() == ["2025-03-03T09:00"]
     site.load("--source=web-2")
     assert site.count() == 2
@@ -251,10 +271,40 @@ def test_unterminated_line_is_stored_if_the_file_is_finished(site: Site) -> None
 def test_rerun_with_other_settings_fails_and_stores_nothing(site: Site, change: str) -> None:
     site.write({"auth.log": ssh("Mar  3 09:00:00")})
     site.load()
-    (site.directory / "auth.log").unlink()
-    site.write({"auth.log.1": ssh("Mar  3 09:00:00", "Mar  4 09:00:00")})
+    site.write({"auth.log.1": ssh("Mar  3 09:00:00", "Mar  4 09:00:00"), "auth.log": ssh("Mar  5 09:00:00")})
     assert "already imported with a different" in site.load(change, code=ExitCode.STORAGE).err
     assert site.count() == 1
+
+
+@pytest.mark.parametrize(
+    ("content", "change"),
+    [
+        ({"Records": TRAIL[:1]}, "--header=op:/eventName"),
+        ({"Records": TRAIL[:1]}, "--id=/eventName"),
+        (SIGN_INS[0], "--id=/id"),
+    ],
+)
+def test_rerun_with_an_option_that_changes_the_ids_fails(site: Site, content: object, change: str) -> None:
+    site.write({"events.json": content})
+    site.load()
+    site.load(change, code=ExitCode.STORAGE)
+    assert site.count() == 1
+    site = site.fresh()
+    site.write({"events.json": content})
+    site.load(change)
+    site.load(change)
+    assert site.count() == 1
+
+
+@pytest.mark.parametrize("rotated", ["old/auth.log.1", "auth.log.1.old"])
+def test_other_kinds_of_rotation_add_nothing(site: Site, rotated: str) -> None:
+    site.write({"auth.log": WEEK_1})
+    site.load()
+    site.write({"auth.log": "", rotated: WEEK_1})
+    site.load()
+    site.directory = (site.directory / rotated).parent
+    site.load()
+    assert site.count() == 2
 
 
 def test_remedy_for_one_file_does_not_duplicate_the_others(site: Site) -> None:
@@ -275,6 +325,15 @@ def test_file_that_0_8_imported_keeps_its_ids_through_rotation(site: Site) -> No
     site.write({"auth.log.2.gz": WEEK_1 + WEEK_2, "auth.log": ssh(TIME)})
     site.load()
     assert site.count() == 9
+
+
+def test_files_that_0_8_imported_are_told_apart_despite_a_banner(site: Site) -> None:
+    site.write({"a.log.1": f"banner\n{WEEK_1}", "a.log": f"banner\n{WEEK_2}"})
+    site.load_as_in_0_8("a.log.1")
+    site.load_as_in_0_8("a.log")
+    site.write({"a.log.2": f"banner\n{WEEK_1}", "a.log.1": f"banner\n{WEEK_2}", "a.log": ""})
+    site.load()
+    assert site.count() == 6
 
 
 def test_table_that_0_8_imported_as_text_is_not_converted_unasked(site: Site) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import tarfile
 import tracemalloc
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -91,7 +92,16 @@ def test_remedies_for_other_files(tmp_path: Path) -> None:
     write(tmp_path / "postgresql.log", "2025-03-14 10:30:00.123 CET [7] LOG:  checkpoint\n")
     write(tmp_path / "title.csv", f"Audit report,,\ntime,user,action\n{TIME},mira,login\n")
     write(tmp_path / "late.log", "no time\n" * 1000 + ssh(TIME))
+    write(tmp_path / "quote.csv", f'time,note\n{TIME},ok\n{TIME},"oops\n{TIME},ok\n', NOW)
+    write(tmp_path / "quote.tsv", f'time\tnote\n{TIME}\t"x\n{TIME}\thidden\n{TIME}\ty"\n')
+    write(tmp_path / "leap-20250301", ssh("Feb 28 09:00:00", "Feb 29 09:00:00", "Mar  1 09:00:00"))
+    with tarfile.open(tmp_path / "logs.tgz", "w:gz") as archive:
+        archive.add(tmp_path / "late.log")
     notes = notes_of(preview(tmp_path))
+    assert "row in line 3" in notes["quote.csv"]
+    assert "row in line 2" in notes["quote.tsv"]
+    assert "February 29" in notes["leap-20250301"]
+    assert "extract it" in notes["logs.tgz"]
     assert "--each /data" in notes["huge.json"]
     assert "jq" in notes["pages.json"]
     assert "--timezone" in notes["postgresql.log"]
@@ -175,6 +185,7 @@ def test_year_comes_from_the_name_before_the_modification_time(tmp_path: Path) -
     write(tmp_path / "messages-20050728.gz", ssh("Jun 14 15:16:01", "Jul 27 14:42:00"), NOW)
     write(tmp_path / "secure-20240101", ssh("Dec 25 00:00:00", "Dec 31 23:00:00"), NOW)
     write(tmp_path / "yearly-20240101", ssh(*(f"{month}  3 00:00:00" for month in ("Jan", "May", "Sep", "Dec"))), NOW)
+    write(tmp_path / "year-2024-01-01.log", ssh(*(f"{month}  3 00:00:00" for month in ("Jan", "Jun", "Dec"))), NOW)
     write(tmp_path / "week-2024-12-30.log", ssh("Dec 30 00:00:00", "Jan  5 23:00:00"), NOW)
     write(tmp_path / "month.2023-02.log", ssh("Feb  1 00:00:00", "Feb 28 23:00:00"), NOW)
     write(tmp_path / "leap.log", ssh("Feb 29 00:00:00"), "2021-03-01")
@@ -182,6 +193,7 @@ def test_year_comes_from_the_name_before_the_modification_time(tmp_path: Path) -
         "messages-20050728.gz": ("2005-06-14", "name"),
         "secure-20240101": ("2023-12-25", "name"),
         "yearly-20240101": ("2023-01-03", "name"),
+        "year-2024-01-01.log": ("2024-01-03", "name"),
         "week-2024-12-30.log": ("2024-12-30", "name"),
         "month.2023-02.log": ("2023-02-01", "name"),
         "leap.log": ("2020-02-29", "modified"),
@@ -238,3 +250,11 @@ def test_only_files_that_start_alike_cause_a_note(tmp_path: Path) -> None:
     write(tmp_path / "b.log.1", ssh(TIME))
     write(tmp_path / "b.log", ssh(TIME, TIME))
     assert [name for name, note in notes_of(preview(tmp_path)).items() if "starts like" in note] == ["b.log"]
+
+
+def test_name_that_may_be_rotated_causes_a_note(tmp_path: Path) -> None:
+    write(tmp_path / "myapp.1", ssh(TIME))
+    write(tmp_path / "undated.log.1", "text\n")
+    write(tmp_path / "auth.log.1", ssh(TIME))
+    [note] = [line for line in preview(tmp_path, "--allow-undated").err.splitlines() if "rotation" in line]
+    assert [name in note for name in ("myapp.1", "undated.log.1", "auth.log.1")] == [True, True, False]
