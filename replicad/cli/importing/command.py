@@ -140,7 +140,7 @@ def command(
     """
     if source is not None and not 0 < len(source.strip("/ ")) <= LABEL_CHARS:
         raise click.UsageError(f"--source must have 1 to {LABEL_CHARS} characters; check for an unset shell variable")
-    if source is not None and (len(paths) > 1 or paths[0].is_file()):
+    if source is not None and (len(paths) > 1 or os.path.isfile(paths[0])):  # noqa: PTH113 - never raises
         # Otherwise, a file's name within the source would depend on which other paths are given.
         raise click.UsageError("--source names a directory; specify exactly one, and the same one in every run")
     query = _query_of(session, options)
