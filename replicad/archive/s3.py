@@ -1,4 +1,4 @@
-"""Archive storage in an S3-compatible bucket. boto3 reads the endpoint and credentials from the environment.
+"""Archive storage in an S3-compatible bucket.
 
 Object Lock protects only individual object versions. A plain PUT or DELETE can still hide a locked version from readers
 by adding a newer version or a delete marker, so this module always lists all versions.
@@ -10,10 +10,7 @@ In this module, "retention" refers to the duration of an Object Lock, not to rep
 
 from __future__ import annotations
 
-import os
-import re
 import shutil
-import ssl
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -22,41 +19,13 @@ from functools import cache
 from io import BytesIO
 from typing import Any, BinaryIO
 
-import boto3
-import botocore.session
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
-from urllib3.exceptions import HTTPError
+from botocore.exceptions import ClientError
 
 from replicad.archive.target import StoredFile, aside_path, scratch_file
-from replicad.errors import ColdFileError, OperatorError, TargetError, UnreadableFileError
+from replicad.errors import OperatorError
+from replicad.net import s3
 
 PROBE = "_replicad-probe"  # query engines ignore names that start with _
-
-#: Errors specific to one object version. Whoever uploads a version can cause them, for example by encrypting it with
-#: their own key.
-_VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchKey", "NoSuchVersion")
-_REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
-
-
-def _session() -> boto3.Session:
-    """Create a boto3 session that uses the user's CA bundle, if configured.
-
-    Otherwise, the system's CA certificates are preferred to the ones that ship with botocore.
-    """
-    session = botocore.session.get_session()
-    # The ca_bundle variable covers both AWS_CA_BUNDLE and the AWS config file.
-    configured = session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
-    if bundle := configured or ssl.get_default_verify_paths().cafile:
-        # Set on the session, so that it also applies to the STS clients that fetch credentials.
-        session.set_config_variable("ca_bundle", bundle)
-    return boto3.Session(botocore_session=session)
-
-
-def _drop_malformed_flag(http_response: Any, parsed: dict[str, Any], **_: object) -> None:
-    """Remove a listing's IsTruncated unless it is valid, because botocore reads any text but "true" as false."""
-    if not re.search(rb"IsTruncated>(true|\s*false\s*)<", http_response.content):
-        parsed.pop("IsTruncated", None)
 
 
 class S3Bucket:
@@ -69,12 +38,7 @@ class S3Bucket:
         self._lock_s = lock_s
         self._bucket, _, prefix = self._url.removeprefix("s3://").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
-        config = Config(connect_timeout=timeout_s, read_timeout=timeout_s, retries={"total_max_attempts": 2})
-        try:
-            self._s3 = _session().client("s3", config=config)
-        except (BotoCoreError, ValueError) as exc:
-            raise OperatorError(f"{url}: {exc}; correct the AWS_* variables or ~/.aws/config") from exc
-        self._s3.meta.events.register("after-call.s3.ListObjectVersions", _drop_malformed_flag)
+        self._s3 = s3.new_client(url, timeout_s=timeout_s)
 
     def __str__(self) -> str:
         return self._url
@@ -132,22 +96,17 @@ class S3Bucket:
         ]
 
     def _listing(self, prefix: str, **options: str) -> Iterator[dict[str, Any]]:
-        """Yield the pages of a listing. Raises TargetError unless the last page says that it is the last."""
-        page: dict[str, Any] = {}
-        with self._as_target_error(prefix):
-            paginator = self._s3.get_paginator("list_object_versions")
-            for page in paginator.paginate(Bucket=self._bucket, Prefix=self._prefix + prefix, **options):
-                yield page
-        # boto3 also stops at an empty response, and at a truncated page that does not say where to continue.
-        if page.get("IsTruncated") is not False:
-            remedy = "try again, and check the S3 server and any proxy in front of it"
-            raise TargetError(f"{self}/{prefix}: the listing ended before its last page; {remedy}")
+        """Yield the pages of a listing. Raises TargetError."""
+        url = f"{self}/{prefix}"
+        return s3.listing(
+            self._s3, "list_object_versions", url, Bucket=self._bucket, Prefix=self._prefix + prefix, **options
+        )
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
         """Download an object version to a temporary file, because the Parquet reader needs a seekable file."""
         with scratch_file() as file:
-            with self._as_target_error(path), closing(self._body(path, version)) as body:
+            with s3.as_target_error(f"{self}/{path}"), closing(self._body(path, version)) as body:
                 shutil.copyfileobj(body, file)
             file.seek(0)
             yield file
@@ -155,15 +114,7 @@ class S3Bucket:
     def _body(self, path: str, version: str) -> Any:
         """Open an object version as a byte stream. Raises UnreadableFileError if an error affects only that version."""
         options = {"VersionId": version} if version else {}
-        try:
-            return self._s3.get_object(Bucket=self._bucket, Key=self._prefix + path, **options)["Body"]
-        except ClientError as error:
-            code = error.response.get("Error", {}).get("Code", "")
-            if code == "InvalidObjectState":
-                raise ColdFileError("file is in cold storage and cannot be read until you retrieve it") from error
-            if code in _VERSION_ERRORS or code.startswith("KMS."):
-                raise UnreadableFileError(f"file cannot be read: {' '.join(str(error).split())}") from error
-            raise
+        return s3.object_body(self._s3, Bucket=self._bucket, Key=self._prefix + path, **options)
 
     def create(self, path: str, content: BinaryIO) -> bool:
         """Upload a file, applying Object Lock if configured. Return False if the file already exists."""
@@ -224,22 +175,14 @@ class S3Bucket:
 
     def _call(self, method: str, path: str = "", *, tolerated: tuple[str, ...] = (), **options: object) -> Any:
         """Call a boto3 method on the bucket or an object. Return None if the resulting error is in ``tolerated``."""
-        with self._as_target_error(path):
+        with s3.as_target_error(f"{self}/{path}"):
             try:
                 key = {"Key": self._prefix + path} if path else {}
                 return getattr(self._s3, method)(Bucket=self._bucket, **key, **options)
             except ClientError as error:
-                if error.response.get("Error", {}).get("Code") in tolerated:
+                if s3.error_code(error) in tolerated:
                     return None
                 raise
-
-    @contextmanager
-    def _as_target_error(self, path: str) -> Iterator[None]:
-        """Convert boto3 errors to TargetError."""
-        try:
-            yield
-        except (BotoCoreError, ClientError, HTTPError) as exc:
-            raise TargetError(f"{self}/{path}: {' '.join(str(exc).split())}; {_REMEDY}") from exc
 
 
 @cache

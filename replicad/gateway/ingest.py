@@ -126,7 +126,7 @@ class Ingest:
             return response
         if delivery.warning:
             self._meter.log_unrecognized(source.name, delivery.warning, peer, principal_name)
-        return _response(source, request, delivery)
+        return _response(source, request, delivery, principal)
 
     def _delivery(
         self, source: Source, request: web.BaseRequest, token: str, *, sender: SenderIdentity, routing: Routing
@@ -156,7 +156,9 @@ class Ingest:
         return routing.for_token(Streams.of(principal.streams))
 
 
-def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> web.Response:
+def _response(
+    source: Source, request: web.BaseRequest, delivery: Delivery, principal: PrincipalResponse
+) -> web.Response:
     """Build the response after all entries have been committed."""
     if source is OTLP:
         body = FORMATS[request.content_type].response(delivery.warning)
@@ -164,6 +166,8 @@ def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> w
     fields: dict[str, object] = {"records": delivery.records, "duplicates": delivery.duplicates}
     if isinstance(delivery, LogDelivery):
         fields["identity"] = "position" if delivery.earlier_name else "content"
+        if principal.keep_ms:
+            fields["keep_s"] = principal.keep_ms / 1000
     if delivery.other_settings:
         fields["other_settings"] = delivery.other_settings
     if delivery.first_unrecognized:

@@ -50,6 +50,7 @@ class LogDelivery(Delivery):
         self._ignores_own_keys = False
         self._has_same_settings = False
         self._start: list[Entry] = []  # held until the earlier name is known
+        self._skipped = list(upload.skipped)  # the ranges that have not ended yet
         self.earlier_name = ""
 
     async def add(self, entry: Entry) -> None:
@@ -59,7 +60,17 @@ class LogDelivery(Delivery):
             if entry.is_json or TIMESTAMP.search(entry.payload, 0, SEARCHED_BYTES) or len(self._start) == BANNER_LINES:
                 await self._add_start()
         elif not self._upload.is_lookup:
-            await super().add(self._identified(entry))
+            await self._add_next(entry)
+
+    async def _add_next(self, entry: Entry) -> None:
+        identified = self._identified(entry)
+        skipped = self._skipped
+        if skipped and self._number in skipped[0]:
+            self._defaults.next_headers(entry.payload)  # it may be the one that starts a new year
+            if self._number == skipped[0][-1]:
+                del skipped[0]
+        else:
+            await super().add(identified)
 
     async def flush(self) -> None:
         if self._start:
@@ -76,7 +87,7 @@ class LogDelivery(Delivery):
             self.duplicates = int(await self._is_stored(self._identified(start[0])))
             return
         for entry in start:
-            await super().add(self._identified(entry))
+            await self._add_next(entry)
 
     def _has_own_key(self, entry: Entry) -> bool:
         return not (entry.key or "").startswith(self._position_prefix)

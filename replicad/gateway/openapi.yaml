@@ -145,6 +145,10 @@ paths:
           in: query
           description: Like `file_date`, but sets a year only where the nodes would assume another.
           schema: {type: string, format: date}
+        - name: skip
+          in: query
+          description: Requires `log`. Ascending ranges of entries that are not stored, such as 1-500.
+          schema: {type: array, maxItems: 64, items: {type: string, pattern: "^[0-9]{1,12}-[0-9]{1,12}$"}}
         - {name: lookup, in: query, description: Requires `log`. Store nothing., schema: {type: string, enum: ["true"]}}
       requestBody:
         description: >-
@@ -949,6 +953,7 @@ components:
               records: {type: integer, description: The number of records. Large entries are split into several.}
               duplicates: {type: integer, description: How many of these records were already in the log.}
               identity: {type: string, enum: [content, position], description: "Only with `log`: how the entries are identified."}
+              keep_s: {type: number, description: "Only with `log`: the retention period, once records have been deleted."}
               other_settings: {type: integer, description: "How many duplicates keep an earlier timezone, year or program. Omitted if 0."}
               unrecognized: {type: integer, description: The number of entries stored but not recognized as events. Omitted if 0.}
               first_unrecognized:

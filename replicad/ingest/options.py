@@ -40,8 +40,9 @@ MAX_SELECTED = 16  # limit on id= selectors, and separately on header= selectors
 FILE_NAME_BYTES = 2048  # the file name plus a position must fit in an entry key
 MAX_LABELS = 32  # together with the selected headers and the gateway's own, these fit in MAX_HEADERS
 MAX_FILE_NAMES = 16  # each costs a lookup on the master
+MAX_SKIPPED = 64  # ranges of entries; proxies limit the length of a URL
 
-_IMPORT_OPTIONS = ("label", "file_date", "modified", "lookup")  # valid only with log=
+_IMPORT_OPTIONS = ("label", "skip", "file_date", "modified", "lookup")  # valid only with log=
 _RESERVED_LABELS = (*OWN_HEADERS, TIMEZONE_HEADER, YEAR_HEADER, PROGRAM_HEADER)
 
 Query = MultiMapping[str]
@@ -54,6 +55,7 @@ class LogImport(NamedTuple):
     files: list[str]  # names under which the file may already have been imported by position
     defaults: FileDefaults
     is_lookup: bool  # only report which IDs the file would have
+    skipped: list[range]  # the numbers of the entries that are not posted, from 1; ascending
 
 
 class Selectors(NamedTuple):
@@ -91,7 +93,7 @@ def _file_name(option: str, name: str) -> str:
 
 def log_import(query: Query, *, today: date) -> LogImport:
     """Parse the parameters of a file upload that has ``log=``. :func:`batch_parser` checks the others."""
-    pairs = [(name, value) for name, value in query.items() if name in _IMPORT_OPTIONS]
+    pairs = [(name, value) for name, value in query.items() if name in _IMPORT_OPTIONS and name != "skip"]
     options, texts = checked_options(pairs, ("file_date", "modified", "lookup"), repeatable="label")
     labels = {key: short_text(value) for key, value in header_pairs(texts).items()}
     files = [_file_name("file", name) for name in query.getall("file", ())]
@@ -112,7 +114,18 @@ def log_import(query: Query, *, today: date) -> LogImport:
     defaults = FileDefaults(
         line_defaults(query), labels=labels, last_date=last_date, is_certain="file_date" in options, today=today
     )
-    return LogImport(query["log"], files, defaults, is_lookup="lookup" in options)
+    return LogImport(query["log"], files, defaults, "lookup" in options, _ranges(query.getall("skip", [])))
+
+
+def _ranges(texts: Sequence[str]) -> list[range]:
+    ranges: list[range] = []
+    for text in texts:
+        match = re.fullmatch(r"([0-9]{1,12})-([0-9]{1,12})", text)
+        numbers = range(int(match[1]), int(match[2]) + 1) if match else range(0)
+        if not numbers or numbers.start < (ranges[-1].stop if ranges else 1) or len(ranges) == MAX_SKIPPED:
+            raise BadRequest(f"skip is invalid; specify up to {MAX_SKIPPED} ascending ranges of entries, such as 1-500")
+        ranges.append(numbers)
+    return ranges
 
 
 def hec_parser(query: Query, *, is_raw: bool) -> Parser:

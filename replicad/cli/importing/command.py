@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import re
+import shlex
 import time
-from collections import defaultdict
-from collections.abc import Sequence
-from contextlib import closing
-from datetime import UTC, date, datetime, timedelta
-from functools import partial
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from datetime import UTC, datetime
+from importlib.util import find_spec
+from itertools import islice
 from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult
@@ -21,12 +23,14 @@ from multidict import MultiDict
 from replicad.address import is_loopback
 from replicad.cli.connect import run_until_signal
 from replicad.cli.errors import Failure, Interrupted
-from replicad.cli.importing.files import BadFile, OtherSettings, find_files, imported_directory
+from replicad.cli.importing.files import BadFile
+from replicad.cli.importing.job import LABEL_CHARS, RERUN, Job
+from replicad.cli.importing.locations import Excludes, LocalPaths, Location
 from replicad.cli.importing.report import Report, name_text, some_names
-from replicad.cli.importing.rotation import Identities, age_order, earlier_names, keeps_suffix, name_of
-from replicad.cli.importing.survey import Choices, NoEvents, Survey, survey
-from replicad.cli.importing.upload import Uploader, UploadFailed
-from replicad.cli.importing.years import DoubtfulYear, derive_years, stated_years
+from replicad.cli.importing.schedule import Schedule
+from replicad.cli.importing.state import locked_state
+from replicad.cli.importing.survey import Choices
+from replicad.cli.importing.upload import Uploader
 from replicad.cli.options import (
     Session,
     epilog,
@@ -35,17 +39,21 @@ from replicad.cli.options import (
     output_option,
     stream_option,
     timeout_option,
+    timestamp,
 )
 from replicad.cli.output import Output
 from replicad.client.settings import CA_VARIABLE, TOKEN_VARIABLE, checked_token
-from replicad.errors import BadRequest, ExitCode
-from replicad.ingest.options import MAX_SELECTED, batch_parser, batch_routing, log_import
-from replicad.log.record import GUESSED_YEAR_HEADER, HISTORY_HEADER, IMPORT_PREFIX
+from replicad.errors import BadRequest, ExitCode, TargetError
+from replicad.ingest.options import MAX_SELECTED, batch_parser, batch_routing, log_import, without
+from replicad.log.record import IMPORT_PREFIX
+from replicad.process.libraries import install_remedy
 from replicad.text.human import escape_text
 
-LABEL_CHARS = 512  # of a path in a header, because proxies limit the length of a URL
+PROBED_FILES = 5
+EARLIEST_NS = -(2**63)
+#: The names under which rsync, rclone, gsutil and others write a file before they rename it.
+UNFINISHED_FILES = (".*", "*.partial", "*.part", "*.tmp", "*.gstmp")
 
-_RERUN = "run the same command again; it skips the entries that are already in the log"
 #: KEY:POINTER, as opposed to KEY=VALUE. The value may be a URL.
 _SELECTS_HEADER = re.compile(r"[^:=]*(?::|$)|[^:]*:/(?!/)")
 
@@ -71,12 +79,31 @@ Examples:
   replicad-cli import --stream web-1 --timezone Europe/Berlin old-logs
 
   # Import a copy of another host's logs, wherever it is kept
-  replicad-cli import --source web-2 --header host=web-2 backup/web-2""",
+  replicad-cli import --source web-2 --header host=web-2 backup/web-2
+
+  # Import the last month of a bucket, with the credentials in AWS_* or ~/.aws
+  replicad-cli import --stream aws --modified-since 1mo s3://trail/AWSLogs""",
     ),
 )
-@click.argument("paths", nargs=-1, required=True, type=click.Path(readable=False, path_type=Path))
+@click.argument("paths", nargs=-1, required=True, type=click.Path(readable=False))
 @click.option("--dry-run", is_flag=True, help="Show each file's dates and first entries, without a gateway.")
+@click.option("--check", is_flag=True, help="Post nothing, and only test access to the gateway and the files.")
 @stream_option
+@click.option("--exclude", multiple=True, metavar="GLOB", help="Leave out these files or directories; can be repeated.")
+@click.option(
+    "--modified-since", type=timestamp, metavar="TIME", help="Leave out files that were last modified before this time."
+)
+@click.option(
+    "--state",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Run as a scheduled import: remember the files in this directory, store undated ones, and let alerts fire.",
+)
+@click.option(
+    "--missed",
+    type=click.Choice(("import", "ignore")),
+    help="What to do about the gap that a scheduled import reports.",
+)
 @click.option(
     "--source",
     metavar="NAME",
@@ -122,8 +149,13 @@ def command(
     session: Session,
     /,
     *,
-    paths: Sequence[Path],
+    paths: Sequence[str],
     dry_run: bool,
+    check: bool,
+    exclude: Sequence[str],
+    modified_since: datetime | None,
+    state: Path | None,
+    missed: str | None,
     source: str | None,
     file_format: str,
     allow_undated: bool,
@@ -133,39 +165,57 @@ def command(
     timeout_s: float,
     **options: Any,
 ) -> None:
-    """Import log files and directories through a gateway.
+    """Import log files, directories or s3://BUCKET/PREFIX through a gateway.
 
     Each line, JSON event or CSV row becomes a record. Files may be compressed with gzip, zstd, xz or bzip2, and are
     checked completely before the first one is posted. Search the records with `--clock event`.
     """
-    if source is not None and not 0 < len(source.strip("/ ")) <= LABEL_CHARS:
-        raise click.UsageError(f"--source must have 1 to {LABEL_CHARS} characters; check for an unset shell variable")
-    if source is not None and (len(paths) > 1 or os.path.isfile(paths[0])):  # noqa: PTH113 - never raises
-        # Otherwise, a file's name within the source would depend on which other paths are given.
-        raise click.UsageError("--source names a directory; specify exactly one, and the same one in every run")
+    if state and (modified_since is None or options["year"] or dry_run):
+        raise click.UsageError("--state requires --modified-since, and cannot be combined with --year or --dry-run")
+    if missed and not state:
+        raise click.UsageError("--missed requires --state")
+    if modified_since and modified_since > datetime.now(UTC):
+        raise click.UsageError("--modified-since is in the future, so nothing would be imported")
+    since_ns = int(modified_since.timestamp() * 1e9) if modified_since else EARLIEST_NS
     query = _query_of(session, options)
-    choices = Choices(query, file_format, allows_undated=allow_undated, is_finished=finished, counts_unparsed=dry_run)
-    with closing(Report(Output(session))) as report:
-        job = _Import(paths, choices, source, report)
-        if dry_run:
-            report.preview(job.plan())
+    choices = Choices(
+        query,
+        file_format,
+        allows_undated=allow_undated or bool(state),
+        is_finished=finished,
+        counts_unparsed=dry_run,
+        is_scheduled=bool(state),
+    )
+    gap = None
+    with closing(Report(Output(session), is_scheduled=bool(state))) as report, _as_failure():
+        location = _location(paths, source, exclude, report, is_scheduled=bool(state))
+        if dry_run and not check:
+            Job(location, choices, report).run_once(None, since_ns=since_ns)
         else:
             url, token = _credentials(gateway)
             uploader = Uploader(url, token=token, ca=ca, timeout_s=timeout_s)
-            try:
-                run_until_signal(
-                    uploader.check(MultiDict((name, value) for name, value in query.items() if name != "label"))
-                )
-                run_until_signal(job.upload(job.plan(), uploader))
-            except Interrupted as exc:
-                raise Failure("interrupted", exit_code=exc.exit_code, name="INTERRUPTED", remedy=_RERUN) from None
-    if report.skipped:
-        raise Failure(
-            f"cannot import {some_names(report.skipped)}",
-            exit_code=ExitCode.STORAGE,
-            remedy="see the notes above; the other files are not affected",
-            facts={"skipped": list(map(name_text, report.skipped))},
-        )
+            keep_s = run_until_signal(uploader.check(MultiDict(without(query, "label"))))
+            if check:
+                _check_access(location, report)
+            elif state:
+                with locked_state(state, location) as earlier_runs:
+                    schedule = Schedule(earlier_runs, location, keep_s=keep_s, now_s=time.time())
+                    files = schedule.select(since_ns=since_ns, missed=missed)
+                    Job(location, choices, report, schedule).run(files, uploader)
+                    gap = schedule.gap()
+            else:
+                Job(location, choices, report).run_once(uploader, since_ns=since_ns)
+    _raise_problems(report, gap)
+
+
+@contextmanager
+def _as_failure() -> Iterator[None]:
+    try:
+        yield
+    except Interrupted as exc:
+        raise Failure("interrupted", exit_code=exc.exit_code, name="INTERRUPTED", remedy=RERUN) from None
+    except TargetError as exc:  # it can quote an object's name
+        raise Failure(escape_text(str(exc)), exit_code=exc.exit_code) from exc
 
 
 def _query_of(session: Session, options: dict[str, Any]) -> MultiDict[str]:
@@ -207,144 +257,59 @@ def _credentials(gateway: SplitResult | None) -> tuple[SplitResult, str]:
         raise click.UsageError(str(exc)) from exc
 
 
-def _keeps_suffix(result: Survey) -> bool:
-    return bool(result.entries) and "id" not in result.query and keeps_suffix(result.file.path, result.fingerprint)
+def _location(
+    paths: Sequence[str], source: str | None, excludes: Sequence[str], report: Report, *, is_scheduled: bool
+) -> Location:
+    """Raises click.UsageError or Failure."""
+    if source is not None and not 0 < len(source.strip("/ ")) <= LABEL_CHARS:
+        raise click.UsageError(f"--source must have 1 to {LABEL_CHARS} characters; check for an unset shell variable")
+    if "" in paths or any(not pattern.strip("/") for pattern in excludes):
+        raise click.UsageError("a path or --exclude is empty; check for an unset shell variable")
+    urls = [path for path in paths if re.match(r"[a-z][a-z0-9]+://", path)]
+    if urls:
+        if len(paths) > 1 or not urls[0].startswith("s3://"):
+            raise click.UsageError("specify either local paths, or one URL of the form s3://BUCKET/PREFIX")
+        if find_spec("boto3") is None:
+            remedy = f"install the Debian package replicad-archive, or run {install_remedy('archive')}"
+            raise Failure("importing from a bucket requires boto3", exit_code=ExitCode.CONFIG, remedy=remedy)
+        from replicad.cli.importing.bucket import Bucket  # noqa: PLC0415 - boto3 is optional
+
+        return Bucket(urls[0], source, Excludes(excludes), report)
+    # Otherwise, a file's name within the source would depend on which other paths are given.
+    is_one_directory = len(paths) == 1 and not os.path.isfile(paths[0])  # noqa: PTH113 - never raises
+    if (source is not None or is_scheduled) and not is_one_directory:
+        raise click.UsageError("--source and --state apply to a directory; specify exactly one, the same in every run")
+    unfinished = UNFINISHED_FILES if is_scheduled else ()
+    return LocalPaths(list(map(Path, paths)), source, Excludes([*excludes, *unfinished]), report)
 
 
-class _Import:
-    """The steps of one run."""
-
-    def __init__(self, paths: Sequence[Path], choices: Choices, source: str | None, report: Report) -> None:
-        self._paths = paths
-        self._choices = choices
-        self._report = report
-        self._directory = imported_directory(paths)
-        self._source = source or f"{os.uname().nodename}{self._directory}"
-
-    def plan(self) -> list[Survey]:
-        """Return the files to import, with their final parameters, and report the others. Raises click.UsageError."""
-        surveys = self._survey()
-        by_log = defaultdict[Path, list[Survey]](list)
-        for result in surveys:
-            by_log[name_of(result.file.path).log].append(result)
-        logs = [[log[index] for index in age_order([result.file for result in log])] for log in by_log.values()]
-        for log in logs:
-            self._identify(log)
-        self._report.note_rotated_names([result.file.path for log in logs for result in log if _keeps_suffix(result)])
-        self._date(logs, today=datetime.now(UTC).date())
-        return [result for log in logs for result in log if self._has_valid_year(result)]
-
-    def _has_valid_year(self, result: Survey) -> bool:
-        if result.years and result.years.has_impossible_day and not self._choices.allows_undated:
-            remedy = "import this file with the right --year, or with --allow-undated"
-            self._report.skip(result.file.path, f"it has lines of February 29, but would not get a leap year; {remedy}")
-            return False
-        return True
-
-    def _survey(self) -> list[Survey]:
-        if missing := [path for path in self._paths if not os.path.lexists(path)]:
-            raise click.UsageError(f"cannot access {some_names(missing)}; check the path and its permissions")
-        report = self._report
-        hidden: list[Path] = []
-        files = find_files(self._paths, on_error=report.skip, on_hidden=hidden.append)
-        report.left_out(hidden, "hidden directories are imported only if you specify them")
-        if not files and not report.skipped:
-            raise click.UsageError("the directory contains no files")
-        surveys = []
-        digests = []
-        for file, on_bytes in zip(files, report.progress("checking", files), strict=True):
-            try:
-                surveys.append(survey(file, self._choices, on_bytes, now_s=time.time()))
-            except BadFile as exc:
-                report.skip(file.path, str(exc))
-            except NoEvents:
-                digests.append(file.path)
-            else:
-                report.note_doubts(surveys[-1])
-        report.left_out(digests, "CloudTrail digest files contain no events")
-        return surveys
-
-    def _identify(self, log: Sequence[Survey]) -> None:
-        """Set the parameters from which the gateway derives IDs and headers."""
-        identities = Identities(self._source, self._directory)
-        for result in log:
-            path = result.file.path
-            identity = identities.next(result.file, result.fingerprint)
-            if identity.lookalike and "id" not in result.query:
-                self._report.note_lookalike(path, identity.lookalike)
-            result.query["log"] = identity.log
-            may_be_rotated = bool(result.fingerprint.first) and not identity.lookalike
-            result.query.extend(("file", name) for name in earlier_names(path, may_be_rotated=may_be_rotated))
-            labels = {
-                f"{IMPORT_PREFIX}file": name_text(path.relative_to(self._directory))[-LABEL_CHARS:],
-                f"{IMPORT_PREFIX}source": name_text(self._source)[:LABEL_CHARS],
-                HISTORY_HEADER: "true",
-            }
-            result.query.extend(("label", f"{key}={value}") for key, value in labels.items())
-
-    def _date(self, logs: Sequence[Sequence[Survey]], *, today: date) -> None:
-        """Set the parameters from which the gateway derives missing years. Raises click.UsageError."""
-        yearless = [
-            [result for result in log if result.times.needs_year and result.times.yearless.days] for log in logs
-        ]
-        yearless = list(filter(None, yearless))
-        days = [[(result.file, result.times.yearless) for result in log] for log in yearless]
-        year = self._choices.query.get("year")
+def _check_access(location: Location, report: Report) -> None:
+    """List the location and read a file. A few are tried, because a single bad one does not prevent an import."""
+    files = list(islice((file for file in location.listing() if file.size_bytes), PROBED_FILES))
+    for file in files:
         try:
-            plans = (
-                stated_years(days, int(year), today=today) if year else [derive_years(log, today=today) for log in days]
-            )
-        except DoubtfulYear as exc:
-            first, second = map(name_text, exc.args)
-            raise click.UsageError(
-                f"--year applies to the first line of every log, but {first} and {second} may start in different years;"
-                " import them separately, or omit --year"
-            ) from exc
-        for log, log_plans in zip(yearless, plans, strict=True):
-            for result, plan in zip(log, log_plans, strict=True):
-                last_date = plan.date_of(plan.days.last)
-                if year and last_date > today + timedelta(days=1):
-                    raise click.UsageError(
-                        f"--year would date the last line of {name_text(result.file.path)} {last_date}, which is in the"
-                        " future; specify the year in which the oldest file starts"
-                    )
-                result.years = plan
-                result.query.update(plan.parameters())
-                if plan.is_from_copy:
-                    result.query.add("label", f"{GUESSED_YEAR_HEADER}=true")
+            location.probe(file)
+        except BadFile as exc:
+            if file is files[-1]:
+                message = f"{name_text(location.name_of(file.key))}: {escape_text(str(exc))}"
+                raise Failure(message, exit_code=ExitCode.DENIED, remedy="grant read access to the files") from exc
+        else:
+            break
+    report.show_access(location.name_of(location.prefix), has_files=bool(files))
 
-    async def upload(self, surveys: Sequence[Survey], uploader: Uploader) -> None:
-        report = self._report
-        report.show_plan(surveys)
-        files = [result.file for result in surveys]
-        conflicting_logs = set[Path]()
-        for result, on_bytes in zip(surveys, report.progress("importing", files), strict=True):
-            log = name_of(result.file.path).log
-            try:
-                if log in conflicting_logs:
-                    raise BadFile("the options do not fit an older file of the same log")
-                await self._check_earlier_imports(result, uploader)
-                stored = await uploader.upload(result, on_bytes=on_bytes, on_retry=report.note_retry)
-            except BadFile as exc:
-                report.skip(result.file.path, str(exc))
-                if isinstance(exc, OtherSettings):
-                    conflicting_logs.add(log)
-            except UploadFailed as exc:
-                message = f"{name_text(result.file.path)} may be incomplete: {escape_text(str(exc))}"
-                raise Failure(message, exit_code=ExitCode.UNKNOWN_OUTCOME, remedy=_RERUN) from exc
-            else:
-                report.show_imported(result, stored)
-        report.summarize_import()
 
-    async def _check_earlier_imports(self, result: Survey, uploader: Uploader) -> None:
-        """Raise BadFile if the file's entries are in the log, but under IDs that these options would not find."""
-        look_up = partial(uploader.look_up, on_retry=self._report.note_retry)
-        is_guessed_table = result.first_line and self._choices.format == "auto"
-        if is_guessed_table and (await look_up(result.query, result.first_line)).is_by_position:
-            raise BadFile(
-                "an earlier release imported it as text; use --format lines to add only new lines, or"
-                " --format csv to store all rows again as events"
-            )
-        for option, query, payload in result.plainer_imports():
-            if (await look_up(query, payload)).is_stored:
-                raise OtherSettings(f"it was already imported without {option}; omit that, or use another stream")
+def _raise_problems(report: Report, gap: Failure | None) -> None:
+    if not report.skipped:
+        if gap:
+            raise gap
+        return
+    if gap:
+        report.note_gap(gap)
+    names = list(report.skipped)
+    pattern = "".join(char if char.isprintable() else "?" for char in glob.escape(report.skipped[names[0]]))
+    raise Failure(
+        f"cannot import {some_names(names)}",
+        exit_code=ExitCode.STORAGE,
+        remedy=f"see the notes above; to leave out a file, add an option such as --exclude={shlex.quote(pattern)}",
+        facts={"skipped": list(map(name_text, names))},
+    )

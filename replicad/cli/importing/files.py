@@ -8,12 +8,12 @@ import os
 import re
 import stat
 import zlib
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO
 
 from replicad.errors import BadRequest
 from replicad.ingest.compression import Decompressor
@@ -40,32 +40,46 @@ class OtherSettings(BadFile):
     """A file has already been imported with different options."""
 
 
-@dataclass(slots=True)
-class LogFile:
-    """A file to import.
+class LogFile(ABC):
+    """A file or object to import.
 
     Attributes:
-        path: Absolute, and without symbolic links.
-        status: As of the search. Whatever is appended later has not been checked, and is left for the next run.
+        path: Determines its identity. It is absolute only for a local file, and then has no symbolic links.
+        key: Its path within the imported directory, or its key within the bucket.
+        name: For messages.
+        size_bytes: As of the search. Whatever is appended later has not been checked, and is left for the next run.
+        modified_ns: In Unix time.
+        may_grow: Its last line may be unfinished.
         is_compressed: Known once :meth:`content` has yielded a part.
     """
 
-    path: Path
-    status: os.stat_result
-    is_compressed: bool = False
-    _start_checksum: int | None = None
+    def __init__(self, path: Path, *, key: str, name: str, size_bytes: int, modified_ns: int) -> None:
+        self.path = path
+        self.key = key
+        self.name = name
+        self.size_bytes = size_bytes
+        self.modified_ns = modified_ns
+        self.may_grow = True
+        self.is_compressed = False
+
+    @property
+    def modified_s(self) -> float:
+        return self.modified_ns / 1e9
+
+    @abstractmethod
+    def _open(self) -> AbstractContextManager[IO[bytes]]:
+        """Open the file at its start. Raises OSError or BadFile."""
+
+    def _check_content(self, size_bytes: int) -> None:
+        """Raise BadFile if the file must not expand to this size."""
+        del size_bytes
 
     def parts(self, on_bytes: OnBytes) -> Iterator[bytes]:
         """Yield the file in a form that the gateway can read, and report how much has been read. Raises BadFile."""
-        with as_bad_file(), self.path.open("rb") as file:
-            status = os.fstat(file.fileno())
-            start = os.pread(file.fileno(), min(START_BYTES, self.status.st_size), 0)
-            if self._start_checksum is None:
-                self._start_checksum = zlib.crc32(start)
-            is_same = os.path.samestat(status, self.status) and zlib.crc32(start) == self._start_checksum
-            if not is_same or status.st_size < self.status.st_size:
-                raise BadFile(_ROTATED)
-            parts = _parts_of(file, self.status.st_size)
+        with as_bad_file(), self._open() as file:
+            start = file.read(START_BYTES)
+            file.seek(0)
+            parts = _parts_of(file, self.size_bytes)
             for magic, new_decoder in _DECODERS.items():
                 if magic.match(start):
                     self.is_compressed = True
@@ -76,7 +90,11 @@ class LogFile:
 
     def content(self, on_bytes: OnBytes) -> Iterator[bytes]:
         """Like :meth:`parts`, but without any compression."""
-        return self._decompressed(self._decompressed(self.parts(on_bytes)))  # the gateway also removes two layers
+        size_bytes = 0
+        for part in self._decompressed(self._decompressed(self.parts(on_bytes))):  # the gateway also removes two layers
+            size_bytes += len(part)
+            self._check_content(size_bytes)
+            yield part
 
     def _decompressed(self, parts: Iterator[bytes]) -> Iterator[bytes]:
         """Remove one layer of compression, if there is one. Raises BadFile."""
@@ -93,6 +111,27 @@ class LogFile:
                 yield part
 
 
+class LocalFile(LogFile):
+    """A regular file, with its status as of the search."""
+
+    def __init__(self, path: Path, status: os.stat_result, *, key: str = "") -> None:
+        super().__init__(path, key=key, name=str(path), size_bytes=status.st_size, modified_ns=status.st_mtime_ns)
+        self._status = status
+        self._start_checksum: int | None = None
+
+    @contextmanager
+    def _open(self) -> Iterator[IO[bytes]]:
+        with self.path.open("rb") as file:
+            status = os.fstat(file.fileno())
+            checksum = zlib.crc32(os.pread(file.fileno(), min(START_BYTES, self.size_bytes), 0))
+            if self._start_checksum is None:
+                self._start_checksum = checksum
+            is_same = os.path.samestat(status, self._status) and checksum == self._start_checksum
+            if not is_same or status.st_size < self.size_bytes:
+                raise BadFile(_ROTATED)
+            yield file
+
+
 @contextmanager
 def as_bad_file() -> Iterator[None]:
     """Convert the errors of reading and parsing a file to BadFile."""
@@ -106,7 +145,7 @@ def as_bad_file() -> Iterator[None]:
         raise BadFile(str(exc)) from exc
 
 
-def _parts_of(file: BinaryIO, size_bytes: int) -> Iterator[bytes]:
+def _parts_of(file: IO[bytes], size_bytes: int) -> Iterator[bytes]:
     while left_bytes := size_bytes - file.tell():
         part = file.read(min(left_bytes, PART_BYTES))
         if not part:
@@ -142,7 +181,7 @@ def imported_directory(paths: Sequence[Path]) -> Path:
 
 def find_files(
     paths: Sequence[Path], *, on_error: Callable[[Path, str], None], on_hidden: Callable[[Path], None]
-) -> list[LogFile]:
+) -> list[tuple[Path, os.stat_result]]:
     """Return the files at and below these paths, least recently modified first, but not those in hidden directories.
 
     A symbolic link must stay within the paths, because whoever can write to a log directory could otherwise make root
@@ -168,9 +207,9 @@ def find_files(
             elif stat.S_ISDIR(status.st_mode):
                 pending += [(child, False) for child in path.iterdir()]
             elif stat.S_ISREG(status.st_mode):
-                files.append(LogFile(path, status))
+                files.append((path, status))
             elif is_argument:
                 on_error(given, "it is not a regular file; to read a pipe, use `replicad-cli post --lines`")
         except OSError as exc:
             on_error(given, exc.strerror or str(exc))
-    return sorted(files, key=lambda file: (file.status.st_mtime_ns, file.path))
+    return sorted(files, key=lambda file: (file[1].st_mtime_ns, file[0]))

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any
 
+from replicad.cli.errors import Failure
 from replicad.cli.importing.files import BadFile, LogFile, OnBytes
 from replicad.cli.importing.formats import event_of
 from replicad.cli.importing.survey import Survey
@@ -38,33 +40,39 @@ def name_text(path: Path | str) -> str:
     return escape_payload(os.fsencode(path))
 
 
-def some_names(paths: Sequence[Path]) -> str:
+def some_names(paths: Sequence[Path | str]) -> str:
     """Return the first few paths as printable text."""
     names = ", ".join(map(name_text, paths[:LISTED_PATHS]))
     return f"{names} and {len(paths) - LISTED_PATHS:,} more" if len(paths) > LISTED_PATHS else names
 
 
-def _number_of(count: int, singular: str, plural: str) -> str:
+def number_of(count: int, singular: str, plural: str) -> str:
+    """Return a count with its noun."""
     return f"{count:,} {singular if count == 1 else plural}"
 
 
 class Report:
-    """Prints the progress and the results of one run, and keeps its totals."""
+    """Prints the progress and the results of one run, and keeps its totals.
 
-    def __init__(self, output: Output) -> None:
+    Attributes:
+        skipped: The key of each file that could not be imported, by its name.
+        deleted: The keys of the objects that no longer exist.
+    """
+
+    def __init__(self, output: Output, *, is_scheduled: bool) -> None:
         self._output = output
+        self._is_scheduled = is_scheduled  # then the output is a log, and omits what would be repeated in every run
         self._progress = output.progress_line()
-        self._done: list[Survey] = []
-        self._records = 0
-        self._duplicates = 0
-        self.skipped: list[Path] = []
+        self._totals = Counter[str]()
+        self.skipped: dict[str, str] = {}
+        self.deleted: list[str] = []
 
     def close(self) -> None:
         self._progress.close()
 
     def progress(self, work: str, files: Sequence[LogFile]) -> Iterator[OnBytes]:
         """Yield a callback for the position in each file."""
-        total_bytes = sum(file.status.st_size for file in files)
+        total_bytes = sum(file.size_bytes for file in files)
         done_bytes = 0
 
         def show(position: int) -> None:
@@ -72,15 +80,30 @@ class Report:
 
         for file in files:
             yield show
-            done_bytes += file.status.st_size
+            done_bytes += file.size_bytes
 
-    def skip(self, path: Path, reason: str) -> None:
-        self.skipped.append(path)
+    def skip(self, path: Path | str, reason: str, *, key: str) -> None:
+        self.skipped[str(path)] = key
         self._output.note(f"skipping {name_text(path)}: {escape_text(reason)}", path=name_text(path))
 
-    def left_out(self, paths: Sequence[Path], reason: str) -> None:
+    def skip_file(self, file: LogFile, reason: str) -> None:
+        self.skip(file.name, reason, key=file.key)
+
+    def note_deleted(self, file: LogFile) -> None:
+        self.deleted.append(file.key)
+        name = name_text(file.name)
+        self._output.note(f"{name} was deleted before it could be imported", path=name)
+
+    def note_gap(self, gap: Failure) -> None:
+        self._output.note(f"{gap}; {gap.remedy}")
+
+    def show_access(self, name: str, *, has_files: bool) -> None:
+        text = "can be imported" if has_files else "can be listed, but has no files yet; check the path if it should"
+        self._output.show(f"{name_text(name)} {text}", {"path": name_text(name), "has_files": has_files})
+
+    def left_out(self, paths: Sequence[Path | str], reason: str) -> None:
         """Mention paths that are not imported, although nothing is wrong with them."""
-        if paths:
+        if paths and not self._is_scheduled:
             self._output.note(f"leaving out {some_names(paths)}: {reason}")
 
     def note_retry(self, reason: str) -> None:
@@ -89,15 +112,15 @@ class Report:
     def note_doubts(self, survey: Survey) -> None:
         """Mention the entries of a file that are not stored as the user may expect."""
         notes = [
-            f"{_number_of(count, 'entry is', 'entries are')} stored as unrecognized: {flaw.detail}"
+            f"{number_of(count, 'entry is', 'entries are')} stored as unrecognized: {flaw.detail}"
             for flaw, count in survey.flaws.items()
         ]
         if survey.times.undated:
-            entries = _number_of(survey.times.undated, "entry has", "entries have")
+            entries = number_of(survey.times.undated, "entry has", "entries have")
             notes.append(f"{entries} no event time, so searches will use the time of the import")
         if survey.has_held_back:
             notes.append("holding back the last line, which may be unfinished; to store it, use --finished")
-        name = name_text(survey.file.path)
+        name = name_text(survey.file.name)
         for note in notes:
             self._output.note(f"{name}: {note}", path=name)
 
@@ -107,7 +130,7 @@ class Report:
             path=name_text(path),
         )
 
-    def note_rotated_names(self, paths: Sequence[Path]) -> None:
+    def note_rotated_names(self, paths: Sequence[Path | str]) -> None:
         if paths:
             self._output.note(
                 f"cannot tell whether rotation has renamed {some_names(paths)}; lines that were imported under another"
@@ -116,9 +139,9 @@ class Report:
 
     def show_plan(self, surveys: Sequence[Survey]) -> None:
         """Print each file's dates, while there is still time to interrupt the import."""
-        if not self._output.json:
+        if not self._output.json and not self._is_scheduled:
             self._progress.close()
-            self._output.lines(f"{name_text(survey.file.path)}: {_contents_text(survey)}" for survey in surveys)
+            self._output.lines(f"{name_text(survey.file.name)}: {_contents_text(survey)}" for survey in surveys)
             self._output.flush()
 
     def preview(self, surveys: Sequence[Survey]) -> None:
@@ -126,7 +149,7 @@ class Report:
             try:
                 entries = survey.first_entries(SAMPLE_ENTRIES)
             except BadFile as exc:
-                self.skip(survey.file.path, str(exc))
+                self.skip_file(survey.file, str(exc))
                 continue
             defaults = log_import(survey.query, today=datetime.now(UTC).date()).defaults
             sample = [
@@ -135,28 +158,23 @@ class Report:
             unparsed = survey.times.unparsed
             contents = f"{_contents_text(survey)}, {unparsed:,} unparsed" if unparsed else _contents_text(survey)
             self._show(survey, "\n".join([contents, *map(_parsed_text, sample)]), unparsed=unparsed, sample=sample)
-        entries_text = _number_of(sum(survey.entries for survey in self._done), "entry", "entries")
-        self._summarize(f"would import {entries_text} from {_number_of(len(self._done), 'file', 'files')}")
 
     def show_imported(self, survey: Survey, stored: Stored) -> None:
         records, duplicates, has_other_year = stored
         if has_other_year:
-            name = name_text(survey.file.path)
+            name = name_text(survey.file.name)
             self._output.note(
                 f"{name}: the entries from an earlier import keep their year, which may differ", path=name
             )
-        self._records += records
-        self._duplicates += duplicates
+        self._totals.update(records=records, duplicates=duplicates)
         self._show(survey, _records_text(records, duplicates), records=records, duplicates=duplicates)
 
-    def summarize_import(self) -> None:
-        files = _number_of(len(self._done), "file", "files")
-        self._summarize(f"imported {files}: {_records_text(self._records, self._duplicates)}")
-
     def _show(self, survey: Survey, text: str, **results: object) -> None:
-        self._done.append(survey)
+        self._totals.update(
+            files=1, entries=survey.entries, undated=survey.times.undated, held_back=int(survey.has_held_back)
+        )
         self._progress.close()
-        name = name_text(survey.file.path)
+        name = name_text(survey.file.name)
         dates = _dates_of(survey)
         fields = {
             "path": name,
@@ -172,16 +190,19 @@ class Report:
         self._output.show(f"{name}: {text}", fields | results)
         self._output.flush()
 
-    def _summarize(self, text: str) -> None:
+    def summarize(self, *, is_preview: bool) -> None:
         if self._output.json:
             return
-        counts = {
-            "undated": sum(survey.times.undated for survey in self._done),
-            "held back": sum(survey.has_held_back for survey in self._done),
-        }
+        totals = self._totals
+        files = number_of(totals["files"], "file", "files")
+        if is_preview:
+            text = f"would import {number_of(totals['entries'], 'entry', 'entries')} from {files}"
+        else:
+            text = f"imported {files}: {_records_text(totals['records'], totals['duplicates'])}"
+        counts = {"undated": totals["undated"], "held back": totals["held_back"]}
         parts = [text, *(f"{count:,} {what}" for what, count in counts.items() if count)]
         if self.skipped:
-            parts.append(f"{_number_of(len(self.skipped), 'file', 'files')} skipped")
+            parts.append(f"{number_of(len(self.skipped), 'file', 'files')} skipped")
         self._output.lines(["; ".join(parts)])
         self._output.flush()
 
@@ -191,7 +212,7 @@ def _dates_of(survey: Survey) -> list[date]:
 
 
 def _contents_text(survey: Survey) -> str:
-    text = _number_of(survey.entries, "entry", "entries")
+    text = number_of(survey.entries, "entry", "entries")
     if survey.format:
         text += f" ({survey.format})"
     if dates := _dates_of(survey):
@@ -204,7 +225,7 @@ def _contents_text(survey: Survey) -> str:
 
 
 def _records_text(records: int, duplicates: int) -> str:
-    text = _number_of(records - duplicates, "new record", "new records")
+    text = number_of(records - duplicates, "new record", "new records")
     return f"{text}, {duplicates:,} already in the log" if duplicates else text
 
 

@@ -72,13 +72,17 @@ def name_of(path: Path) -> Name:
     if suffix := _NUMBER.search(log):
         stem = log[: suffix.start()] + log[suffix.end() :]
         is_last = suffix.end() == len(log)
-        if (is_last and _LOG_NAME.fullmatch(stem)) or os.path.lexists(path.parent / stem):
+        if (is_last and _LOG_NAME.fullmatch(stem)) or _exists(path.parent / stem):
             log = stem
             number = int(suffix["number"] or 1)
     directory = path.parent
-    if log != uncompressed and _OLD_DIRECTORY.fullmatch(directory.name) and os.path.lexists(directory.parent / log):
+    if log != uncompressed and _OLD_DIRECTORY.fullmatch(directory.name) and _exists(directory.parent / log):
         directory = directory.parent
     return Name(path.parent / uncompressed, directory / log, number, _date_in(uncompressed))
+
+
+def _exists(path: Path) -> bool:
+    return path.is_absolute() and os.path.lexists(path)  # an object's identity must not depend on local files
 
 
 def keeps_suffix(path: Path, fingerprint: Fingerprint) -> bool:
@@ -142,7 +146,7 @@ class Fingerprint:
 
 def age_order(files: Sequence[LogFile]) -> list[int]:
     """Return the indexes of one log's files, from the oldest to the newest."""
-    times = [file.status.st_mtime for file in files]
+    times = [file.modified_s for file in files]
     were_copied = max(times) - min(times) < COPY_S
 
     def key(index: int) -> tuple[date, float, int, bool]:
@@ -192,7 +196,7 @@ class Identities:
         elif fingerprint.second and fingerprint.second not in self._by_second:
             identity = Identity(self._log(name.log, fingerprint.second), lookalike)
         else:
-            version = fingerprint.second or str(file.status.st_mtime_ns).encode()
+            version = fingerprint.second or str(file.modified_ns).encode()
             identity = Identity(self._log(name.uncompressed, b"same " + version), lookalike)
         self._by_file[name.uncompressed, fingerprint.so_far] = identity
         if fingerprint.second:

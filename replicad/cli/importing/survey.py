@@ -8,6 +8,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from hashlib import sha256
 from itertools import chain, islice
 from typing import NamedTuple
 
@@ -42,6 +43,7 @@ class Choices(NamedTuple):
         allows_undated: Store files in which no event time is found.
         is_finished: No file is still being written.
         counts_unparsed: Extract the fields of every entry, which is several times slower.
+        is_scheduled: The import has a state, and its records are live data.
     """
 
     query: MultiDict[str]
@@ -49,10 +51,25 @@ class Choices(NamedTuple):
     allows_undated: bool = False
     is_finished: bool = False
     counts_unparsed: bool = False
+    is_scheduled: bool = False
 
 
 class NoEvents(Exception):
     """A file is known not to contain events, so leaving it out is not an error."""
+
+
+class ContentHash:
+    """A hash of consecutive entries."""
+
+    def __init__(self) -> None:
+        self._hash = sha256()
+
+    def add(self, payload: bytes) -> None:
+        self._hash.update(len(payload).to_bytes(8))
+        self._hash.update(payload)
+
+    def digest(self) -> bytes:
+        return self._hash.digest()
 
 
 @dataclass(slots=True)
@@ -66,6 +83,10 @@ class Survey:
         flaws: The number of entries that will be stored without being recognized as events.
         has_held_back: The last entry is left out, because it may be unfinished.
         years: How its lines without a year are dated, once that has been decided for all files.
+        size_bytes: Of the uncompressed content.
+        content_hash: Of all entries. Only scheduled imports compute it.
+        skipped: The numbers of the entries that are not posted, from 1.
+        withheld: How many of those are not known to have been imported.
     """
 
     file: LogFile
@@ -79,21 +100,33 @@ class Survey:
     fingerprint: Fingerprint = field(default_factory=Fingerprint)
     has_held_back: bool = False
     years: Years | None = None
+    size_bytes: int = 0
+    content_hash: ContentHash = field(default_factory=ContentHash)
+    skipped: list[range] = field(default_factory=list)
+    withheld: int = 0
     _default_id: str = ""  # the pointer that is used without --id
     _encoding: str = ""
     _table: Table | None = None
-    _size_bytes: int | None = None  # of the content in UTF-8 before the entry that is held back
+    _finished_bytes: int | None = None  # of the content in UTF-8 before the entry that is held back
 
     def body(self, on_bytes: OnBytes) -> Iterator[bytes]:
         """Yield the body of the upload. Raises BadFile."""
-        if self._table is None and self._size_bytes is None:
+        if self._table is None and self._finished_bytes is None:
             return self.file.parts(on_bytes)
         return self._converted(self.file.content(on_bytes))
 
+    def reread(self) -> Iterator[Entry]:
+        """Yield the entries again. Raises BadFile."""
+        with as_bad_file():
+            yield from self._parse(self._converted(self.file.content(lambda _: None)))
+
     def first_entries(self, count: int) -> list[Entry]:
         """Read the first entries again. Raises BadFile."""
-        with as_bad_file():
-            return list(islice(self._parse(self._converted(self.file.content(lambda _: None))), count))
+        return list(islice(self.reread(), count))
+
+    def first_entry_upload(self) -> tuple[MultiDict[str], bytes]:
+        """Return the parameters and body of an upload of only the first entry. Raises BadFile."""
+        return MultiDict(without(self.query, "each", "unwrap")), next(self.reread()).payload
 
     def plainer_imports(self) -> Iterator[tuple[str, MultiDict[str], bytes]]:
         """Yield each option that changes the IDs, with the parameters and body to look up the first entry without it.
@@ -118,10 +151,10 @@ class Survey:
             reader = TableReader(self._table, may_grow=self.may_grow)
             yield from reader.parts(_texts(content, self._encoding))
             self.has_held_back = reader.has_held_back
-        elif self._size_bytes is None:
+        elif self._finished_bytes is None:
             yield from content
         else:
-            left_bytes = self._size_bytes
+            left_bytes = self._finished_bytes
             for part in _in_utf8(content, self._encoding):
                 if left_bytes > 0:
                     yield part[:left_bytes]
@@ -137,8 +170,11 @@ class Survey:
             elif stream.is_waiting:
                 stream.add(next(content, b""))
 
-    def read(self, choices: Choices, on_bytes: OnBytes) -> None:
-        """Parse the entire file, because corruption may show only at the end. Raises BadFile or NoEvents."""
+    def read(self, choices: Choices, on_bytes: OnBytes, *, only_start: bool = False) -> None:
+        """Parse the entire file, because corruption may show only at the end. Raises BadFile or NoEvents.
+
+        With ``only_start``, only the fingerprint is computed.
+        """
         with as_bad_file():
             content = self.file.content(on_bytes)
             first_parts = _first_parts(content)
@@ -150,7 +186,13 @@ class Survey:
             self._recognize(start, choices)
             ending = _Ending()
             entries = self._parse(self._converted(ending.watch(chain(first_parts, content))))
-            self._count(self._finished(entries, ending), start.removeprefix(codecs.BOM_UTF8), choices)
+            entries = self._finished(entries, ending)
+            if only_start:
+                while not self.fingerprint.second and (entry := next(entries, None)):
+                    self.fingerprint.add(entry.payload)
+            else:
+                self._count(entries, start.removeprefix(codecs.BOM_UTF8), choices)
+            self.size_bytes = ending.size_bytes
 
     def _recognize(self, text: bytes, choices: Choices) -> None:
         """Set the format, and the parameters that it needs."""
@@ -188,7 +230,7 @@ class Survey:
         has_line_break = ending.has_line_break(self._encoding)
         if self.may_grow and not self._table and _may_be_unfinished(last, has_line_break=has_line_break):
             self.has_held_back = True
-            self._size_bytes = last.position
+            self._finished_bytes = last.position
         else:
             yield last
 
@@ -209,6 +251,8 @@ class Survey:
                 self.flaws[entry.flaw] += 1
             if not fingerprint.second:
                 fingerprint.add(entry.payload)
+            if choices.is_scheduled:
+                self.content_hash.add(entry.payload)
             if self.entries == 1 and array and array.is_dated:
                 # An event can list other things that have times, but it is rarely alone in its file.
                 is_export = len(first_entries) == 1 and array.length > 1
@@ -233,11 +277,22 @@ class Survey:
 
 def survey(file: LogFile, choices: Choices, on_bytes: OnBytes, *, now_s: float) -> Survey:
     """Check a file. Raises BadFile or NoEvents."""
-    may_grow = not choices.is_finished and now_s - file.status.st_mtime < GROWING_S
-    times = Times(choices.query, counts_unparsed=choices.counts_unparsed)
-    result = Survey(file, choices.query.copy(), times, may_grow)
+    result = _new_survey(file, choices, now_s)
     result.read(choices, on_bytes)
     return result
+
+
+def fingerprint_of(file: LogFile, choices: Choices, *, now_s: float) -> Fingerprint:
+    """Read only the start of a file. Raises BadFile or NoEvents."""
+    result = _new_survey(file, choices, now_s)
+    result.read(choices, lambda _: None, only_start=True)
+    return result.fingerprint
+
+
+def _new_survey(file: LogFile, choices: Choices, now_s: float) -> Survey:
+    may_grow = file.may_grow and not choices.is_finished and now_s - file.modified_s < GROWING_S
+    times = Times(choices.query, counts_unparsed=choices.counts_unparsed)
+    return Survey(file, choices.query.copy(), times, may_grow)
 
 
 def _splitting_remedy(pointer: str, start: bytes = b"") -> str:
@@ -266,14 +321,16 @@ def _may_be_unfinished(last: Entry, *, has_line_break: bool) -> bool:
 
 
 class _Ending:
-    """Remembers the last bytes of a file."""
+    """Remembers the size and the last bytes of a file."""
 
     def __init__(self) -> None:
         self._bytes = b""
+        self.size_bytes = 0
 
     def watch(self, parts: Iterator[bytes]) -> Iterator[bytes]:
         for part in parts:
             self._bytes = (self._bytes + part[-8:])[-8:]
+            self.size_bytes += len(part)
             yield part
 
     def has_line_break(self, encoding: str) -> bool:

@@ -7,6 +7,7 @@ import json
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from http import HTTPStatus
 from itertools import count
@@ -71,6 +72,7 @@ class Uploader:
         self._url = url.geturl().rstrip("/")
         self._timeout_s = timeout_s
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/octet-stream"}
+        self._http: aiohttp.ClientSession  # set by connected()
         self._tls = ssl.create_default_context()
         try:
             if ca:
@@ -78,12 +80,23 @@ class Uploader:
         except OSError as exc:
             raise Failure(f"cannot load the CA bundle {ca}: {exc.strerror}", exit_code=ExitCode.CONFIG) from exc
 
-    async def check(self, options: MultiMapping[str]) -> None:
+    @asynccontextmanager
+    async def connected(self) -> AsyncIterator[None]:
+        """Keep connections open for :meth:`upload` and :meth:`look_up`, which require this."""
+        async with aiohttp.ClientSession(headers=self._headers, timeout=aiohttp.ClientTimeout()) as self._http:
+            yield
+
+    async def check(self, options: MultiMapping[str]) -> float:
         """Post an empty batch without retrying, because the gateway reports mistakes in the setup as temporary errors.
 
-        Raises Failure.
+        Returns the retention period in seconds, or 0 if no record has been deleted. Raises Failure.
         """
         timeout_s = min(CHECK_S, self._timeout_s)
+        async with self.connected():
+            await self._check_token(options, timeout_s)
+            return await self._check_version(options, timeout_s)
+
+    async def _check_token(self, options: MultiMapping[str], timeout_s: float) -> None:
         try:
             await self._request("POST", "/v1/batch", options, timeout_s=timeout_s)
         except UploadFailed as exc:
@@ -93,9 +106,8 @@ class Uploader:
             exit_code = ExitCode.USAGE if exc.status in _BAD_FILE else ExitCode.TRY_AGAIN
             remedy = "" if exc.status else "check --gateway or REPLICAD_HTTP, and --ca or REPLICAD_CA"
             raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
-        await self._check_version(options, timeout_s)
 
-    async def _check_version(self, options: MultiMapping[str], timeout_s: float) -> None:
+    async def _check_version(self, options: MultiMapping[str], timeout_s: float) -> float:
         """Raise Failure unless the gateway confirms ``log=``. Without that, entries would have the wrong IDs."""
         try:
             response = await self._request("POST", "/v1/batch", MultiDict(options, log="check"), timeout_s=timeout_s)
@@ -109,6 +121,7 @@ class Uploader:
                 exit_code=ExitCode.CONFIG,
                 remedy="upgrade replicad-gateway to 0.9 or later",
             )
+        return float(response.get("keep_s", 0))
 
     async def _is_denied(self, stream: str, timeout_s: float) -> bool:
         """Return whether the token is invalid or may not write to ``stream``."""
@@ -127,10 +140,15 @@ class Uploader:
             BadFile: The file cannot be read or was rejected.
             UploadFailed: Attempts have been failing for longer than the timeout.
         """
-        response = await self._post(survey.query, partial(survey.body, on_bytes), on_retry)
+        entries = survey.entries - sum(map(len, survey.skipped))
+        if not entries:
+            return Stored(0, 0, has_other_year=False)
+        query = survey.query.copy()
+        query.extend(("skip", f"{numbers[0]}-{numbers[-1]}") for numbers in survey.skipped)
+        response = await self._post(query, partial(survey.body, on_bytes), on_retry)
         records = response.get("records")
-        if not isinstance(records, int) or records < survey.entries:
-            raise BadFile(f"the gateway confirmed {records} of {survey.entries} entries; did the file change?")
+        if not isinstance(records, int) or records < entries:
+            raise BadFile(f"the gateway confirmed {records} of {entries} entries; did the file change?")
         return Stored(records, response.get("duplicates", 0), has_other_year="other_settings" in response)
 
     async def look_up(self, query: MultiMapping[str], entry: bytes, *, on_retry: Callable[[str], None]) -> Lookup:
@@ -184,8 +202,7 @@ class Uploader:
         try:
             async with (
                 asyncio.timeout(timeout_s) as stall,
-                aiohttp.ClientSession(headers=self._headers, timeout=aiohttp.ClientTimeout()) as http,
-                http.request(
+                self._http.request(
                     method,
                     self._url + path,
                     params=query,

@@ -141,7 +141,7 @@ def derive_years(log: Log, *, today: date) -> list[Years]:
     plans = [_from_name(file, days, today) or _from_modified(file, days, today) for file, days in log]
     # Files that were copied together have lost their own times, but each one ends before the next one begins.
     for older, newer in reversed(list(pairwise(range(len(log))))):
-        were_copied = abs(log[older][0].status.st_mtime - log[newer][0].status.st_mtime) < COPY_S
+        were_copied = abs(log[older][0].modified_s - log[newer][0].modified_s) < COPY_S
         if were_copied and plans[older].origin is not Origin.NAME and plans[newer].first_year:
             next_date = min(plans[newer].dates())
             plan = _ending(plans[older].origin, plans[older].days, next_date)
@@ -194,7 +194,7 @@ def _from_modified(file: LogFile, days: YearlessDays, today: date) -> Years:
 
 def _modified(file: LogFile, today: date) -> date:
     try:
-        modified = datetime.fromtimestamp(file.status.st_mtime, UTC).date()
+        modified = datetime.fromtimestamp(file.modified_s, UTC).date()
     except (OverflowError, ValueError):
         return today
     return modified if EARLIEST_MODIFIED <= modified <= today else today

@@ -75,9 +75,12 @@ class CallerService(Service):
         The response includes the ID key fingerprint so that gateways can verify that they are using the correct key.
         """
         parse_request(log_pb2.PrincipalRequest, call.request)
+        retention = self._node.config.retention
+        has_deleted = self._node.runtime.store.begin > 0
         return log_pb2.PrincipalResponse(
             name=call.principal.name,
             roles=[role.value for role in Role if call.has_role(role)],
             streams=call.principal.streams.patterns,
             id_key_fingerprint=self._node.config.id_key_fingerprint,
+            keep_ms=round(self._node.tuning.retention_ms_per_s * retention.keep_s) if retention and has_deleted else 0,
         ).SerializeToString()

@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 from multidict import MultiDict
 
-from replicad.cli.importing.files import BadFile, LogFile
+from replicad.cli.importing.files import BadFile, LocalFile
 from replicad.cli.importing.survey import Choices, NoEvents, survey
 from replicad.cli.importing.years import derive_years
 from replicad.errors import BadRequest
@@ -97,7 +97,7 @@ def _import(data: bytes) -> None:
         path = Path(directory, "export.csv" if len(data) % 2 else "auth.log-20250314")
         path.write_bytes(data)
         choices = Choices(MultiDict(timezone="Europe/Berlin"), allows_undated=True)
-        result = survey(LogFile(path, path.stat()), choices, lambda _: None, now_s=time.time())
+        result = survey(LocalFile(path, path.stat()), choices, lambda _: None, now_s=time.time())
         body = b"".join(result.body(lambda _: None))
     query = MultiDict(result.query, log="log")
     if result.times.yearless.days:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from multidict import MultiDict
 
-from replicad.cli.importing.files import LogFile
+from replicad.cli.importing.files import LocalFile
 from replicad.cli.importing.rotation import name_of
 from replicad.cli.importing.survey import Choices, survey
 from replicad.errors import ExitCode
@@ -154,7 +154,7 @@ def test_import_counts_like_the_preview_without_parsing_every_entry(tmp_path: Pa
         "2025-03-14 09:30:00 CET started",
     ]
     write(tmp_path / "a.log", "\n".join(lines))
-    file = LogFile(tmp_path / "a.log", (tmp_path / "a.log").stat())
+    file = LocalFile(tmp_path / "a.log", (tmp_path / "a.log").stat())
     results = []
     for counts_unparsed in (True, False):
         times = survey(file, Choices(MultiDict(), counts_unparsed=counts_unparsed), lambda _: None, now_s=2e9).times
@@ -170,7 +170,7 @@ def test_memory_does_not_grow_with_the_file(tmp_path: Path, name: str) -> None:
     for lines in (2_000, 20_000):
         write(path, "time,text\n" + f"{TIME},{'x' * 500}\n" * lines)
         tracemalloc.start()
-        result = survey(LogFile(path, path.stat()), Choices(MultiDict()), lambda _: None, now_s=2e9)
+        result = survey(LocalFile(path, path.stat()), Choices(MultiDict()), lambda _: None, now_s=2e9)
         assert sum(map(len, result.body(lambda _: None))) > 500 * lines
         peaks.append(tracemalloc.get_traced_memory()[1])
         tracemalloc.stop()

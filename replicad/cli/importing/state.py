@@ -1,0 +1,224 @@
+"""What a scheduled import remembers between runs.
+
+The log deduplicates, so this is a cache: it saves downloads, and tells which files have been missed. Each listed file
+has a row, whose status is one of the following:
+
+- ``pending``: It is new or has changed, or its last line was held back.
+- ``failed``: The last attempt failed. It is retried after all pending files, so that it cannot block them.
+- ``done``: It has been imported, or it was already older than the look-back when the first run listed it.
+- ``missed``: It has left the look-back without being imported. Every run fails until the operator decides.
+
+A row is marked as done only after the gateway has confirmed the file, so a crash can only cause a repetition.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from datetime import UTC, date, datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from replicad.cli.errors import Failure
+from replicad.cli.importing.files import LogFile
+from replicad.cli.importing.locations import Listed, Location
+from replicad.cli.importing.rotation import name_of
+from replicad.errors import ExitCode
+from replicad.files import take_lock
+from replicad.text.units import DAY_S
+
+FULL_LISTING_S = DAY_S - 3600  # so that any object is imported within a day
+RECENT_S = 2 * DAY_S  # covers the time since the last full listing, and any time zone in a directory's date
+FORGET_S = 30 * DAY_S  # after a file has disappeared, in case its file system is only unmounted
+PRESENT_AT_START = 0.0
+
+_NAME = "imported-1.db"  # a release with another schema uses another name
+#: Keys are blobs because a file's name need not be valid UTF-8. ``log`` is the path without a rotation suffix.
+_SCHEMA = """
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL;
+CREATE TABLE IF NOT EXISTS runs (location BLOB PRIMARY KEY, fully_listed_s REAL);
+CREATE TABLE IF NOT EXISTS files (
+    key BLOB PRIMARY KEY, version TEXT, size_bytes INTEGER, modified_ns INTEGER, log BLOB,
+    status TEXT, log_known_s REAL, gone_s REAL
+);
+CREATE INDEX IF NOT EXISTS files_of_log ON files (log, modified_ns);
+CREATE INDEX IF NOT EXISTS unfinished_files ON files (status) WHERE status != 'done';
+CREATE TABLE IF NOT EXISTS prefixes (
+    identity TEXT PRIMARY KEY, entries INTEGER, digest BLOB, withheld INTEGER, key BLOB, log BLOB, modified_ns INTEGER
+);
+CREATE INDEX IF NOT EXISTS withheld_prefixes ON prefixes (key) WHERE withheld > 0;
+CREATE TEMP TABLE listing (key BLOB PRIMARY KEY, version TEXT, size_bytes INTEGER, modified_ns INTEGER, log BLOB);
+"""
+#: Rotation renames and compresses a local file, but keeps its modification time.
+_ADD_CHANGES = """
+INSERT OR REPLACE INTO files
+SELECT new.*,
+    CASE
+        WHEN :is_local AND EXISTS (
+            SELECT 1 FROM files AS renamed LEFT JOIN listing AS successor USING (key)
+            WHERE renamed.log = new.log AND renamed.key != new.key AND renamed.status = 'done'
+                AND successor.version IS NOT renamed.version
+                AND renamed.modified_ns BETWEEN new.modified_ns AND new.modified_ns + (
+                    -- Some compressors drop the fraction of the second. A recent file is read again instead.
+                    CASE WHEN new.modified_ns < :since_ns THEN 999999999 ELSE 0 END
+                )
+        ) THEN 'done'
+        WHEN :is_first AND new.modified_ns < :since_ns THEN 'done'
+        ELSE 'pending'
+    END,
+    coalesce((SELECT log_known_s FROM files WHERE log = new.log LIMIT 1), :known_s),
+    NULL
+FROM listing AS new LEFT JOIN files AS old USING (key)
+WHERE old.version IS NOT new.version
+"""
+
+
+class Prefix(NamedTuple):
+    """The first entries of a file: their number, and a hash of their content."""
+
+    entries: int
+    digest: bytes
+
+
+class State:
+    """The state of one scheduled import. Use :func:`locked_state` to open it."""
+
+    def __init__(self, database: sqlite3.Connection, location: Location) -> None:
+        self._database = database
+        self._location = location
+
+    def update(self, *, since_ns: int, now_s: float) -> None:
+        """List the files, and note those that are new or have changed. Raises TargetError."""
+        location = self._location
+        name = os.fsencode(location.name_of(location.prefix))
+        run = self._database.execute("SELECT fully_listed_s FROM runs WHERE location = ?", (name,)).fetchone()
+        is_full = location.is_local or run is None or not 0 <= now_s - run[0] < FULL_LISTING_S
+        recent: date | None = None if is_full else datetime.fromtimestamp(now_s - RECENT_S, UTC).date()
+        with self._database as database:
+            if run is None:  # the import is new, or has been pointed at another place
+                for table in ("runs", "files", "prefixes"):
+                    database.execute(f"DELETE FROM {table}")  # noqa: S608
+            rows = (
+                (os.fsencode(file.key), *file[1:], self._log_of(file.key)) for file in location.listing(recent=recent)
+            )
+            database.executemany("INSERT OR REPLACE INTO listing VALUES (?, ?, ?, ?, ?)", rows)
+            known_s = PRESENT_AT_START if run is None else now_s
+            parameters = {"is_local": location.is_local, "is_first": run is None, "since_ns": since_ns}
+            database.execute(_ADD_CHANGES, parameters | {"known_s": known_s})
+            if is_full:
+                self._forget_unlisted(now_s)
+                database.execute("INSERT OR REPLACE INTO runs VALUES (?, ?)", (name, now_s))
+            database.execute("DELETE FROM listing")
+            self._forget_excluded()
+            database.execute(
+                "UPDATE files SET status = 'missed' WHERE status != 'done' AND modified_ns < ?", (since_ns,)
+            )
+
+    def _log_of(self, key: str) -> bytes:
+        return os.fsencode(name_of(self._location.path_of(key)).log)
+
+    def _forget_unlisted(self, now_s: float) -> None:
+        execute = self._database.execute
+        execute("DELETE FROM files WHERE status != 'done' AND key NOT IN (SELECT key FROM listing)")
+        execute("UPDATE files SET gone_s = NULL WHERE gone_s NOT NULL AND key IN (SELECT key FROM listing)")
+        execute("UPDATE files SET gone_s = ? WHERE gone_s IS NULL AND key NOT IN (SELECT key FROM listing)", (now_s,))
+        execute("DELETE FROM files WHERE gone_s < ?", (now_s - FORGET_S,))
+        execute("DELETE FROM prefixes WHERE withheld = 0 AND log NOT IN (SELECT log FROM files)")
+
+    def _forget_excluded(self) -> None:
+        keys = self._database.execute("SELECT key FROM files WHERE status != 'done'").fetchall()
+        excluded = [(key,) for (key,) in keys if os.fsdecode(key) in self._location.excludes]
+        self._database.executemany("DELETE FROM files WHERE key = ?", excluded)
+
+    def to_import(self) -> list[Listed]:
+        """Return the pending files from the oldest to the newest, followed by those that have failed."""
+        return self._files("status != 'done' AND status != 'missed' ORDER BY status = 'failed', modified_ns, key")
+
+    def missed(self) -> list[Listed]:
+        """Return the files that have left the look-back without being imported, oldest first."""
+        return self._files("status != 'done' AND status = 'missed' ORDER BY modified_ns, key")
+
+    def with_withheld_entries(self) -> list[Listed]:
+        """Return the files that :meth:`withheld` refers to, under their current names."""
+        return self._files(
+            "gone_s IS NULL AND (log, modified_ns) IN (SELECT log, modified_ns FROM prefixes WHERE withheld > 0)"
+        )
+
+    def _files(self, condition: str) -> list[Listed]:
+        query = f"SELECT key, version, size_bytes, modified_ns FROM files WHERE {condition}"  # noqa: S608
+        return [Listed(os.fsdecode(key), *rest) for key, *rest in self._database.execute(query)]
+
+    def withheld(self) -> dict[str, int]:
+        """Return the number of entries that were not imported because retention may have deleted them, by file."""
+        rows = self._database.execute("SELECT key, sum(withheld) FROM prefixes WHERE withheld > 0 GROUP BY key")
+        return {os.fsdecode(key): entries for key, entries in rows}
+
+    def ignore_missed(self) -> None:
+        with self._database as database:
+            database.execute("UPDATE files SET status = 'done' WHERE status != 'done' AND status = 'missed'")
+            database.execute("UPDATE prefixes SET withheld = 0 WHERE withheld > 0")
+
+    def known_since_s(self, file: LogFile) -> float:
+        """Return when a file of this one's log was first listed, or PRESENT_AT_START."""
+        query = "SELECT log_known_s FROM files WHERE key = ?"
+        return float(self._database.execute(query, (os.fsencode(file.key),)).fetchone()[0])
+
+    def prefix(self, identity: str, *, if_withheld: bool) -> Prefix | None:
+        """Return the part of a file that earlier runs have dealt with, if any."""
+        query = "SELECT entries, digest FROM prefixes WHERE identity = ? AND (? OR withheld = 0)"
+        row = self._database.execute(query, (identity, if_withheld)).fetchone()
+        return Prefix(*row) if row else None
+
+    def set_prefix(self, file: LogFile, identity: str, prefix: Prefix, *, withheld: int, is_complete: bool) -> None:
+        """Record an import. If ``is_complete``, it included the entries that earlier ones have withheld."""
+        with self._database as database:
+            database.execute(
+                """
+                INSERT INTO prefixes SELECT ?, ?, ?, ?, key, log, modified_ns FROM files WHERE key = ?
+                ON CONFLICT (identity) DO UPDATE SET
+                    entries = excluded.entries, digest = excluded.digest,
+                    withheld = CASE WHEN ? THEN 0 ELSE max(withheld, excluded.withheld) END,
+                    key = excluded.key, modified_ns = excluded.modified_ns
+                """,
+                (identity, *prefix, withheld, os.fsencode(file.key), is_complete),
+            )
+
+    def set_status(self, keys: Iterable[str], status: str) -> None:
+        with self._database as database:
+            rows = [(status, os.fsencode(key)) for key in keys]
+            database.executemany("UPDATE files SET status = ? WHERE key = ?", rows)
+
+    def set_failed(self, keys: Iterable[str]) -> None:
+        with self._database as database:
+            rows = [(os.fsencode(key),) for key in keys]
+            database.executemany("UPDATE files SET status = 'failed' WHERE key = ? AND status = 'pending'", rows)
+
+    def forget(self, keys: Iterable[str]) -> None:
+        with self._database as database:
+            database.executemany("DELETE FROM files WHERE key = ?", [(os.fsencode(key),) for key in keys])
+
+
+@contextmanager
+def locked_state(directory: Path, location: Location) -> Iterator[State]:
+    """Open the state in a directory, once no other run is using it. Raises OSError or Failure."""
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    path = directory / _NAME
+    with ExitStack() as stack:
+        stack.callback(os.close, take_lock(directory / "lock", protects=directory))
+        try:
+            with closing(sqlite3.connect(path)) as database:
+                database.executescript(_SCHEMA)
+                yield State(database, location)
+        except sqlite3.OperationalError as exc:
+            remedy = "check the directory's permissions and free space"
+            raise Failure(f"{path}: {exc}", exit_code=ExitCode.STORAGE, remedy=remedy) from exc
+        except sqlite3.DatabaseError as exc:
+            if type(exc) is not sqlite3.DatabaseError:  # the other subclasses indicate a bug
+                raise
+            for suffix in ("-wal", "-shm", ""):
+                Path(f"{path}{suffix}").unlink(missing_ok=True)
+            message = f"{path} was corrupt, and has been deleted"
+            raise Failure(message, exit_code=ExitCode.TRY_AGAIN, remedy="run the command again") from exc
