@@ -21,6 +21,7 @@ SUBCOMMANDS = {
     "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),
     "archive": Subcommand("archive", "archiving, verifying and searching an archive"),
     "sweep": Subcommand("sweep", "throughput while retention deletes records"),
+    "bucket": Subcommand("bucket", "import of many small objects, compared with the previous release"),
     "deploy": Subcommand("deploy", "playbook run times, compared with the previous release"),
     "compare": Subcommand("compare", "comparison of two commits or checkouts"),
     "others": Subcommand("others.command", "comparison with etcd, PostgreSQL and Redis"),
