@@ -1,7 +1,7 @@
 """``python -m benchmarks bucket``: time the first import of many small CloudTrail objects, and a run with nothing new.
 
-Requires MinIO from scripts/install_engines.sh. The baseline is the previous release's ``replicad-cli import`` on a tenth
-of the files, from a directory. Both use this release's nodes and gateway, and alternate.
+Requires MinIO from scripts/install_engines.sh. The baseline is the previous release's ``replicad-cli import`` on a
+tenth of the files, from a directory. Both use this release's nodes and gateway, and alternate.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import PostResult, RecordBatches, Status
 from replicad.errors import Applied, ErrorVariant, Forbidden, NotFound, ServiceError, Unavailable
 from replicad.gateway.claims import ClaimingConnections
-from replicad.gateway.groups import PostGroups
+from replicad.gateway.groups import FrameGroups, PostGroups
 from replicad.gateway.tuning import GatewayTuning
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
@@ -68,6 +68,7 @@ class ClusterClient:
         self._post_nodes = _nodes(addresses, self._verified, tuning)  # health checks point its route at the master
         self._master = ""  # master address from the latest health checks, or "" if none was found
         self._groups = PostGroups(self._post_nodes)
+        self._frame_groups = FrameGroups(self.post_frame)
         self._faults: dict[str, str] = {}  # latest health check error by address; "" if the node responded
         self._ready: set[str] = set()  # addresses where a post with the default write concern can commit
         self._surveys: dict[str, asyncio.Task[dict[str, StatusResult]]] = {}  # running surveys, keyed by token
@@ -167,6 +168,10 @@ class ClusterClient:
     async def post_frame(self, token: str, frame: PostFrame) -> list[PostResult]:
         """Like :meth:`post`, but for a frame. Return one result per message."""
         return await self._post_nodes.post_frame(frame, master=self._master, token=token)
+
+    async def post_file_frame(self, token: str, frame: PostFrame) -> list[PostResult]:
+        """Like :meth:`post_frame`, but share the RPC with the client's other uploads if the frame is small."""
+        return await self._frame_groups.post(token, frame)
 
     async def principal(self, token: str, *, timeout_s: float) -> PrincipalResponse:
         """Return a verified token's name, roles and streams. Raises ServiceError."""

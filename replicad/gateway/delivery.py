@@ -192,7 +192,8 @@ class Delivery:
             headers=encode_each_once([message.headers for message in batch], record_headers_bytes),
             write_concern="majority",
         )
-        results = await self._cluster.post_frame(self._token, frame)
+        post = self._cluster.post_file_frame if self._source is FILE else self._cluster.post_frame
+        results = await post(self._token, frame)
 
         conflicting = []
         duplicates = 0

@@ -8,6 +8,7 @@ import os
 import shutil
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import count
@@ -344,6 +345,23 @@ def test_table_that_0_8_imported_as_text_is_not_converted_unasked(site: Site) ->
     assert site.count() == 2
     site.load("--format=csv")
     assert site.count("user:mira") == 1
+
+
+def test_concurrent_uploads_get_their_own_results(site: Site) -> None:
+    def upload(number: int) -> Any:
+        response = site.post("/v1/batch", ssh(*[TIME] * (1 + number % 5)), log=str(number), label="host=web-1")
+        return response.json()["records"], response.json()["duplicates"]
+
+    with ThreadPoolExecutor(16) as pool:
+        assert len(list(pool.map(upload, range(0, 100, 2)))) == 50
+        results = list(pool.map(upload, range(100)))
+    assert results == [(1 + number % 5, 0 if number % 2 else 1 + number % 5) for number in range(100)]
+    assert site.count() == 300
+
+
+@pytest.mark.parametrize("skip", [["0-1"], ["2-1"], ["3-4", "4-5"], ["1"], ["1-٢"]])
+def test_invalid_skip_is_rejected(site: Site, skip: list[str]) -> None:
+    assert site.post("/v1/batch", WEEK_1, log="a", skip=skip).status_code == 400
 
 
 def test_ids_never_change(site: Site) -> None:
