@@ -81,7 +81,7 @@ Examples:
   # Import a copy of another host's logs, wherever it is kept
   replicad-cli import --source web-2 --header host=web-2 backup/web-2
 
-  # Import the last month of a bucket, with the credentials in AWS_* or ~/.aws
+  # Import the last month of a bucket, with the credentials in AWS_*
   replicad-cli import --stream aws --modified-since 1mo s3://trail/AWSLogs""",
     ),
 )
@@ -95,7 +95,7 @@ Examples:
 )
 @click.option(
     "--state",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=click.Path(file_okay=False, readable=False, path_type=Path),
     metavar="DIR",
     help="Run as a scheduled import: remember the files in this directory, store undated ones, and let alerts fire.",
 )
@@ -165,7 +165,7 @@ def command(
     timeout_s: float,
     **options: Any,
 ) -> None:
-    """Import log files, directories or s3://BUCKET/PREFIX through a gateway.
+    """Import log files, directories or an S3 bucket through a gateway.
 
     Each line, JSON event or CSV row becomes a record. Files may be compressed with gzip, zstd, xz or bzip2, and are
     checked completely before the first one is posted. Search the records with `--clock event`.

@@ -51,7 +51,7 @@ class Timer:
             file.write(text)
 
     def lines(self) -> list[str]:
-        return [record.text for record in self.client.list(stream=self.stream, level="linearizable")]
+        return [record.payload.decode() for record in self.client.list(stream=self.stream, level="linearizable")]
 
     def words(self) -> list[str]:
         return sorted(line.split()[-1] for line in self.lines())
