@@ -1,1 +1,1 @@
-"""Socket, event loop and gRPC utilities shared by clients and nodes."""
+"""Socket, event loop and gRPC utilities shared by clients and nodes, and the clients of outside services."""
