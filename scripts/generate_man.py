@@ -1,4 +1,4 @@
-"""Generate the man pages for the four programs and replicad.yaml.
+"""Generate the man pages for the programs and replicad.yaml.
 
 Options, configuration keys, events and exit codes are extracted from the code. Only the runtime dependencies are
 required.
@@ -59,6 +59,7 @@ def pages() -> dict[str, str]:
         "replicad-cli.1": cli_page(),
         "replicad-gateway.8": gateway_page(),
         "replicad-archive.8": archive_page(),
+        "replicad-import.8": import_page(),
     }
 
 
@@ -284,6 +285,38 @@ def archive_page() -> str:
     for context in reference.subcommands(root):
         describe_command(page, context)
     see_also(page, "replicad(8)", "replicad-cli(1)")
+    return page.content()
+
+
+# --- replicad-import(8) -----------------------------------------------------------------------------------------------
+
+
+def import_page() -> str:
+    page = new_page("replicad-import", 8, "run a scheduled replicad import by hand")
+    page.section("SYNOPSIS")
+    page.synopsis("replicad-import", "NAME [OPTION]...")
+    page.section("DESCRIPTION")
+    page.prose(
+        "`replicad-import@NAME.timer` imports the new objects of a bucket, or the new files of a directory, every five"
+        " minutes. A run that takes more than six hours is stopped, and the next one resumes it."
+    )
+    page.prose(
+        "`replicad-import` runs that import once, with the same token, options, user and sandbox, so it stores nothing"
+        " twice. It adds `--allow-undated` and the given options of `replicad-cli import`, and returns that command's"
+        " output and exit status. It sends no heartbeat, and uses the import's state and look-back period only with"
+        " `--missed`. It requires root and D-Bus."
+    )
+    page.section("EXAMPLES")
+    page.literal(
+        "replicad-import cloudtrail --check              # test the access\n"
+        "replicad-import cloudtrail --modified-since 1y  # import older objects\n"
+        "replicad-import cloudtrail --missed import      # fill a reported gap"
+    )
+    page.section("FILES")
+    page.tagged(italic("/etc/replicad-import/NAME"), text("The settings. They contain secrets, so use mode 0600."))
+    page.tagged(italic("/usr/share/replicad-cli/replicad-import.environment"), text("Commented example settings."))
+    page.tagged(italic("/var/lib/replicad-import/NAME"), text("The state of the scheduled runs."))
+    see_also(page, "replicad-cli(1)", "systemd-run(1)")
     return page.content()
 
 
