@@ -52,6 +52,19 @@
         name: replicad.cluster.replicad_journal
         tasks_from: decommission
 
+- name: Remove the imports
+  hosts: "{{ '_replicad_importers' if '_replicad_importers' in groups else '!all' }}"
+  any_errors_fatal: true
+  gather_facts: false
+  become: true
+  tasks:
+    - *skip_unreachable
+
+    - name: Remove the imports from this host
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad
+        tasks_from: imports_off
+
 - name: Remove the nodes
   hosts: "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
   any_errors_fatal: true

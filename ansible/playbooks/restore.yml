@@ -116,4 +116,5 @@
   ansible.builtin.import_playbook: parts/after_loss.yml
   vars:
     _replicad_has_new_history: true
+    _replicad_newest_ms: "{{ _replicad_restore.newest_ms }}"
     _replicad_replaced_hosts: "{{ replicad_ignore_archives | default([]) | replicad.cluster.host_list }}"

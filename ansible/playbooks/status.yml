@@ -4,6 +4,7 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: status
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers] # they may run imports
 
 # Prefer a host with an active unit, because it is known to have replicad-cli.
 - name: Read the cluster status from a reachable host
@@ -42,6 +43,8 @@
 
     - name: Check for problems
       ansible.builtin.assert:
-        that: replicad_report.problems == []
-        fail_msg: "{{ replicad_report.problems | join('\n') }}"
+        that: _replicad_problems == []
+        fail_msg: "{{ _replicad_problems | join('\n') }}"
         success_msg: no problems found
+      vars:
+        _replicad_problems: "{{ replicad_report.problems + groups | replicad.cluster.import_problems(hostvars) }}"

@@ -1,5 +1,6 @@
 ---
-# The last steps of recover and restore. Requires _replicad_has_new_history and _replicad_replaced_hosts.
+# The last steps of recover and restore. Requires _replicad_has_new_history, _replicad_replaced_hosts, and
+# _replicad_newest_ms, the time of the last surviving record.
 - name: Update everything that connects to the nodes
   ansible.builtin.import_playbook: dependents.yml
 
@@ -25,6 +26,7 @@
         {{ 'The hosts can resend lost journal entries, but this also brings back erased entries that are no longer in the log:
             ansible-playbook replicad.cluster.deploy -e replicad_journal_resend=true' | split | join(' ')
            if _replicad_has_new_history and groups['replicad_journals'] | default([]) else '' }}
+      - "{{ groups | replicad.cluster.refetch_steps(hostvars, _replicad_newest_ms) }}"
 
 # Until now, the same playbook can be run again.
 - name: Mark the recovery as complete

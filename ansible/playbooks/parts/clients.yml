@@ -1,6 +1,6 @@
 ---
-# Deploy the HTTP gateways, archivers and heartbeats, or update their node lists and certificates. Requires a later
-# summary.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
+# Deploy the HTTP gateways, archivers, heartbeats and imports, or update their node lists and certificates. Requires a
+# later summary.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
 - name: Deploy the gateways one at a time
   hosts: "{{ 'replicad_gateways' if 'replicad_gateways' in groups else '!all' }}"
   gather_facts: false
@@ -37,3 +37,15 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: heartbeat
+
+- name: Deploy the imports
+  hosts: "{{ '_replicad_importers' if '_replicad_importers' in groups else '!all' }}"
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Update the imports
+      ansible.builtin.include_tasks: tasks/update.yml
+      vars:
+        _replicad_update_name: import configuration
+        _replicad_update_role: replicad.cluster.replicad
+        _replicad_update_tasks: imports

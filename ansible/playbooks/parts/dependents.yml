@@ -1,8 +1,10 @@
 ---
 # After a change of hosts or addresses, update everything that connects to the nodes, except for the auditor hosts.
 # Requires a later summary.yml.
-- name: Deploy the gateways, the archivers and the heartbeats
+- name: Deploy the gateways, the archivers, the heartbeats and the imports
   ansible.builtin.import_playbook: clients.yml
+  vars:
+    _replicad_checks_imports: true # not for the other playbooks, because a cloud outage must not hold up a CA rotation
 
 - name: Update the hosts that send their journals
   hosts: "{{ 'replicad:replicad_journals' if 'replicad_journals' in groups else '!all' }}"

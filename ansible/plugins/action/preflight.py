@@ -63,6 +63,7 @@ class ActionModule(ActionBase):
             "recovery": outcome.recovery,
             "additions": list(outcome.additions),
             "stages": outcome.stages,
+            "imports": outcome.imports,
             "reminders": list(outcome.reminders),
             "unlisted_nodes": site.unlisted_nodes,
         }

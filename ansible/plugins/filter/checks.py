@@ -130,14 +130,15 @@ def _streams_problem(streams: object, roles: list[object]) -> str:
     if not isinstance(streams, list) or not 1 <= len(streams) <= MAX_STREAMS:
         return f"needs a list of 1 to {MAX_STREAMS} streams, such as streams: [billing]"
     for stream in streams:
-        if not _is_stream(stream, form=rf"{STREAM_NAME}(\.\*)?"):
+        if not is_stream(stream, form=rf"{STREAM_NAME}(\.\*)?"):
             return f"has an invalid stream {stream!r}. Use a string of {STREAM_RULE}, or NAME.* for streams under NAME"
     if any(role not in ("reader", "writer") for role in roles):
         return "sets streams, which apply only to the reader and writer roles. Use a separate token for other roles"
     return ""
 
 
-def _is_stream(value: object, *, form: str = STREAM_NAME) -> bool:
+def is_stream(value: object, *, form: str = STREAM_NAME) -> bool:
+    """Return whether the value is a stream name that clients may use."""
     return isinstance(value, str) and value != "replicad" and bool(re.fullmatch(form, value))
 
 
@@ -149,7 +150,7 @@ def journal_problems(groups: Groups, hostvars: HostVars) -> list[str]:
     for host in senders:
         variables = hostvars[host]
         if JOURNAL_STREAM in variables:
-            if not _is_stream(variables[JOURNAL_STREAM]):
+            if not is_stream(variables[JOURNAL_STREAM]):
                 return [f"{JOURNAL_STREAM} on {host} is {variables[JOURNAL_STREAM]!r}. Use one name of {STREAM_RULE}"]
         elif mistyped := get_close_matches(JOURNAL_STREAM, list(variables), cutoff=0.9):
             return [f"{host} has an unknown variable {mistyped[0]}. Use {JOURNAL_STREAM}"]

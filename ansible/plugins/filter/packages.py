@@ -19,6 +19,9 @@ GROUP_PACKAGES = {
     "replicad_gateways": ("replicad-gateway",),
     "replicad_archivers": ("replicad-archive",),
     "replicad_auditors": ("replicad-cli",),
+    # tasks/imports.yml implies these groups. The archiver's package contains boto3.
+    "replicad_directory_imports": ("replicad-cli",),
+    "replicad_bucket_imports": ("replicad-cli", "replicad-archive"),
 }
 
 

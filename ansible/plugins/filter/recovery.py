@@ -125,7 +125,8 @@ def restore_plan(
 
     Returns:
         ``problems``; ``archiver``, the host whose archive must first be converted to ``file``, or ""; ``restored``,
-        the hosts that an interrupted run has finished; and ``log_id``, the ID that it chose, or "".
+        the hosts that an interrupted run has finished; ``log_id``, the ID that it chose, or ""; and ``newest_ms``, the
+        time of the last record to restore, or 0.
     """
     begun = [host for host, survey in hosts.items() if survey["restore_marker"][:1] == [checksum]]
     restored = [host for host in begun if hosts[host]["log_id"]]
@@ -145,7 +146,13 @@ def restore_plan(
             " move their data directories away, and restore all hosts in one run"
         )
     problems += _surviving_log_problems(hosts, restored, source)
-    return {"problems": problems, "archiver": archiver, "restored": restored, "log_id": min(log_ids, default="")}
+    return {
+        "problems": problems,
+        "archiver": archiver,
+        "restored": restored,
+        "log_id": min(log_ids, default=""),
+        "newest_ms": source.get("newest_ms", 0),
+    }
 
 
 def backup_problems(end: LogEnd, name: str, fleet_dir: str) -> list[str]:

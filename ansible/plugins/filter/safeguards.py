@@ -7,6 +7,8 @@ from pathlib import PurePosixPath
 from urllib.parse import urlsplit
 
 from ..module_utils.shapes import Groups, HostVars, Variables
+from ..plugin_utils.imports import imports_of
+from .checks import listed
 from .nodes import parse_config
 
 
@@ -31,6 +33,10 @@ def missing_safeguards(
         lines.append(
             "Alerting: nobody learns of a failure. Set replicad_heartbeat_url, or add a Prometheus host to"
             " replicad_scrapers."
+        )
+    if unwatched := [entry.name for entry in imports_of(groups, hostvars) if not entry.heartbeat_url]:
+        lines.append(
+            f"Import alerts: nobody learns of a failure of {listed(unwatched)}. Set heartbeat_url in replicad_imports."
         )
     return lines
 

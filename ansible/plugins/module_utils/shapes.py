@@ -93,6 +93,16 @@ class Archive(LogEnd, total=False):
     retired_keys: bool
 
 
+class InstalledImport(TypedDict):
+    """A scheduled import that the playbooks have set up on a host."""
+
+    host: str  # the inventory host for which they did
+    source: str  # the bucket or directory
+    token: str  # the token's fingerprint
+    service: str  # ActiveState
+    timer: str  # ActiveState
+
+
 class Survey(TypedDict, total=False):
     """The result of the host_info module, which describes the fields, or the survey module's ``error``."""
 
@@ -124,6 +134,7 @@ class Survey(TypedDict, total=False):
     revoked: list[str]
     clients: dict[str, str]
     client_addresses: dict[str, list[str]]
+    imports: dict[str, InstalledImport]
     data_dir_problem: str
     archive_dir_problem: str
     free: int

@@ -11,6 +11,7 @@ from ..module_utils.data_dir import data_dir_of, log_end_of, log_id_of, recoveri
 from ..module_utils.erasures import OLD_ARCHIVER_FILE, OLD_NODE_FILE, erasure_keys_in
 from ..module_utils.host import CA, CONFIG, TOKENS, Host, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
+from ..module_utils.imports import installed_imports
 from ..module_utils.paths import data_dir_problem, directory_problem
 from ..module_utils.shapes import Survey
 from ..module_utils.system import system_problem
@@ -59,6 +60,7 @@ principals: {description: "The name of each installed token, by fingerprint.", t
 revoked: {description: "The fingerprints of revoked tokens, CAs and erasure keys.", type: list}
 clients: {description: "Credential fingerprints for the gateway, archiver, auditor and journal uploader.", type: dict}
 client_addresses: {description: The node addresses that the gateway and the archiver use., type: dict}
+imports: {description: "The scheduled imports that the playbooks have set up, by name.", type: dict}
 data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
 archive_dir_problem: {description: Why the archiver cannot use O(archive_dir); returned only if it is set., type: str}
 free: {description: The percentage of free space on the data disk; returned only if O(data_dir) exists., type: int}
@@ -109,6 +111,7 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "revoked": sorted(credentials.revoked_credentials(host)),
         "clients": _clients(host),
         "client_addresses": _client_addresses(host),
+        "imports": installed_imports(host),
         "data_dir_problem": data_dir_problem(host, data_dir),
     }
     if archive_dir:

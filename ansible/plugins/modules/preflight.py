@@ -40,6 +40,7 @@ recovery:
     newly_lost: {description: The names of the nodes that no earlier run has begun to replace., type: list}
 additions: {description: "The hosts that deploy adds to the cluster, in order.", type: list}
 stages: {description: "For each node that is not a voter yet, whether it is C(waiting) or C(joining).", type: dict}
+imports: {description: "For each host that has or needs imports, the names of the installed ones.", type: dict}
 unlisted_nodes: {description: The cluster's nodes that are missing from the inventory., type: list}
 revoked: {description: Fingerprints of the credentials that the cluster no longer uses after this run., type: list}
 """

@@ -30,8 +30,9 @@ from ..filter.journals import journal_name
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, erasure_fingerprint
 from ..module_utils.data_dir import UNKNOWN_LOG
 from ..module_utils.shapes import Json
-from . import erasure_key, fleet, recovery
+from . import erasure_key, fleet, import_checks, recovery
 from . import site_checks as rules
+from .imports import token_directory
 from .site import AUDITOR, HEARTBEAT, HEARTBEAT_TOKEN_FILE, Site, is_generated
 from .tls_keys import keys_in_use
 
@@ -42,7 +43,13 @@ _FLEET = (rules.stale_ca, rules.stale_signing_keys)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _VARIABLES = (rules.misspelled_variables, rules.misspelled_groups, rules.renamed_nodes, rules.unusable_directories)
 _KEYS = (rules.changed_id_key, rules.changed_erasure_keys)
-_NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, rules.removed_nodes, rules.revoked_hosts, rules.old_releases)
+_IMPORTS = (
+    import_checks.misplaced_imports,
+    import_checks.long_look_backs,
+    import_checks.shared_import_heartbeats,
+    import_checks.renamed_imports,
+)
+_NODES = (*_CLIENTS, *_VARIABLES, *_KEYS, *_IMPORTS, rules.removed_nodes, rules.revoked_hosts, rules.old_releases)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 
 
@@ -61,7 +68,7 @@ class Policy:
 
     rejects: tuple[Rule, ...] = ()
     warns: tuple[Rule, ...] = ()
-    # Which of "operator", "archiver", AUDITOR, HEARTBEAT, "journals" and "id_key" it creates if they are missing.
+    # Which of "operator", "archiver", AUDITOR, HEARTBEAT, "journals", "imports" and "id_key" it creates if missing.
     generates: tuple[str, ...] = ()
     # The hosts whose tokens and TLS keys must stop working, in case they come back.
     lost_hosts: Callable[[Site], list[str]] = lambda _: []
@@ -81,14 +88,14 @@ _DEPLOY = Policy(
         rules.blank_nodes,
     ),
     warns=(rules.unsigned_orders, recovery.unfinished_recovery),
-    generates=("operator", "archiver", HEARTBEAT, "journals", "id_key"),
+    generates=("operator", "archiver", HEARTBEAT, "journals", "imports", "id_key"),
     writes_config=True,
     enables_erasure=True,
     adds_nodes=True,
 )
 POLICIES = {
     "deploy": _DEPLOY,
-    # A role in the user's own playbook, which neither adds nodes nor sets up journal hosts.
+    # A role in the user's own playbook, which neither adds nodes nor sets up journal hosts or imports.
     "role": replace(
         _DEPLOY,
         rejects=(*_ROLLING, rules.changed_nodes, rules.blank_nodes),
@@ -97,7 +104,7 @@ POLICIES = {
     ),
     "restore": Policy(
         (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes),
-        generates=("operator", "archiver", HEARTBEAT),
+        generates=("operator", "archiver", HEARTBEAT, "imports"),
         lost_hosts=_blank_nodes,
         writes_config=True,
     ),
@@ -111,7 +118,7 @@ POLICIES = {
             recovery.reused_tls_keys,
         ),
         warns=(rules.unsigned_orders, rules.irrevocable_key),
-        generates=("archiver", HEARTBEAT),
+        generates=("archiver", HEARTBEAT, "imports"),
         lost_hosts=lambda site: site.unreplaced,
         writes_config=True,
     ),
@@ -125,7 +132,7 @@ POLICIES = {
     "remove_worker": Policy(
         (*_NODES, rules.wrong_log),
         warns=(rules.irrevocable_key,),
-        generates=("archiver", HEARTBEAT),
+        generates=("archiver", HEARTBEAT, "imports"),
         lost_hosts=_lost_worker,
         writes_config=True,
     ),
@@ -167,6 +174,7 @@ class Outcome:
     recovery: Json | None = None
     additions: Sequence[str] = ()
     stages: Json = field(default_factory=dict)
+    imports: Json = field(default_factory=dict)
     reminders: Sequence[str] = ()  # the warnings that the summary repeats
 
 
@@ -236,6 +244,7 @@ def preflight(site: Site, playbook: str, *, check_mode: bool = False) -> Outcome
         recovery=recovery.plan(site) if site.lost else None,
         additions=tuple(site.additions) if policy.adds_nodes else (),
         stages=_stages(site) if policy.adds_nodes else {},
+        imports=_import_hosts(site),
         reminders=(*reminders, *token_warnings),
     )
 
@@ -259,6 +268,13 @@ def _stages(site: Site) -> Json:
     return joining | dict.fromkeys(site.waiting, "waiting")
 
 
+def _import_hosts(site: Site) -> Json:
+    """Return the names of the installed imports for each host in the run that has or needs any."""
+    needed = {entry.host for entry in site.imports}
+    installed = {host: list(site.installed_imports(host)) for host in site.in_run}
+    return {host: names for host, names in installed.items() if names or host in needed}
+
+
 def _revoked(site: Site, policy: Policy) -> list[str]:
     """Return the fingerprints of the credentials that are revoked after this run."""
     revoked = site.revoked | set(site.record.get("revoked", []))
@@ -276,6 +292,10 @@ def _apply(site: Site, checks: Iterable[Rule]) -> list[str]:
 def _generated_principals(site: Site, policy: Policy) -> set[str]:
     """Return the principals whose tokens this run can deliver, and therefore may create."""
     names = set(policy.generates)
+    if not names:
+        return names  # a mistake in replicad_imports must not stop a backup
+    if "imports" in names:
+        names.update(entry.principal for entry in site.imports if entry.host in site.in_run)
     if "journals" in names:
         # A host that has never been reached needs no token. For one that has a token, a deleted file revokes it.
         enrolled = set(site.installed_principals.values())
@@ -286,13 +306,21 @@ def _generated_principals(site: Site, policy: Policy) -> set[str]:
 
 
 def _lost_principals(site: Site, policy: Policy) -> set[str]:
-    """Return the principals whose tokens were on a lost host."""
+    """Return the principals whose tokens were on a lost host, or on the former host of an import."""
     hosts = set(policy.lost_hosts(site))
     names = set(map(journal_name, hosts))
     if hosts.intersection(site.nodes):  # any node may have sent heartbeats, because the inventory's order can change
         names.add(HEARTBEAT)
     if hosts.intersection(site.group("archivers")):
         names.add("archiver")
+    names.update(entry.principal for entry in site.imports if entry.host in hosts)
+    if "imports" in policy.generates and set(site.nodes) <= set(site.in_run):
+        # The former host of a moved import may be unreachable, or no longer in the inventory.
+        in_use = set(site.installed_principals.values())
+        for entry in site.imports:
+            is_reached = entry.host in site.in_run and entry.host in site.reached
+            if is_reached and entry.principal in in_use and entry.name not in site.installed_imports(entry.host):
+                names.add(entry.principal)
     return {name for name, path in site.token_files.items() if name in names and path.exists()}
 
 
@@ -308,6 +336,10 @@ def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check
     if policy.generates and HEARTBEAT not in site.token_files and not check_mode:
         # This run revokes the token, so enabling heartbeats again must create a new one.
         (site.directory / HEARTBEAT_TOKEN_FILE).unlink(missing_ok=True)
+    if policy.generates and not check_mode:
+        # The same applies to a deleted import.
+        for path in set(token_directory(site.directory).glob("*.token")) - set(site.token_files.values()):
+            path.unlink()
     if site.settings.new_id_key or (site.is_new and "id_key" in policy.generates):
         changed |= fleet.create_id_key(site.directory / "id.key", check_mode=check_mode)
     return changed

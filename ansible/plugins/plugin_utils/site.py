@@ -12,9 +12,10 @@ from ..filter.journals import journal_name, journal_token_file
 from ..filter.nodes import inventory_nodes, parse_config
 from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, principal_fingerprint
 from ..module_utils.erasures import erasure_keys_in
-from ..module_utils.shapes import Groups, HostVars, Json, Survey
+from ..module_utils.shapes import Groups, HostVars, InstalledImport, Json, Survey
 from ..module_utils.tls import revoked_keys_in
 from . import fleet
+from .imports import PRINCIPAL_PREFIX, Import, imports_of
 from .tls_keys import TlsKeys, keys_in_use
 
 AUDITOR = "auditor-host"  # the principal of the auditor hosts; "auditor" is likely to be taken by a person
@@ -41,6 +42,7 @@ class Settings:
     new_hosts: bool = False
     new_log: bool = False
     new_id_key: bool = False
+    rename_imports: bool = False
     roll_anyway: bool = False
     reinstate: list[str] = field(default_factory=list)
     own_variables: list[str] = field(default_factory=list)
@@ -199,6 +201,27 @@ class Site:
         return sorted(names - {node["name"] for node in self.nodes.values()})
 
     @cached_property
+    def imports(self) -> list[Import]:
+        """The inventory's scheduled imports. Raises ValueError."""
+        return imports_of(self.groups, self.hostvars)
+
+    def installed_imports(self, host: str) -> dict[str, InstalledImport]:
+        """Return this cluster's imports on a host.
+
+        The machine may also serve another cluster, or run an import under its second name in the inventory.
+        """
+        installed = self.reached.get(host, {}).get("imports", {})
+        if not installed:
+            return {}
+        tokens = self.known_secrets() | self.revoked | set(self.installed_principals)
+        elsewhere = {(entry.name, entry.host) for entry in self.imports if entry.host != host}
+        return {
+            name: entry
+            for name, entry in installed.items()
+            if entry["token"] in tokens and (name, entry["host"]) not in elsewhere
+        }
+
+    @cached_property
     def token_files(self) -> dict[str, Path]:
         """The path of each generated token file, keyed by principal."""
         files = {"operator": Path(self.settings.operator_token_file)}
@@ -210,6 +233,8 @@ class Site:
             files[HEARTBEAT] = self.directory / HEARTBEAT_TOKEN_FILE
         for host in self.group("journals"):
             files[journal_name(host)] = Path(journal_token_file(host, self.directory))
+        for entry in self.imports:
+            files[entry.principal] = entry.token_file(self.directory)
         return files
 
     def wanted_principals(self) -> dict[str, str]:
@@ -266,4 +291,5 @@ class Site:
 
 def is_generated(principal: str) -> bool:
     """Return whether the playbooks generate the tokens of principals with this name."""
-    return principal in ("operator", "archiver", AUDITOR, HEARTBEAT) or principal.startswith("journal-")
+    prefixes = ("journal-", PRINCIPAL_PREFIX)
+    return principal in ("operator", "archiver", AUDITOR, HEARTBEAT) or principal.startswith(prefixes)

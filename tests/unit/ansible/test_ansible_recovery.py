@@ -200,6 +200,7 @@ def test_restore_sets_aside_only_an_outdated_minority(tmp_path: Path, sizes: lis
 def test_interrupted_restore_continues_with_its_file_although_the_archive_has_grown(tmp_path: Path) -> None:
     file = write_log(tmp_path / "backup", size=10)
     plan = restore_plan([host(end(10), "sum ab"), host()], {"vault": end(12)}, file, from_archive=True)
+    assert plan.pop("newest_ms") == filters.log_end_of(file)["newest_ms"]
     assert plan == {"problems": [], "archiver": "", "restored": ["n1"], "log_id": "ab"}
 
 

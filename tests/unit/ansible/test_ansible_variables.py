@@ -13,7 +13,14 @@ COLLECTION = ROOT / "ansible"
 # The role's README and the modules' examples offer these for use in other playbooks.
 EXPORTED = {"replicad_peers", "replicad_operator_token"}
 # These names are groups that the playbooks create, not variables.
-GROUPS = {"_replicad_lost", "_replicad_new", "_replicad_senders", "_replicad_source", "_replicad_survivors"}
+GROUPS = {
+    "_replicad_importers",
+    "_replicad_lost",
+    "_replicad_new",
+    "_replicad_senders",
+    "_replicad_source",
+    "_replicad_survivors",
+}
 INTERNAL_NAME = r"\b_replicad_\w+"
 
 

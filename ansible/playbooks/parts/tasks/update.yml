@@ -1,5 +1,6 @@
 ---
-# Apply _replicad_update_role. A failure must not hold up the other services, so it is left to ../summary.yml.
+# Apply _replicad_update_role, or only its _replicad_update_tasks. A failure must not hold up the other services, so it
+# is left to ../summary.yml.
 - name: Update the {{ _replicad_update_name }}
   when: inventory_hostname not in groups['_replicad_lost'] | default([])
   block:
@@ -11,6 +12,7 @@
     - name: Apply the role
       ansible.builtin.include_role:
         name: "{{ _replicad_update_role }}"
+        tasks_from: "{{ _replicad_update_tasks | default('main') }}"
       vars:
         replicad_has_passed_preflight: true
   rescue:

@@ -38,6 +38,7 @@ replicad_tls_days: 0
 
 # Clients.
 replicad_tokens: []
+replicad_imports: []
 
 # Outside timestamps.
 replicad_timestamp_urls: []
@@ -87,6 +88,7 @@ replicad_new_hosts: false
 replicad_new_id_key: false
 replicad_new_log: false
 replicad_reinstate: []
+replicad_rename_imports: false
 
 # Monitoring.
 replicad_metrics_listen_address: 127.0.0.1

@@ -382,6 +382,10 @@ argument_specs:
         type: list
         elements: str
         default: []
+      replicad_rename_imports:
+        description: Allow an entry of replicad_imports to be renamed, which stores its look-back period again.
+        type: bool
+        default: false
       replicad_own_variables:
         description: >-
           Variables and groups of your own whose names resemble ours, so that the preflight check does not take them for
@@ -393,6 +397,49 @@ argument_specs:
         description: Seconds to wait for a majority of the other nodes before a restart.
         type: int
         default: 60
+      replicad_imports:
+        description: Buckets and directories to import every five minutes. Set it in the inventory, for the all group.
+        type: list
+        elements: dict
+        no_log: true
+        default: []
+        options:
+          name:
+            description: >-
+              Up to 23 characters from a-z 0-9 _ -. The records' author is import.NAME. It is part of their IDs, so do not
+              change it.
+            type: str
+            required: true
+          from:
+            description: s3://BUCKET/PREFIX, or the absolute path of a directory on the import's host.
+            type: str
+            required: true
+          stream:
+            description: The records' stream, to which the import's token is limited. Defaults to the name.
+            type: str
+          look_back:
+            description: Age beyond which an object or file is not imported. Must be shorter than the retention period.
+            type: str
+            default: 7d
+          options:
+            description: Further arguments of replicad-cli import, one per item.
+            type: list
+            elements: str
+          environment:
+            description: >-
+              Environment variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL. Set
+              REPLICAD_HTTP to use a load balancer, or a gateway with your own certificate.
+            type: dict
+          heartbeat_url:
+            description: Secret URL to request after each successful run.
+            type: str
+          host:
+            description: The node, gateway or archiver that runs the import. Defaults to the first gateway.
+            type: str
+          groups:
+            description: The host's groups that the import needs in order to read its directory, such as adm.
+            type: list
+            elements: str
       replicad_heartbeat_url:
         description: Secret URL that the first node requests every two minutes, unless the cluster needs attention.
         type: str

@@ -55,3 +55,9 @@
     key: replicad_reachable
   changed_when: false
   when: "'replicad' in group_names and 'error' not in replicad_host"
+
+- name: Group the hosts that have or need imports
+  ansible.builtin.group_by:
+    key: _replicad_importers
+  changed_when: false
+  when: inventory_hostname in replicad_preflight.imports

@@ -26,3 +26,7 @@
         success_msg: >-
           {{ 'A majority of the voters has every committed record' if _replicad_plan.has_majority
              else 'Continuing with the log of ' ~ _replicad_plan.best }}. Make sure that the lost hosts stay off
+
+    - name: Remember the time of the last surviving record
+      ansible.builtin.set_fact:
+        _replicad_newest_ms: "{{ _replicad_ends[_replicad_plan.best].newest_ms | default(0) }}"
