@@ -97,7 +97,8 @@ class Ingest:
             # Authenticate first, so that the metrics do not attribute unauthenticated requests to a real sender.
             token = requests.token_of(request)
             async with self._limits.admitted(request, token, peer) as memory:
-                principal = await self._logins.principal(token)
+                # An import begins with an empty request, whose response must reflect the latest deletions.
+                principal = await self._logins.principal(token, refresh=source is FILE and not request.body_exists)
                 principal_name = principal.name
                 # The nodes check the role on every post, but an empty request posts nothing. Senders use empty requests
                 # to test their configuration, so these must also fail if the token cannot write.
@@ -168,6 +169,8 @@ def _response(
         fields["identity"] = "position" if delivery.earlier_name else "content"
         if principal.keep_ms:
             fields["keep_s"] = principal.keep_ms / 1000
+        if principal.has_erasures:
+            fields["has_erasures"] = True
     if delivery.other_settings:
         fields["other_settings"] = delivery.other_settings
     if delivery.first_unrecognized:

@@ -954,6 +954,7 @@ components:
               duplicates: {type: integer, description: How many of these records were already in the log.}
               identity: {type: string, enum: [content, position], description: "Only with `log`: how the entries are identified."}
               keep_s: {type: number, description: "Only with `log`: the retention period, once records have been deleted."}
+              has_erasures: {type: boolean, description: "Only with `log`: true if any record has been erased."}
               other_settings: {type: integer, description: "How many duplicates keep an earlier timezone, year or program. Omitted if 0."}
               unrecognized: {type: integer, description: The number of entries stored but not recognized as events. Omitted if 0.}
               first_unrecognized:

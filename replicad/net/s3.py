@@ -29,7 +29,7 @@ def new_client(url: str, *, timeout_s: float, attempts: int = 2) -> Any:
     try:
         client = _session().client("s3", config=config)
     except (BotoCoreError, ValueError) as exc:
-        raise OperatorError(f"{url}: {exc}; correct the AWS_* variables or ~/.aws/config") from exc
+        raise OperatorError(f"{url}: {_error_text(exc)}; correct the AWS_* variables or ~/.aws/config") from exc
     for operation in ("ListObjectVersions", "ListObjectsV2"):
         client.meta.events.register(f"after-call.s3.{operation}", _drop_malformed_flag)
     return client
@@ -76,7 +76,7 @@ def object_body(client: Any, **options: str) -> Any:
         if code == "InvalidObjectState":
             raise ColdFileError("file is in cold storage and cannot be read until you retrieve it") from error
         if code in _VERSION_ERRORS or code.startswith("KMS."):
-            raise UnreadableFileError(f"file cannot be read: {' '.join(str(error).split())}") from error
+            raise UnreadableFileError(f"file cannot be read: {_error_text(error)}") from error
         raise
 
 
@@ -91,4 +91,10 @@ def as_target_error(url: str) -> Iterator[None]:
     try:
         yield
     except (BotoCoreError, ClientError, HTTPError) as exc:
-        raise TargetError(f"{url}: {' '.join(str(exc).split())}; {_REMEDY}") from exc
+        raise TargetError(f"{url}: {_error_text(exc)}; {_REMEDY}") from exc
+
+
+def _error_text(error: Exception) -> str:
+    """Return an error on one line. boto3 quotes malformed credentials, and the endpoint with any password in it."""
+    text = re.sub(r"(?s)(Invalid header value).*", r"\1; check the credentials for line breaks", str(error))
+    return " ".join(re.sub(r"(?<=://)[^/\s]*@", "", text).split()).rstrip(".")

@@ -40,6 +40,7 @@ MAX_OBJECT_BYTES = 1 << 30
 #: Logs compress by a factor of 10 to 50. Anything far beyond that could keep the other objects waiting for hours.
 MAX_RATIO = 200
 MIN_CONTENT_BYTES = 64 << 20  # allowed at any ratio
+MIN_ENTRIES = 10_000  # likewise
 MAX_FAILURES = 20  # consecutive downloads, after which the server is taken to be down
 MAX_DEPTH = 10  # of the directories above the dates
 MANY_DIRECTORIES = 50  # are walked one by one only if they contain dates
@@ -65,9 +66,11 @@ class _Object(LogFile):
         self.copy.seek(0)
         return nullcontext(self.copy)
 
-    def _check_content(self, size_bytes: int) -> None:
+    def check_content(self, *, size_bytes: int = 0, entries: int = 0) -> None:
         if size_bytes > max(MIN_CONTENT_BYTES, MAX_RATIO * self.size_bytes):
             raise BadFile(f"it expands to more than {MAX_RATIO} times its size; {_ELSEWHERE}")
+        if entries > max(MIN_ENTRIES, self.size_bytes):
+            raise BadFile(f"it has more entries than bytes; {_ELSEWHERE}")
 
 
 class Bucket(Location):
@@ -99,16 +102,11 @@ class Bucket(Location):
         return f"{SCHEME}{self._bucket}/{key}"
 
     def listing(self, *, recent: date | None = None) -> Iterator[Listed]:
-        hidden: dict[str, None] = {}
         for item in self._items(recent):
             key = item["Key"]
-            if key.endswith("/") or key in self.excludes:  # web consoles create such placeholders for folders
-                continue
-            if match := re.search(r"(?:^|/)\.[^/.][^/]*/", key[len(self.prefix) :]):
-                hidden[self.name_of(key[: len(self.prefix) + match.end()])] = None
-                continue
-            yield Listed(key, item["ETag"], item["Size"], int(item["LastModified"].timestamp()) * 10**9)
-        self._report.left_out(list(hidden), "hidden directories are imported only if you specify them")
+            is_placeholder = key.endswith("/") and not item["Size"]  # web consoles create these for folders
+            if not is_placeholder and key not in self.excludes:
+                yield Listed(key, item["ETag"], item["Size"], int(item["LastModified"].timestamp()) * 10**9)
 
     def _items(self, recent: date | None) -> Iterator[dict[str, Any]]:
         is_empty = True

@@ -28,7 +28,7 @@ from replicad.cli.importing.job import LABEL_CHARS, RERUN, Job
 from replicad.cli.importing.locations import Excludes, LocalPaths, Location
 from replicad.cli.importing.report import Report, name_text, some_names
 from replicad.cli.importing.schedule import Schedule
-from replicad.cli.importing.state import locked_state
+from replicad.cli.importing.state import EARLIEST_NS, locked_state
 from replicad.cli.importing.survey import Choices
 from replicad.cli.importing.upload import Uploader
 from replicad.cli.options import (
@@ -50,7 +50,6 @@ from replicad.process.libraries import install_remedy
 from replicad.text.human import escape_text
 
 PROBED_FILES = 5
-EARLIEST_NS = -(2**63)
 #: The names under which rsync, rclone, gsutil and others write a file before they rename it.
 UNFINISHED_FILES = (".*", "*.partial", "*.part", "*.tmp", "*.gstmp")
 
@@ -194,13 +193,13 @@ def command(
         else:
             url, token = _credentials(gateway)
             uploader = Uploader(url, token=token, ca=ca, timeout_s=timeout_s)
-            keep_s = run_until_signal(uploader.check(MultiDict(without(query, "label"))))
+            losses = run_until_signal(uploader.check(MultiDict(without(query, "label"))))
             if check:
                 _check_access(location, report)
             elif state:
                 with locked_state(state, location) as earlier_runs:
-                    schedule = Schedule(earlier_runs, location, keep_s=keep_s, now_s=time.time())
-                    files = schedule.select(since_ns=since_ns, missed=missed)
+                    schedule = Schedule(earlier_runs, location, report, losses, now_s=time.time())
+                    files = schedule.select(since_ns=since_ns, missed=missed, stream=query.get("stream", ""))
                     Job(location, choices, report, schedule).run(files, uploader)
                     gap = schedule.gap()
             else:
@@ -304,7 +303,7 @@ def _raise_problems(report: Report, gap: Failure | None) -> None:
             raise gap
         return
     if gap:
-        report.note_gap(gap)
+        report.note(f"{gap}; {gap.remedy}")
     names = list(report.skipped)
     pattern = "".join(char if char.isprintable() else "?" for char in glob.escape(report.skipped[names[0]]))
     raise Failure(

@@ -70,9 +70,9 @@ class LogFile(ABC):
     def _open(self) -> AbstractContextManager[IO[bytes]]:
         """Open the file at its start. Raises OSError or BadFile."""
 
-    def _check_content(self, size_bytes: int) -> None:
-        """Raise BadFile if the file must not expand to this size."""
-        del size_bytes
+    def check_content(self, *, size_bytes: int = 0, entries: int = 0) -> None:
+        """Raise BadFile if the file must not expand to this much."""
+        del size_bytes, entries
 
     def parts(self, on_bytes: OnBytes) -> Iterator[bytes]:
         """Yield the file in a form that the gateway can read, and report how much has been read. Raises BadFile."""
@@ -93,7 +93,7 @@ class LogFile(ABC):
         size_bytes = 0
         for part in self._decompressed(self._decompressed(self.parts(on_bytes))):  # the gateway also removes two layers
             size_bytes += len(part)
-            self._check_content(size_bytes)
+            self.check_content(size_bytes=size_bytes)
             yield part
 
     def _decompressed(self, parts: Iterator[bytes]) -> Iterator[bytes]:

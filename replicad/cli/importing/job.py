@@ -81,9 +81,7 @@ class Job:
         logs = [[log[index] for index in age_order([result.file for result in log])] for log in by_log.values()]
         selected = set(files)
         for log in logs:
-            # Objects are identified separately, because it would take downloads to compare them.
-            for group in [log] if self._location.is_local else [[result] for result in log]:
-                self._identify(group, selected)
+            self._identify(log, selected)
         self._report.note_rotated_names([result.file.name for log in logs for result in log if _keeps_suffix(result)])
         self._date(logs, today=datetime.now(UTC).date())
         return [result for log in logs for result in log if self._has_valid_year(result)]
@@ -101,9 +99,10 @@ class Job:
                 digests.append(file)
             else:
                 report.note_doubts(surveys[-1])
-        report.left_out([file.name for file in digests], "CloudTrail digest files contain no events")
         if self._schedule:
             self._schedule.state.set_status([file.key for file in digests], "done")
+        else:
+            report.left_out([file.name for file in digests], "CloudTrail digest files contain no events")
         return surveys
 
     def _identify(self, log: Sequence[Survey], selected: set[LogFile]) -> None:

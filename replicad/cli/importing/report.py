@@ -9,7 +9,6 @@ from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any
 
-from replicad.cli.errors import Failure
 from replicad.cli.importing.files import BadFile, LogFile, OnBytes
 from replicad.cli.importing.formats import event_of
 from replicad.cli.importing.survey import Survey
@@ -94,8 +93,8 @@ class Report:
         name = name_text(file.name)
         self._output.note(f"{name} was deleted before it could be imported", path=name)
 
-    def note_gap(self, gap: Failure) -> None:
-        self._output.note(f"{gap}; {gap.remedy}")
+    def note(self, text: str) -> None:
+        self._output.note(text)
 
     def show_access(self, name: str, *, has_files: bool) -> None:
         text = "can be imported" if has_files else "can be listed, but has no files yet; check the path if it should"
@@ -103,7 +102,7 @@ class Report:
 
     def left_out(self, paths: Sequence[Path | str], reason: str) -> None:
         """Mention paths that are not imported, although nothing is wrong with them."""
-        if paths and not self._is_scheduled:
+        if paths:
             self._output.note(f"leaving out {some_names(paths)}: {reason}")
 
     def note_retry(self, reason: str) -> None:

@@ -67,22 +67,20 @@ class Name(NamedTuple):
 def name_of(path: Path) -> Name:
     """Split a file's path."""
     uncompressed = _COMPRESSION.sub("", path.name)
+    if not path.is_absolute():  # an object, which cannot be renamed
+        return Name(path, path, 0, _date_in(uncompressed))
     log = _DATE.sub("", uncompressed, count=1) or uncompressed
     number = 0
     if suffix := _NUMBER.search(log):
         stem = log[: suffix.start()] + log[suffix.end() :]
         is_last = suffix.end() == len(log)
-        if (is_last and _LOG_NAME.fullmatch(stem)) or _exists(path.parent / stem):
+        if (is_last and _LOG_NAME.fullmatch(stem)) or os.path.lexists(path.parent / stem):
             log = stem
             number = int(suffix["number"] or 1)
     directory = path.parent
-    if log != uncompressed and _OLD_DIRECTORY.fullmatch(directory.name) and _exists(directory.parent / log):
+    if log != uncompressed and _OLD_DIRECTORY.fullmatch(directory.name) and os.path.lexists(directory.parent / log):
         directory = directory.parent
     return Name(path.parent / uncompressed, directory / log, number, _date_in(uncompressed))
-
-
-def _exists(path: Path) -> bool:
-    return path.is_absolute() and os.path.lexists(path)  # an object's identity must not depend on local files
 
 
 def keeps_suffix(path: Path, fingerprint: Fingerprint) -> bool:

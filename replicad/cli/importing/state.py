@@ -13,6 +13,7 @@ A row is marked as done only after the gateway has confirmed the file, so a cras
 
 from __future__ import annotations
 
+import math
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator
@@ -32,14 +33,17 @@ from replicad.text.units import DAY_S
 FULL_LISTING_S = DAY_S - 3600  # so that any object is imported within a day
 RECENT_S = 2 * DAY_S  # covers the time since the last full listing, and any time zone in a directory's date
 FORGET_S = 30 * DAY_S  # after a file has disappeared, in case its file system is only unmounted
+#: Values for the time since which a log is known. An empty directory may only have been unmounted.
 PRESENT_AT_START = 0.0
+PRESENT_AFTER_EMPTY_START = 1.0
+EARLIEST_NS = -(2**63)
 
 _NAME = "imported-1.db"  # a release with another schema uses another name
 #: Keys are blobs because a file's name need not be valid UTF-8. ``log`` is the path without a rotation suffix.
 _SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
-CREATE TABLE IF NOT EXISTS runs (location BLOB PRIMARY KEY, fully_listed_s REAL);
+CREATE TABLE IF NOT EXISTS runs (location BLOB PRIMARY KEY, fully_listed_s REAL, start_ns INTEGER, stream TEXT);
 CREATE TABLE IF NOT EXISTS files (
     key BLOB PRIMARY KEY, version TEXT, size_bytes INTEGER, modified_ns INTEGER, log BLOB,
     status TEXT, log_known_s REAL, gone_s REAL
@@ -47,8 +51,11 @@ CREATE TABLE IF NOT EXISTS files (
 CREATE INDEX IF NOT EXISTS files_of_log ON files (log, modified_ns);
 CREATE INDEX IF NOT EXISTS unfinished_files ON files (status) WHERE status != 'done';
 CREATE TABLE IF NOT EXISTS prefixes (
-    identity TEXT PRIMARY KEY, entries INTEGER, digest BLOB, withheld INTEGER, key BLOB, log BLOB, modified_ns INTEGER
+    identity TEXT PRIMARY KEY, entries INTEGER, digest BLOB, last_ms REAL, withheld INTEGER,
+    key BLOB, log BLOB, modified_ns INTEGER, log_known_s REAL
 );
+CREATE INDEX IF NOT EXISTS prefixes_by_key ON prefixes (key);
+CREATE INDEX IF NOT EXISTS prefixes_by_digest ON prefixes (digest);
 CREATE INDEX IF NOT EXISTS withheld_prefixes ON prefixes (key) WHERE withheld > 0;
 CREATE TEMP TABLE listing (key BLOB PRIMARY KEY, version TEXT, size_bytes INTEGER, modified_ns INTEGER, log BLOB);
 """
@@ -74,6 +81,16 @@ SELECT new.*,
 FROM listing AS new LEFT JOIN files AS old USING (key)
 WHERE old.version IS NOT new.version
 """
+_FOLLOW_RENAMES = """
+UPDATE prefixes SET key = coalesce(
+    (
+        SELECT key FROM files JOIN listing USING (key)
+        WHERE files.log = prefixes.log AND files.modified_ns = prefixes.modified_ns
+    ),
+    key
+)
+WHERE NOT EXISTS (SELECT 1 FROM listing WHERE key = prefixes.key AND modified_ns = prefixes.modified_ns)
+"""
 
 
 class Prefix(NamedTuple):
@@ -83,39 +100,81 @@ class Prefix(NamedTuple):
     digest: bytes
 
 
+class Original(NamedTuple):
+    """An imported file of which another one is an edited version or a copy.
+
+    Attributes:
+        last_ms: The time of its last dated entry, or infinity if it has none.
+        known_since_s: See :meth:`State.known_since_s`.
+    """
+
+    last_ms: float
+    known_since_s: float
+
+
+class _Run(NamedTuple):
+    fully_listed_s: float
+    start_ns: int  # files that were modified before this time have never been within the look-back
+    stream: str
+
+
 class State:
     """The state of one scheduled import. Use :func:`locked_state` to open it."""
 
     def __init__(self, database: sqlite3.Connection, location: Location) -> None:
         self._database = database
         self._location = location
+        self._name = os.fsencode(location.name_of(location.prefix))
 
-    def update(self, *, since_ns: int, now_s: float) -> None:
-        """List the files, and note those that are new or have changed. Raises TargetError."""
+    def _previous_run(self) -> _Run | None:
+        query = "SELECT fully_listed_s, start_ns, stream FROM runs WHERE location = ?"
+        row = self._database.execute(query, (self._name,)).fetchone()
+        return _Run(*row) if row else None
+
+    @property
+    def stream(self) -> str | None:
+        """The stream of the previous run, if there has been one."""
+        run = self._previous_run()
+        return run.stream if run else None
+
+    @property
+    def is_empty(self) -> bool:
+        return self._database.execute("SELECT 1 FROM files").fetchone() is None
+
+    def update(self, *, since_ns: int, now_s: float, stream: str, ignores_older: bool) -> None:
+        """List the files, and note those that are new or have changed. Raises TargetError.
+
+        If ``ignores_older`` is set in the first run, a longer look-back will not include the older files either.
+        """
         location = self._location
-        name = os.fsencode(location.name_of(location.prefix))
-        run = self._database.execute("SELECT fully_listed_s FROM runs WHERE location = ?", (name,)).fetchone()
-        is_full = location.is_local or run is None or not 0 <= now_s - run[0] < FULL_LISTING_S
+        previous = self._previous_run()
+        run = previous or _Run(-math.inf, EARLIEST_NS if ignores_older else since_ns, stream)
+        is_full = location.is_local or not 0 <= now_s - run.fully_listed_s < FULL_LISTING_S
         recent: date | None = None if is_full else datetime.fromtimestamp(now_s - RECENT_S, UTC).date()
         with self._database as database:
-            if run is None:  # the import is new, or has been pointed at another place
+            known_s = PRESENT_AFTER_EMPTY_START if self.is_empty else now_s
+            if previous is None:  # the import is new, or has been pointed at another place
+                known_s = PRESENT_AT_START
                 for table in ("runs", "files", "prefixes"):
                     database.execute(f"DELETE FROM {table}")  # noqa: S608
-            rows = (
-                (os.fsencode(file.key), *file[1:], self._log_of(file.key)) for file in location.listing(recent=recent)
-            )
+            listing = location.listing(recent=recent)
+            rows = ((os.fsencode(file.key), *file[1:], self._log_of(file.key)) for file in listing)
             database.executemany("INSERT OR REPLACE INTO listing VALUES (?, ?, ?, ?, ?)", rows)
-            known_s = PRESENT_AT_START if run is None else now_s
-            parameters = {"is_local": location.is_local, "is_first": run is None, "since_ns": since_ns}
+            parameters = {"is_local": location.is_local, "is_first": previous is None, "since_ns": since_ns}
             database.execute(_ADD_CHANGES, parameters | {"known_s": known_s})
+            if location.is_local:
+                database.execute(_FOLLOW_RENAMES)
+            if since_ns < run.start_ns:  # the look-back has been extended
+                query = "UPDATE files SET status = 'pending' WHERE modified_ns >= ? AND modified_ns < ?"
+                database.execute(query, (since_ns, run.start_ns))
             if is_full:
                 self._forget_unlisted(now_s)
-                database.execute("INSERT OR REPLACE INTO runs VALUES (?, ?)", (name, now_s))
             database.execute("DELETE FROM listing")
             self._forget_excluded()
-            database.execute(
-                "UPDATE files SET status = 'missed' WHERE status != 'done' AND modified_ns < ?", (since_ns,)
-            )
+            query = "UPDATE files SET status = 'missed' WHERE status != 'done' AND modified_ns < ?"
+            database.execute(query, (since_ns,))
+            run = _Run(now_s if is_full else run.fully_listed_s, min(since_ns, run.start_ns), stream)
+            database.execute("INSERT OR REPLACE INTO runs VALUES (?, ?, ?, ?)", (self._name, *run))
 
     def _log_of(self, key: str) -> bytes:
         return os.fsencode(name_of(self._location.path_of(key)).log)
@@ -159,6 +218,10 @@ class State:
     def ignore_missed(self) -> None:
         with self._database as database:
             database.execute("UPDATE files SET status = 'done' WHERE status != 'done' AND status = 'missed'")
+        self.ignore_withheld()
+
+    def ignore_withheld(self) -> None:
+        with self._database as database:
             database.execute("UPDATE prefixes SET withheld = 0 WHERE withheld > 0")
 
     def known_since_s(self, file: LogFile) -> float:
@@ -172,18 +235,34 @@ class State:
         row = self._database.execute(query, (identity, if_withheld)).fetchone()
         return Prefix(*row) if row else None
 
-    def set_prefix(self, file: LogFile, identity: str, prefix: Prefix, *, withheld: int, is_complete: bool) -> None:
+    def has_prefixes(self, file: LogFile) -> bool:
+        """Return whether a file has been imported under this key."""
+        query = "SELECT 1 FROM prefixes WHERE key = ?"
+        return self._database.execute(query, (os.fsencode(file.key),)).fetchone() is not None
+
+    def original(self, file: LogFile, digest: bytes) -> Original | None:
+        """Return the file that this one has replaced, or that has the same content."""
+        query = """
+            SELECT max(last_ms), min(log_known_s) FROM prefixes WHERE digest = :digest OR key = :key
+        """
+        row = self._database.execute(query, {"digest": digest, "key": os.fsencode(file.key)}).fetchone()
+        return None if row[0] is None else Original(*row)
+
+    def set_prefix(
+        self, file: LogFile, identity: str, prefix: Prefix, *, last_ms: float, withheld: int, is_complete: bool
+    ) -> None:
         """Record an import. If ``is_complete``, it included the entries that earlier ones have withheld."""
+        key = os.fsencode(file.key)
         with self._database as database:
+            earlier = database.execute("SELECT withheld FROM prefixes WHERE identity = ?", (identity,)).fetchone()
+            if earlier and not is_complete:
+                withheld = max(withheld, earlier[0])
+            # The key's earlier content has been rotated or replaced.
+            database.execute("UPDATE prefixes SET key = NULL WHERE key = ? AND withheld = 0", (key,))
             database.execute(
-                """
-                INSERT INTO prefixes SELECT ?, ?, ?, ?, key, log, modified_ns FROM files WHERE key = ?
-                ON CONFLICT (identity) DO UPDATE SET
-                    entries = excluded.entries, digest = excluded.digest,
-                    withheld = CASE WHEN ? THEN 0 ELSE max(withheld, excluded.withheld) END,
-                    key = excluded.key, modified_ns = excluded.modified_ns
-                """,
-                (identity, *prefix, withheld, os.fsencode(file.key), is_complete),
+                "INSERT OR REPLACE INTO prefixes"
+                " SELECT ?, ?, ?, ?, ?, key, log, modified_ns, log_known_s FROM files WHERE key = ?",
+                (identity, *prefix, last_ms, withheld, key),
             )
 
     def set_status(self, keys: Iterable[str], status: str) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import codecs
+import math
 import re
 import shlex
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from hashlib import sha256
 from itertools import chain, islice
 from typing import NamedTuple
@@ -23,8 +25,9 @@ from replicad.cli.importing.years import Years
 from replicad.ingest.entry import Entry, Flaw
 from replicad.ingest.json_stream import decoded, is_small
 from replicad.ingest.lookahead import wide_encoding
-from replicad.ingest.options import batch_parser, without
+from replicad.ingest.options import batch_parser, log_import, without
 from replicad.ingest.stream import Stream
+from replicad.query.event import EVENT_TIME
 from replicad.text.units import DAY_S
 
 START_BYTES = 256 << 10  # examined to recognize a format
@@ -105,9 +108,20 @@ class Survey:
     skipped: list[range] = field(default_factory=list)
     withheld: int = 0
     _default_id: str = ""  # the pointer that is used without --id
+    _last_dated: Entry | None = None
     _encoding: str = ""
     _table: Table | None = None
     _finished_bytes: int | None = None  # of the content in UTF-8 before the entry that is held back
+
+    def last_ms(self) -> float:
+        """Return the time of the last dated entry, or infinity if there is none. Only for scheduled imports."""
+        entry = self._last_dated
+        if entry is None:
+            return math.inf
+        # `year` is that of the first line, whereas the file's date determines that of the last.
+        defaults = log_import(MultiDict(without(self.query, "year")), today=datetime.now(UTC).date()).defaults
+        headers = {**entry.headers, **defaults.next_headers(entry.payload)}
+        return formats.event_of(entry.payload, headers).time_ms(EVENT_TIME)
 
     def body(self, on_bytes: OnBytes) -> Iterator[bytes]:
         """Yield the body of the upload. Raises BadFile."""
@@ -246,6 +260,7 @@ class Survey:
         fingerprint = self.fingerprint
         for entry in chain(first_entries, entries):
             self.entries += 1
+            undated = self.times.undated
             self.times.add(entry)
             if entry.flaw:
                 self.flaws[entry.flaw] += 1
@@ -253,13 +268,16 @@ class Survey:
                 fingerprint.add(entry.payload)
             if choices.is_scheduled:
                 self.content_hash.add(entry.payload)
+                if self.times.undated == undated:
+                    self._last_dated = entry
             if self.entries == 1 and array and array.is_dated:
                 # An event can list other things that have times, but it is rarely alone in its file.
                 is_export = len(first_entries) == 1 and array.length > 1
                 if self.times.undated or is_export:
                     raise BadFile(f"{_splitting_remedy(array.pointer, start)}, or {_AS_IT_IS}")
-            if self.entries == START_ENTRIES:
+            if self.entries % START_ENTRIES == 0:
                 self._check_dated(first_entries, array, start, choices)
+                self.file.check_content(entries=self.entries)
         self._check_dated(first_entries, array, start, choices)
 
     def _check_dated(

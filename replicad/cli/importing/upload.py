@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -31,6 +32,7 @@ MAX_RESPONSE_BYTES = 64 << 10
 
 #: Statuses with which the gateway rejects a particular file. It reports problems of its own with other ones.
 _BAD_FILE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.UNSUPPORTED_MEDIA_TYPE)
+_SSL_CONTEXT = re.compile(r" ssl:<[^>]*>")  # in aiohttp's messages
 
 
 class UploadFailed(Exception):
@@ -62,6 +64,18 @@ class Lookup(NamedTuple):
     is_by_position: bool
 
 
+class Losses(NamedTuple):
+    """How the log has removed records, which an import must not bring back.
+
+    Attributes:
+        keep_s: The retention period, or 0 if no record has been deleted.
+        has_erasures: Some record has been erased.
+    """
+
+    keep_s: float
+    has_erasures: bool
+
+
 class Uploader:
     """Posts files to one gateway. Its certificate may come from ``ca`` or from one of the system's CAs.
 
@@ -86,10 +100,10 @@ class Uploader:
         async with aiohttp.ClientSession(headers=self._headers, timeout=aiohttp.ClientTimeout()) as self._http:
             yield
 
-    async def check(self, options: MultiMapping[str]) -> float:
+    async def check(self, options: MultiMapping[str]) -> Losses:
         """Post an empty batch without retrying, because the gateway reports mistakes in the setup as temporary errors.
 
-        Returns the retention period in seconds, or 0 if no record has been deleted. Raises Failure.
+        Raises Failure.
         """
         timeout_s = min(CHECK_S, self._timeout_s)
         async with self.connected():
@@ -107,7 +121,7 @@ class Uploader:
             remedy = "" if exc.status else "check --gateway or REPLICAD_HTTP, and --ca or REPLICAD_CA"
             raise Failure(f"{self._url}: {exc}", exit_code=exit_code, remedy=remedy) from exc
 
-    async def _check_version(self, options: MultiMapping[str], timeout_s: float) -> float:
+    async def _check_version(self, options: MultiMapping[str], timeout_s: float) -> Losses:
         """Raise Failure unless the gateway confirms ``log=``. Without that, entries would have the wrong IDs."""
         try:
             response = await self._request("POST", "/v1/batch", MultiDict(options, log="check"), timeout_s=timeout_s)
@@ -121,7 +135,7 @@ class Uploader:
                 exit_code=ExitCode.CONFIG,
                 remedy="upgrade replicad-gateway to 0.9 or later",
             )
-        return float(response.get("keep_s", 0))
+        return Losses(response.get("keep_s", 0), response.get("has_erasures", False))
 
     async def _is_denied(self, stream: str, timeout_s: float) -> bool:
         """Return whether the token is invalid or may not write to ``stream``."""
@@ -215,7 +229,7 @@ class Uploader:
         except (aiohttp.ClientError, OSError) as exc:
             if read_errors:
                 raise read_errors[0] from None
-            raise UploadFailed(str(exc) or f"no response for {timeout_s:g} s") from exc
+            raise UploadFailed(_SSL_CONTEXT.sub("", str(exc)) or f"no response for {timeout_s:g} s") from exc
         return _document_of(response.status, content)
 
 

@@ -83,7 +83,7 @@ class Services:
             IdFilterService(node, store),
             DiskService(node, space_changed=space_changed),
             self.monitoring,
-            CallerService(node, gate, forwarder),
+            CallerService(node, store, gate, forwarder),
             ConsumerService(node, gate.access, post.rate_limits, restraint, retention),
             ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),

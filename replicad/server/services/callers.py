@@ -17,6 +17,7 @@ from replicad.server.transport.forwarding import Forwarder
 from replicad.server.transport.gate import Gate
 from replicad.server.transport.reflection import Reflection
 from replicad.server.transport.sockets import Sockets
+from replicad.storage.store import ErasableStore
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import rpcs
 from replicad.wire.v1 import control_pb2, log_pb2, replication_pb2
@@ -41,8 +42,9 @@ class CallerService(Service):
         Metric("access_denials_total", "Authenticated requests that were denied (403).", "counter", "principal"),
     )
 
-    def __init__(self, node: NodeContext, gate: Gate, forwarder: Forwarder) -> None:
+    def __init__(self, node: NodeContext, store: ErasableStore, gate: Gate, forwarder: Forwarder) -> None:
         self._node = node
+        self._store = store
         self._gate = gate
         self._forwarder = forwarder
         self._sockets = Sockets(node.live, gate)
@@ -76,11 +78,12 @@ class CallerService(Service):
         """
         parse_request(log_pb2.PrincipalRequest, call.request)
         retention = self._node.config.retention
-        has_deleted = self._node.runtime.store.begin > 0
+        has_deleted = self._store.begin > 0
         return log_pb2.PrincipalResponse(
             name=call.principal.name,
             roles=[role.value for role in Role if call.has_role(role)],
             streams=call.principal.streams.patterns,
             id_key_fingerprint=self._node.config.id_key_fingerprint,
+            has_erasures=bool(self._store.order_book.orders),
             keep_ms=round(self._node.tuning.retention_ms_per_s * retention.keep_s) if retention and has_deleted else 0,
         ).SerializeToString()

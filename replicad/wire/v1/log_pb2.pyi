@@ -53,18 +53,20 @@ class PrincipalRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class PrincipalResponse(_message.Message):
-    __slots__ = ("name", "roles", "id_key_fingerprint", "streams", "keep_ms")
+    __slots__ = ("name", "roles", "id_key_fingerprint", "streams", "keep_ms", "has_erasures")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     ID_KEY_FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
     KEEP_MS_FIELD_NUMBER: _ClassVar[int]
+    HAS_ERASURES_FIELD_NUMBER: _ClassVar[int]
     name: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     id_key_fingerprint: str
     streams: _containers.RepeatedScalarFieldContainer[str]
     keep_ms: int
-    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., id_key_fingerprint: _Optional[str] = ..., streams: _Optional[_Iterable[str]] = ..., keep_ms: _Optional[int] = ...) -> None: ...
+    has_erasures: bool
+    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., id_key_fingerprint: _Optional[str] = ..., streams: _Optional[_Iterable[str]] = ..., keep_ms: _Optional[int] = ..., has_erasures: bool = ...) -> None: ...
 
 class PostFrame(_message.Message):
     __slots__ = ("sequence", "ids", "payloads", "headers", "write_concern", "timeout_ms")

@@ -15,6 +15,7 @@ import pytest
 from replicad.client import Client
 from replicad.errors import ExitCode
 from tests.support.commandline import CommandLine, CommandResult
+from tests.support.erasure import KEY
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.log_files import NOW, TIME, ssh, write
 from tests.support.nodes import PATIENT, running_cluster
@@ -127,6 +128,7 @@ def test_file_that_starts_like_an_older_one_keeps_its_identity_when_only_it_chan
 
 
 def test_skipped_lines_still_count_the_years(timer: Timer) -> None:
+    timer.append("empty.log", "")
     timer.run()
     write(timer.logs / "auth-2023-11-01.log", ssh("Nov  1 09:00:00", "Dec 31 23:59:00"), NOW)
     timer.run()
@@ -215,3 +217,64 @@ def test_corrupt_state_costs_one_run(timer: Timer) -> None:
     timer.run(code=ExitCode.TRY_AGAIN)
     timer.run()
     assert timer.words() == ["a"]
+
+
+def test_longer_look_back_includes_older_files(timer: Timer) -> None:
+    write(timer.logs / "a.log", line("a", ago(days=10)), ago(days=10))
+    timer.run()
+    timer.run(since="14d")
+    timer.run()
+    assert timer.words() == ["a"]
+
+
+def test_deleted_entries_do_not_return_in_a_moved_file_or_after_an_empty_start(timer: Timer) -> None:
+    assert "no files yet" in timer.run().err
+    timer.append("a.log", line("old", LONG_AGO) + line("future", "2100-01-01T00:00:00Z"))
+    assert "2 entries" in timer.run(code=ExitCode.STORAGE).err
+    timer.run("--missed=ignore")
+    (timer.logs / "a.log").rename(timer.logs / "moved")
+    timer.run(code=ExitCode.STORAGE)
+    (timer.logs / "moved").unlink()
+    assert "no longer exist" in timer.run("--missed=import").err
+    timer.run()
+    assert timer.words() == []
+
+
+def test_withheld_entries_of_a_growing_file_can_be_imported(timer: Timer) -> None:
+    timer.append("a.log", line("old", LONG_AGO))
+    timer.run(code=ExitCode.STORAGE)
+    timer.append("a.log", line("new"))
+    timer.run("--missed=import")
+    assert timer.words() == ["new", "old"]
+
+
+def test_what_is_left_out_is_mentioned(timer: Timer) -> None:
+    write(timer.logs / ".snapshot/a.log", line("a"), NOW)
+    assert ".snapshot" in timer.run().err
+    timer.stream += "-other"
+    assert "stream has changed" in timer.run().err
+
+
+def test_erased_record_does_not_return_when_its_file_is_edited_or_copied(tmp_path: Path) -> None:
+    with (
+        running_cluster(tmp_path / "dev", nodes=1, settings={**PATIENT, "erasure_keys": [KEY.public]}) as cluster,
+        serving(tmp_path, cluster.client_env()) as served,
+    ):
+        timer = Timer(*served, "app", tmp_path / "logs", tmp_path / "state")
+        content = line("one", ago(hours=3)) + line("secret", ago(hours=2))
+        timer.append("app.log", content)
+        timer.run()
+        key = KEY.write(tmp_path / "erasure.key")
+        erased = timer.cli.run("erase", "secret", "--reason=test", f"--signing-key={key}", "--yes")
+        assert erased.code == 0, erased.err
+
+        (timer.logs / "app.log").rename(timer.logs / "app.log.1")
+        timer.append("app.log", line("late", ago(hours=4)))
+        timer.run()  # rotation is not an edit
+        shutil.copy(timer.logs / "app.log.1", timer.logs / "backup")
+        assert "2 entries" in timer.run(code=ExitCode.STORAGE).err
+        (timer.logs / "backup").unlink()
+        timer.run("--missed=ignore")
+        write(timer.logs / "app.log.1", content.replace("one", "edited") + line("new"), NOW)
+        timer.run(code=ExitCode.STORAGE)
+        assert sorted(text.split()[-1] for text in timer.lines() if text) == ["late", "new", "one"]
