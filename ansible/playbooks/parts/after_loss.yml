@@ -26,7 +26,7 @@
         {{ 'The hosts can resend lost journal entries, but this also brings back erased entries that are no longer in the log:
             ansible-playbook replicad.cluster.deploy -e replicad_journal_resend=true' | split | join(' ')
            if _replicad_has_new_history and groups['replicad_journals'] | default([]) else '' }}
-      - "{{ groups | replicad.cluster.refetch_steps(hostvars, _replicad_newest_ms) }}"
+      - "{{ groups | replicad.cluster.refetch_steps(hostvars, _replicad_newest_ms) if _replicad_has_new_history else [] }}"
 
 # Until now, the same playbook can be run again.
 - name: Mark the recovery as complete

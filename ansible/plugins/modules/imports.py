@@ -59,6 +59,7 @@ OPTIONS = {
 }
 COMMAND = "/usr/sbin/replicad-import"
 STATE_DIRS = ("/var/lib/replicad-import", "/var/lib/private/replicad-import")  # the first holds links to the second
+MUST_SKIP = ".must-skip"
 CHECK_TIMEOUT_S = 300  # a source that does not respond must not hold up the playbook
 TIMED_OUT = 124  # the exit code of timeout(1)
 
@@ -99,9 +100,13 @@ def imports(host: Host, *, entries: list[Json], remove: list[str], ca: str, chec
 
 
 def _schedule(host: Host, name: str, *, after_loss: bool) -> None:
+    marker = host.path(f"{SETTINGS_DIR}/{name}{MUST_SKIP}")  # if this run fails, any later playbook finishes the step
     if after_loss and not _has_state(host, name):
+        marker.touch()
+    if marker.exists():
         # Otherwise, the first run would import the look-back period, including any erased events.
         host.output(COMMAND, name, "--missed", "ignore", "--modified-since", "now")
+        marker.unlink()
     if not _is_scheduled(host, name):
         host.output("systemctl", "enable", "--now", timer_of(name))
 
@@ -145,6 +150,7 @@ def _remove(host: Host, name: str) -> None:
             path.unlink()
         elif path.exists():
             shutil.rmtree(path)
+    host.path(f"{SETTINGS_DIR}/{name}{MUST_SKIP}").unlink(missing_ok=True)
     # Last, so that the next run finishes an interrupted removal.
     host.path(f"{SETTINGS_DIR}/{name}").unlink(missing_ok=True)
 

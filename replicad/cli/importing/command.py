@@ -27,7 +27,7 @@ from replicad.cli.importing.files import BadFile
 from replicad.cli.importing.job import LABEL_CHARS, RERUN, Job
 from replicad.cli.importing.locations import Excludes, LocalPaths, Location
 from replicad.cli.importing.report import Report, name_text, some_names
-from replicad.cli.importing.schedule import Schedule
+from replicad.cli.importing.schedule import NAME_VARIABLE, Schedule
 from replicad.cli.importing.state import EARLIEST_NS, locked_state
 from replicad.cli.importing.survey import Choices
 from replicad.cli.importing.upload import Uploader
@@ -278,7 +278,7 @@ def _location(
     is_one_directory = len(paths) == 1 and not os.path.isfile(paths[0])  # noqa: PTH113 - never raises
     if (source is not None or is_scheduled) and not is_one_directory:
         raise click.UsageError("--source and --state apply to a directory; specify exactly one, the same in every run")
-    unfinished = UNFINISHED_FILES if is_scheduled else ()
+    unfinished = UNFINISHED_FILES if is_scheduled or NAME_VARIABLE in os.environ else ()  # a backfill must agree
     return LocalPaths(list(map(Path, paths)), source, Excludes([*excludes, *unfinished]), report)
 
 

@@ -37,7 +37,7 @@
         remove: "{{ replicad_preflight.imports[inventory_hostname] | difference(_replicad_entries | map(attribute='name')) }}"
         ca: "{{ _replicad_ca }}"
         check: "{{ _replicad_checks_imports | default(false) }}"
-        after_loss: "{{ _replicad_has_new_history is defined }}"
+        after_loss: "{{ _replicad_has_new_history | default(false) }}"
       vars:
         _replicad_newline: "\n"
       register: _replicad_imported
