@@ -1,6 +1,16 @@
 ---
 # The last steps of recover and restore. Requires _replicad_has_new_history, _replicad_replaced_hosts, and
 # _replicad_newest_ms, the time of the last surviving record.
+- name: Keep the imports from bringing back erased events
+  hosts: replicad
+  any_errors_fatal: true
+  gather_facts: false
+  tasks:
+    - name: Record the time of the loss
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: imports_after_loss
+
 - name: Update everything that connects to the nodes
   ansible.builtin.import_playbook: dependents.yml
 

@@ -4,7 +4,8 @@
 - name: Deploy the gateways, the archivers, the heartbeats and the imports
   ansible.builtin.import_playbook: clients.yml
   vars:
-    _replicad_checks_imports: true # not for the other playbooks, because a cloud outage must not hold up a CA rotation
+    # A cloud outage or a missing directory must not hold up a recovery, or the playbooks that use only clients.yml.
+    _replicad_checks_imports: "{{ _replicad_has_new_history is not defined }}"
 
 - name: Update the hosts that send their journals
   hosts: "{{ 'replicad:replicad_journals' if 'replicad_journals' in groups else '!all' }}"

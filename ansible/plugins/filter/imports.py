@@ -32,7 +32,7 @@ def host_imports(groups: Groups, hostvars: HostVars, host: str, fleet_dir: str) 
             "is_bucket": entry.is_bucket,
             "needs_public_cas": entry.heartbeat_url.startswith("https") or "REPLICAD_HTTP" in entry.environment,
             "token_file": str(entry.token_file(fleet_dir)),
-            "settings": _settings(entry, gateway_url(entry, groups, hostvars)),
+            "settings": _settings(entry, gateway_url(entry, groups, hostvars), fleet_dir),
         }
         for entry in imports_of(groups, hostvars)
         if entry.host == host
@@ -47,7 +47,14 @@ def gateway_url(entry: Import, groups: Groups, hostvars: HostVars) -> str:
     return entry.environment.get("REPLICAD_HTTP", f"https://{addresses[0]}" if addresses else "")
 
 
-def _settings(entry: Import, url: str) -> str:
+def restore_time_files(groups: Groups, hostvars: HostVars, fleet_dir: str) -> list[str]:
+    """Return the files in which to record the time of a loss of records."""
+    entries = [entry for entry in imports_of(groups, hostvars) if entry.token_file(fleet_dir).exists()]
+    return [str(entry.restore_time_file(fleet_dir)) for entry in entries]
+
+
+def _settings(entry: Import, url: str, fleet_dir: str) -> str:
+    restore_time = entry.restore_time_file(fleet_dir)
     # By default, the IDs of a directory's records would depend on the host's name.
     source = [] if entry.is_bucket else ["--source", entry.principal]
     options = ["--stream", entry.stream, *source, *entry.options]
@@ -57,6 +64,7 @@ def _settings(entry: Import, url: str) -> str:
         "REPLICAD_IMPORT_FROM": entry.source,
         "REPLICAD_IMPORT_OPTIONS": " ".join(map(_systemd_word, options)),
         "REPLICAD_IMPORT_LOOK_BACK": entry.look_back,
+        "REPLICAD_IMPORT_RESTORED_AT": restore_time.read_text().strip() if restore_time.exists() else "",
         "REPLICAD_HEARTBEAT_URL": entry.heartbeat_url,
         **dict(sorted(entry.environment.items())),
     }
@@ -109,5 +117,5 @@ class FilterModule:
     """Registers the filters with Ansible."""
 
     def filters(self) -> dict[str, Callable[..., object]]:
-        filters = (import_principals, host_imports, import_problems, refetch_steps)
+        filters = (import_principals, host_imports, import_problems, refetch_steps, restore_time_files)
         return {function.__name__: function for function in filters}

@@ -36,6 +36,7 @@ def installed_imports(host: Host) -> dict[str, InstalledImport]:
             imports[path.name] = InstalledImport(
                 host=text.partition("\n")[0].removeprefix(HEADING),
                 source=_setting(text, "REPLICAD_IMPORT_FROM"),
+                stream=_setting(text, "REPLICAD_IMPORT_OPTIONS").partition('"--stream" "')[2].partition('"')[0],
                 token=principal_fingerprint({"token": _setting(text, "AUTH_TOKEN")}),
                 service=host.unit(service_of(path.name))["ActiveState"],
                 timer=host.unit(timer_of(path.name))["ActiveState"],

@@ -98,6 +98,7 @@ class InstalledImport(TypedDict):
 
     host: str  # the inventory host for which they did
     source: str  # the bucket or directory
+    stream: str
     token: str  # the token's fingerprint
     service: str  # ActiveState
     timer: str  # ActiveState

@@ -27,10 +27,6 @@ options:
   remove: {description: The names of the imports to remove with their state., type: list, elements: str, default: []}
   ca: {description: The cluster's CA bundle., type: str, default: ""}
   check: {description: Whether to check each import's access to its source and the gateway., type: bool, default: false}
-  after_loss:
-    description: Whether an import that starts without its state must skip the existing objects.
-    type: bool
-    default: false
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -40,6 +36,7 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 failures: {description: The error message of each import that does not work., type: dict}
+empty: {description: The imports whose check has found no files., type: list}
 """
 OPTIONS = {
     "entries": {
@@ -55,16 +52,14 @@ OPTIONS = {
     "remove": {"type": "list", "elements": "str", "default": []},
     "ca": {"type": "str", "default": ""},
     "check": {"type": "bool", "default": False},
-    "after_loss": {"type": "bool", "default": False},
 }
 COMMAND = "/usr/sbin/replicad-import"
 STATE_DIRS = ("/var/lib/replicad-import", "/var/lib/private/replicad-import")  # the first holds links to the second
-MUST_SKIP = ".must-skip"
 CHECK_TIMEOUT_S = 300  # a source that does not respond must not hold up the playbook
 TIMED_OUT = 124  # the exit code of timeout(1)
 
 
-def imports(host: Host, *, entries: list[Json], remove: list[str], ca: str, check: bool, after_loss: bool) -> Json:
+def imports(host: Host, *, entries: list[Json], remove: list[str], ca: str, check: bool) -> Json:
     if not host.check_mode:
         for name in remove:
             _remove(host, name)
@@ -82,6 +77,7 @@ def imports(host: Host, *, entries: list[Json], remove: list[str], ca: str, chec
         files.write(f"{SETTINGS_DIR}/{entry['name']}", entry["settings"], mode=0o600, is_secret=True)
     are_scheduled = all(_is_scheduled(host, entry["name"]) for entry in entries)
     result: Json = {"changed": bool(remove or files.diff or not are_scheduled), "diff": files.diff, "failures": {}}
+    result["empty"] = []
     if host.check_mode:
         return result
 
@@ -91,24 +87,13 @@ def imports(host: Host, *, entries: list[Json], remove: list[str], ca: str, chec
         name = entry["name"]
         try:
             # Even if the check will fail, so that the import begins as soon as its source is readable.
-            _schedule(host, name, after_loss=after_loss)
-            if check:
-                _check(host, name)
+            if not _is_scheduled(host, name):
+                host.output("systemctl", "enable", "--now", timer_of(name))
+            if check and not _has_files(host, name):
+                result["empty"].append(name)
         except ModuleError as error:
             result["failures"][name] = str(error)
     return result
-
-
-def _schedule(host: Host, name: str, *, after_loss: bool) -> None:
-    marker = host.path(f"{SETTINGS_DIR}/{name}{MUST_SKIP}")  # if this run fails, any later playbook finishes the step
-    if after_loss and not _has_state(host, name):
-        marker.touch()
-    if marker.exists():
-        # Otherwise, the first run would import the look-back period, including any erased events.
-        host.output(COMMAND, name, "--missed", "ignore", "--modified-since", "now")
-        marker.unlink()
-    if not _is_scheduled(host, name):
-        host.output("systemctl", "enable", "--now", timer_of(name))
 
 
 def _drop_in(name: str) -> str:
@@ -120,14 +105,8 @@ def _is_scheduled(host: Host, name: str) -> bool:
     return (timer.get("UnitFileState"), timer["ActiveState"]) == ("enabled", "active")
 
 
-def _has_state(host: Host, name: str) -> bool:
-    """A failed or interrupted attempt to skip the existing objects leaves a directory, but no enabled timer."""
-    is_enabled = host.unit(timer_of(name)).get("UnitFileState") == "enabled"
-    return is_enabled and host.path(f"{STATE_DIRS[0]}/{name}").exists()
-
-
-def _check(host: Host, name: str) -> None:
-    """Raise ModuleError unless the import can read its source and write to its stream."""
+def _has_files(host: Host, name: str) -> bool:
+    """Return whether the import's source has files. Raises ModuleError unless it can be read and posted."""
     result = host.run("timeout", str(CHECK_TIMEOUT_S), COMMAND, name, "--check")
     if result.returncode == TIMED_OUT:
         raise ModuleError(f"`replicad-import {name} --check` did not finish within {CHECK_TIMEOUT_S} seconds")
@@ -137,6 +116,7 @@ def _check(host: Host, name: str) -> None:
             result.stderr.strip()
             or f"it cannot start. Check its groups, and see journalctl -u 'replicad-import-{name}-*'"
         )
+    return "has no files yet" not in result.stdout
 
 
 def _remove(host: Host, name: str) -> None:
@@ -150,7 +130,6 @@ def _remove(host: Host, name: str) -> None:
             path.unlink()
         elif path.exists():
             shutil.rmtree(path)
-    host.path(f"{SETTINGS_DIR}/{name}{MUST_SKIP}").unlink(missing_ok=True)
     # Last, so that the next run finishes an interrupted removal.
     host.path(f"{SETTINGS_DIR}/{name}").unlink(missing_ok=True)
 

@@ -57,12 +57,18 @@ def shared_import_heartbeats(site: Site) -> Iterator[str]:
 
 
 def renamed_imports(site: Site) -> Iterator[str]:
-    """The token's name is part of every ID, so the log cannot deduplicate what an import stored under another name."""
+    """The token's name and the stream are part of every ID, so the log cannot deduplicate across a change of either."""
     if site.settings.rename_imports:
         return
     installed = {name: old for host in site.reached for name, old in site.installed_imports(host).items()}
     names = {entry.name for entry in site.imports}
     for entry in site.imports:
+        if entry.name in installed and (stream := installed[entry.name]["stream"]) != entry.stream:
+            yield (
+                f"The entry {entry.name} in {VARIABLE} has changed its stream from {stream}, so a backfill or a new"
+                " host would store its events again, including erased ones. Restore the stream, or add"
+                " -e replicad_rename_imports=true"
+            )
         for name, old in installed.items():
             is_replaced = name not in names and entry.name not in installed
             if is_replaced and old["source"].rstrip("/") == entry.source.rstrip("/"):

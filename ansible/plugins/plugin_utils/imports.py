@@ -65,6 +65,10 @@ class Import:
         """Return the path of the import's token on the controller."""
         return token_directory(fleet_dir) / f"{self.name}.token"
 
+    def restore_time_file(self, fleet_dir: str | Path) -> Path:
+        """Return the path of the file that says when the log last lost records, if it has since the import began."""
+        return token_directory(fleet_dir) / f"{self.name}.restored"
+
 
 def token_directory(fleet_dir: str | Path) -> Path:
     """Return the directory with the imports' tokens."""

@@ -316,10 +316,9 @@ def _lost_principals(site: Site, policy: Policy) -> set[str]:
     names.update(entry.principal for entry in site.imports if entry.host in hosts)
     if "imports" in policy.generates and set(site.nodes) <= set(site.in_run):
         # The former host of a moved import may be unreachable, or no longer in the inventory.
-        in_use = set(site.installed_principals.values())
         for entry in site.imports:
             is_reached = entry.host in site.in_run and entry.host in site.reached
-            if is_reached and entry.principal in in_use and entry.name not in site.installed_imports(entry.host):
+            if is_reached and entry.name not in site.installed_imports(entry.host):
                 names.add(entry.principal)
     return {name for name, path in site.token_files.items() if name in names and path.exists()}
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import glob
 import os
 import re
-import shlex
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -28,7 +26,7 @@ from replicad.cli.importing.job import LABEL_CHARS, RERUN, Job
 from replicad.cli.importing.locations import Excludes, LocalPaths, Location
 from replicad.cli.importing.report import Report, name_text, some_names
 from replicad.cli.importing.schedule import NAME_VARIABLE, Schedule
-from replicad.cli.importing.state import EARLIEST_NS, locked_state
+from replicad.cli.importing.state import locked_state
 from replicad.cli.importing.survey import Choices
 from replicad.cli.importing.upload import Uploader
 from replicad.cli.options import (
@@ -50,6 +48,7 @@ from replicad.process.libraries import install_remedy
 from replicad.text.human import escape_text
 
 PROBED_FILES = 5
+EARLIEST_NS = -(2**63)
 #: The names under which rsync, rclone, gsutil and others write a file before they rename it.
 UNFINISHED_FILES = (".*", "*.partial", "*.part", "*.tmp", "*.gstmp")
 
@@ -109,6 +108,14 @@ Examples:
     help="Name the imported directory, so that it can be moved. Each directory needs a name of its own.  "
     "[default: the host name and its path]",
 )
+@click.option(
+    "--restored-at",
+    type=timestamp,
+    envvar="REPLICAD_IMPORT_RESTORED_AT",
+    metavar="TIME",
+    help="When the log last lost records. A --state that is newer leaves out older files, whose events may have been "
+    "erased.  [default: REPLICAD_IMPORT_RESTORED_AT]",
+)
 @line_default_options
 @click.option(
     "--format",
@@ -155,6 +162,7 @@ def command(
     modified_since: datetime | None,
     state: Path | None,
     missed: str | None,
+    restored_at: datetime | None,
     source: str | None,
     file_format: str,
     allow_undated: bool,
@@ -198,7 +206,9 @@ def command(
                 _check_access(location, report)
             elif state:
                 with locked_state(state, location) as earlier_runs:
-                    schedule = Schedule(earlier_runs, location, report, losses, now_s=time.time())
+                    schedule = Schedule(
+                        earlier_runs, location, report, losses, restored_at=restored_at, now_s=time.time()
+                    )
                     files = schedule.select(since_ns=since_ns, missed=missed, stream=query.get("stream", ""))
                     Job(location, choices, report, schedule).run(files, uploader)
                     gap = schedule.gap()
@@ -305,10 +315,11 @@ def _raise_problems(report: Report, gap: Failure | None) -> None:
     if gap:
         report.note(f"{gap}; {gap.remedy}")
     names = list(report.skipped)
-    pattern = "".join(char if char.isprintable() else "?" for char in glob.escape(report.skipped[names[0]]))
+    # Without quotes, the option can be pasted into a shell as well as into an inventory.
+    pattern = re.sub(r"[^\w./=+@%-]", "?", report.skipped[names[0]])
     raise Failure(
         f"cannot import {some_names(names)}",
         exit_code=ExitCode.STORAGE,
-        remedy=f"see the notes above; to leave out a file, add an option such as --exclude={shlex.quote(pattern)}",
+        remedy=f"see the notes above; to leave out a file, add an option such as --exclude={pattern}",
         facts={"skipped": list(map(name_text, names))},
     )

@@ -25,7 +25,7 @@ from replicad.cli.errors import Failure
 from replicad.cli.importing.formats import event_of
 from replicad.cli.importing.locations import Listed, Location
 from replicad.cli.importing.report import Report, number_of, some_names
-from replicad.cli.importing.state import PRESENT_AT_START, Prefix, State
+from replicad.cli.importing.state import PRESENT_AFTER_EMPTY_START, PRESENT_AT_START, Prefix, State
 from replicad.cli.importing.survey import ContentHash, Survey
 from replicad.cli.importing.upload import Lookup, Losses
 from replicad.errors import ExitCode
@@ -48,10 +48,20 @@ class Schedule:
         location: The files.
         report: Receives notes.
         losses: What the log has removed.
+        restored_at: When it last lost records, and with them any knowledge of their erasure.
         now_s: When the run started.
     """
 
-    def __init__(self, state: State, location: Location, report: Report, losses: Losses, *, now_s: float) -> None:
+    def __init__(
+        self,
+        state: State,
+        location: Location,
+        report: Report,
+        losses: Losses,
+        *,
+        restored_at: datetime | None,
+        now_s: float,
+    ) -> None:
         self.state = state
         self._location = location
         self._report = report
@@ -59,13 +69,18 @@ class Schedule:
         self._retained_since_s = now_s - SAFE_SHARE * losses.keep_s if losses.keep_s else -math.inf
         self._has_erasures = losses.has_erasures
         self._imports_missed = False
+        # A state from before the restore knows what has been imported. Any other has to assume that everything was.
+        restored_s = restored_at.timestamp() if restored_at else 0.0
+        self._restored_s = None if restored_at is None or state.existed_at(restored_s) else restored_s
 
     def select(self, *, since_ns: int, missed: str | None, stream: str) -> list[Listed]:
         """List the files, and return those to import. ``missed`` is the value of --missed."""
         state = self.state
         if state.stream not in (None, stream):
             self._report.note("the stream has changed; entries that are in the previous one are not imported again")
-        state.update(since_ns=since_ns, now_s=self._now_s, stream=stream, ignores_older=missed == "ignore")
+        state.update(
+            since_ns=since_ns, now_s=self._now_s, stream=stream, ignored_before_s=self._restored_s or -math.inf
+        )
         if state.is_empty:
             self._report.note(f"{self._names([self._location.prefix])} has no files yet; check the path if it should")
         if missed == "ignore":
@@ -90,6 +105,13 @@ class Schedule:
         is_dated = survey.times.undated < survey.entries
         if original and self._has_erasures and not has_own_ids:
             return _as_ranges(_old_entries(survey, new_ms=(original.last_ms, math.inf), is_start_old=not is_dated))
+
+        if self._restored_s and self._location.is_local:  # the file may have grown since
+            is_start_old = not is_dated and self.state.known_since_s(survey.file) <= PRESENT_AFTER_EMPTY_START
+            is_start_old &= not self.state.has_prefixes(survey.file)
+            new_ms = (1000 * max(self._restored_s, self._retained_since_s), math.inf)
+            if ranges := _as_ranges(_old_entries(survey, new_ms=new_ms, is_start_old=is_start_old)):
+                return ranges
 
         known_since_s = min(self.state.known_since_s(survey.file), original.known_since_s if original else math.inf)
         if known_since_s >= self._retained_since_s:

@@ -36,14 +36,15 @@ FORGET_S = 30 * DAY_S  # after a file has disappeared, in case its file system i
 #: Values for the time since which a log is known. An empty directory may only have been unmounted.
 PRESENT_AT_START = 0.0
 PRESENT_AFTER_EMPTY_START = 1.0
-EARLIEST_NS = -(2**63)
 
 _NAME = "imported-1.db"  # a release with another schema uses another name
 #: Keys are blobs because a file's name need not be valid UTF-8. ``log`` is the path without a rotation suffix.
 _SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
-CREATE TABLE IF NOT EXISTS runs (location BLOB PRIMARY KEY, fully_listed_s REAL, start_ns INTEGER, stream TEXT);
+CREATE TABLE IF NOT EXISTS runs (
+    location BLOB PRIMARY KEY, created_s REAL, fully_listed_s REAL, start_ns INTEGER, stream TEXT
+);
 CREATE TABLE IF NOT EXISTS files (
     key BLOB PRIMARY KEY, version TEXT, size_bytes INTEGER, modified_ns INTEGER, log BLOB,
     status TEXT, log_known_s REAL, gone_s REAL
@@ -113,6 +114,7 @@ class Original(NamedTuple):
 
 
 class _Run(NamedTuple):
+    created_s: float
     fully_listed_s: float
     start_ns: int  # files that were modified before this time have never been within the look-back
     stream: str
@@ -127,7 +129,7 @@ class State:
         self._name = os.fsencode(location.name_of(location.prefix))
 
     def _previous_run(self) -> _Run | None:
-        query = "SELECT fully_listed_s, start_ns, stream FROM runs WHERE location = ?"
+        query = "SELECT created_s, fully_listed_s, start_ns, stream FROM runs WHERE location = ?"
         row = self._database.execute(query, (self._name,)).fetchone()
         return _Run(*row) if row else None
 
@@ -141,14 +143,18 @@ class State:
     def is_empty(self) -> bool:
         return self._database.execute("SELECT 1 FROM files").fetchone() is None
 
-    def update(self, *, since_ns: int, now_s: float, stream: str, ignores_older: bool) -> None:
+    def existed_at(self, time_s: float) -> bool:
+        run = self._previous_run()
+        return run is not None and run.created_s < time_s
+
+    def update(self, *, since_ns: int, now_s: float, stream: str, ignored_before_s: float) -> None:
         """List the files, and note those that are new or have changed. Raises TargetError.
 
-        If ``ignores_older`` is set in the first run, a longer look-back will not include the older files either.
+        Files that were last modified before ``ignored_before_s`` are neither imported nor reported.
         """
         location = self._location
         previous = self._previous_run()
-        run = previous or _Run(-math.inf, EARLIEST_NS if ignores_older else since_ns, stream)
+        run = previous or _Run(now_s, -math.inf, since_ns, stream)
         is_full = location.is_local or not 0 <= now_s - run.fully_listed_s < FULL_LISTING_S
         recent: date | None = None if is_full else datetime.fromtimestamp(now_s - RECENT_S, UTC).date()
         with self._database as database:
@@ -171,10 +177,12 @@ class State:
                 self._forget_unlisted(now_s)
             database.execute("DELETE FROM listing")
             self._forget_excluded()
+            query = "UPDATE files SET status = 'done' WHERE status != 'done' AND modified_ns < ?"
+            database.execute(query, (1e9 * ignored_before_s,))
             query = "UPDATE files SET status = 'missed' WHERE status != 'done' AND modified_ns < ?"
             database.execute(query, (since_ns,))
-            run = _Run(now_s if is_full else run.fully_listed_s, min(since_ns, run.start_ns), stream)
-            database.execute("INSERT OR REPLACE INTO runs VALUES (?, ?, ?, ?)", (self._name, *run))
+            run = _Run(run.created_s, now_s if is_full else run.fully_listed_s, min(since_ns, run.start_ns), stream)
+            database.execute("INSERT OR REPLACE INTO runs VALUES (?, ?, ?, ?, ?)", (self._name, *run))
 
     def _log_of(self, key: str) -> bytes:
         return os.fsencode(name_of(self._location.path_of(key)).log)

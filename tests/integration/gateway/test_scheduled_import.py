@@ -202,12 +202,20 @@ def test_deleted_records_do_not_return_when_a_file_grows_or_the_state_is_lost(tm
             assert timer.words() == ["after-loss", "grown"]
 
 
-def test_first_run_with_nothing_to_look_back_on_leaves_existing_files_alone(timer: Timer) -> None:
-    write(timer.logs / "a.log", line("erased"), ago(hours=1))
-    timer.run("--missed=ignore", since="now")
-    timer.append("b.log", line("new"))
-    timer.run()
-    assert timer.words() == ["new"]
+def test_state_that_is_newer_than_a_restore_leaves_out_what_came_before(timer: Timer) -> None:
+    restored = f"--restored-at={ago(minutes=30)}"
+    timer.run(restored)
+    write(timer.logs / "synchronized.log", line("erased", ago(hours=1)), ago(hours=1))
+    timer.append("new.log", line("new"))
+    timer.run(restored)
+    timer.append("synchronized.log", line("grown"))
+    assert "1 entry" in timer.run(restored, code=ExitCode.STORAGE).err
+    timer.run(restored, "--missed=ignore")
+    assert timer.words() == ["grown", "new"]
+
+    write(timer.logs / "during-the-outage.log", line("late", ago(hours=1)), ago(hours=1))
+    timer.run("--restored-at=now")  # this state knows that the file was never imported
+    assert timer.words() == ["grown", "late", "new"]
 
 
 def test_corrupt_state_costs_one_run(timer: Timer) -> None:

@@ -12,7 +12,6 @@ from replicad.cli.importing.command import command
 from replicad.text.units import DURATION_UNITS
 from tests.support.programs import ROOT
 from tests.unit.ansible.collection import plugin
-from tests.unit.ansible.test_ansible_modules import Played
 from tests.unit.ansible.test_ansible_preflight import Cluster, cluster
 
 __all__ = ["cluster"]
@@ -147,13 +146,20 @@ def test_imports_of_other_owners_are_left_alone(cluster: Cluster) -> None:
     assert cluster.check("deploy").imports == {"web": ["trail"]}
 
 
-def test_timer_stays_off_if_existing_objects_cannot_be_skipped_after_a_loss(cluster: Cluster) -> None:
-    host = Played(cluster.root / "web", state="inactive", fails="--missed")
-    host.path("/usr/sbin/replicad-import").mkdir(parents=True)
-    entries = [{"name": "trail", "settings": "", "groups": []}]
-    result = plugin("modules.imports").imports(host, entries=entries, remove=[], ca="", check=True, after_loss=True)
-    assert list(result["failures"]) == ["trail"]
-    assert "enable" not in host.changes
+def test_time_of_a_loss_follows_an_import_to_another_host(cluster: Cluster) -> None:
+    deploy(cluster, TRAIL)
+    [file] = filters.restore_time_files(cluster.groups, cluster.hostvars, cluster.fleet)
+    Path(file).write_text("2027-01-05T09:00:00Z\n")
+    declare(cluster, TRAIL | {"host": "n2"})
+    [entry] = filters.host_imports(cluster.groups, cluster.hostvars, "n2", cluster.fleet)
+    assert "REPLICAD_IMPORT_RESTORED_AT=2027-01-05T09:00:00Z\n" in entry["settings"]
+
+
+def test_change_of_stream_needs_confirmation(cluster: Cluster) -> None:
+    deploy(cluster, TRAIL)
+    declare(cluster, TRAIL | {"stream": "aws"})
+    cluster.rejects("deploy", "has changed its stream from trail")
+    cluster.check("deploy", rename_imports=True)
 
 
 def test_refetch_starts_one_look_back_before_the_last_surviving_record(cluster: Cluster) -> None:

@@ -383,7 +383,7 @@ argument_specs:
         elements: str
         default: []
       replicad_rename_imports:
-        description: Allow an entry of replicad_imports to be renamed, which stores its look-back period again.
+        description: Allow an entry of replicad_imports to change its name or stream, which can store its events again.
         type: bool
         default: false
       replicad_own_variables:

@@ -37,7 +37,6 @@
         remove: "{{ replicad_preflight.imports[inventory_hostname] | difference(_replicad_entries | map(attribute='name')) }}"
         ca: "{{ _replicad_ca }}"
         check: "{{ _replicad_checks_imports | default(false) }}"
-        after_loss: "{{ _replicad_has_new_history | default(false) }}"
       vars:
         _replicad_newline: "\n"
       register: _replicad_imported
@@ -51,6 +50,13 @@
           {%- endfor -%}
           {{ _replicad_failures | default([]) + failures }}
       when: _replicad_imported.failures != {}
+
+    - name: Remember the imports without files
+      ansible.builtin.set_fact:
+        _replicad_warnings: >-
+          {{ _replicad_warnings | default([]) + _replicad_imported.empty
+             | map('regex_replace', '^', 'This import has found no files yet, so check its from key: ') | list }}
+      when: _replicad_imported.empty != []
 
     - name: Report the imports that have no token yet
       ansible.builtin.debug:
