@@ -71,7 +71,8 @@ def renamed_imports(site: Site) -> Iterator[str]:
             )
         for name, old in installed.items():
             is_replaced = name not in names and entry.name not in installed
-            if is_replaced and old["source"].rstrip("/") == entry.source.rstrip("/"):
+            outer, inner = sorted((source.rstrip("/") + "/" for source in (old["source"], entry.source)), key=len)
+            if is_replaced and inner.startswith(outer):
                 yield (
                     f"The entry {name} in {VARIABLE} was renamed to {entry.name}, so the events of the last"
                     f" {entry.look_back} would be stored again. Restore its name, or add"

@@ -108,7 +108,7 @@ def test_look_back_must_be_shorter_than_retention(cluster: Cluster) -> None:
 
 def test_rename_needs_confirmation(cluster: Cluster) -> None:
     deploy(cluster, TRAIL)
-    declare(cluster, TRAIL | {"name": "aws"})
+    declare(cluster, {"name": "aws", "from": "s3://trail"})
     cluster.rejects("deploy", "trail in replicad_imports was renamed to aws")
     assert cluster.check("deploy", rename_imports=True).imports == {"web": ["trail"]}
 
