@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
@@ -86,11 +86,16 @@ class Job:
         self._date(logs, today=datetime.now(UTC).date())
         return [result for log in logs for result in log if self._has_valid_year(result)]
 
+    def _progress(self, work: str, files: Sequence[LogFile]) -> Iterable[OnBytes]:
+        if self._location.is_local:
+            return self._report.progress(work, files)
+        return [lambda _: None] * len(files)  # the percentage would start again with each batch
+
     def _survey(self, files: Sequence[LogFile]) -> list[Survey]:
         report = self._report
         surveys = []
         digests = []
-        for file, on_bytes in zip(files, report.progress("checking", files), strict=True):
+        for file, on_bytes in zip(files, self._progress("checking", files), strict=True):
             try:
                 surveys.append(survey(file, self._choices, on_bytes, now_s=time.time()))
             except BadFile as exc:
@@ -194,7 +199,7 @@ class Job:
             except ExceptionGroup as group:
                 raise group.exceptions[0] from None
             posted = {result.file for result in small}
-            for result, on_bytes in zip(surveys, self._report.progress("importing", files), strict=True):
+            for result, on_bytes in zip(surveys, self._progress("importing", files), strict=True):
                 if result.file not in posted:
                     await self._upload_file(result, uploader, on_bytes)
 
