@@ -301,8 +301,9 @@ def import_page() -> str:
         " minutes. A run that takes more than six hours is stopped, and the next one resumes it."
     )
     page.prose(
-        "`replicad-import` runs that import once, with the same token, options, user and sandbox, so it stores nothing"
-        " twice. It adds `--allow-undated` and the given options of `replicad-cli import`, and returns that command's"
+        "`replicad-import` runs that import once, with the same token, options, user and sandbox, so the log"
+        " deduplicates what it still contains. Records that retention has deleted are stored again."
+        " It adds `--allow-undated` and the given options of `replicad-cli import`, and returns that command's"
         " output and exit status. It sends no heartbeat, and uses the import's state and look-back period only with"
         " `--missed`. It requires root and D-Bus."
     )

@@ -117,10 +117,8 @@ class Schedule:
         if known_since_s >= self._retained_since_s:
             return []
         has_any_age = not is_dated and known_since_s == PRESENT_AT_START and not self.state.has_prefixes(survey.file)
-        new_ms = (
-            1000 * self._retained_since_s,
-            1000 * (self._now_s + DAY_S),
-        )  # a future date says nothing about the age
+        # A date in the future says nothing about an entry's age.
+        new_ms = (1000 * self._retained_since_s, 1000 * (self._now_s + DAY_S))
         ranges = _as_ranges(_old_entries(survey, new_ms=new_ms, is_start_old=has_any_age))
         # Records are deleted in order, so the others are retained if the first one is.
         if ranges and not has_own_ids and (await look_up(*survey.first_entry_upload())).is_stored:
