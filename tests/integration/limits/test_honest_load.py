@@ -51,7 +51,10 @@ THROTTLES = {"backlog", "processor"}  # these limits only delay
 @pytest.fixture(scope="module")
 def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AttackedCluster]:
     raise_file_limit()
-    with attacked_cluster(tmp_path_factory.mktemp("site"), search=NO_INDEXING, **PATIENT) as running:
+    # A stock client's posts get the nodes' default timeout. These tests queue so many that a busy disk can exceed it.
+    defaults = {"timeout": f"{BACKLOG_S:g}s"}
+    directory = tmp_path_factory.mktemp("site")
+    with attacked_cluster(directory, search=NO_INDEXING, write_concern=defaults, **PATIENT) as running:
         yield running
 
 
