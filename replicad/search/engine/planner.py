@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Network
 from itertools import combinations
+from pathlib import Path
 from typing import cast
 
 from tantivy import Query
@@ -44,6 +45,7 @@ from replicad.search.engine.bounds import (
 )
 from replicad.search.engine.collectors import Grouping
 from replicad.search.engine.terms import PHRASE_COST, SEEK_COST, VALUE_COST, WALK_COST, SplitTerms, value_of
+from replicad.search.index import word_list
 from replicad.search.index.documents import (
     MAX_PARENT_DEPTH,
     OFFSET,
@@ -272,7 +274,13 @@ class Planner:
         if not fragment:
             return UNDECIDED
         self._terms.spend(WALK_COST)
-        query = regex(WORDS, f".*{fragment.decode()}.*")
+        pattern = f".*{fragment.decode()}.*"
+        split = self._split
+        words = word_list.words_containing(fragment, directory=Path(split.path), records=len(split.offsets))
+        if words is None:
+            query = regex(WORDS, pattern)
+        else:
+            query = union(any_term(WORDS, words), regex(WORDS, f"[^{word_list.INITIALS}]{pattern}"))
         return exactly(query) if pieces == [fragment] else Bounds(NONE, query)
 
     def _in_network(self, kind: Kind, network: IPv4Network) -> Query:

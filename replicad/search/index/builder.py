@@ -43,6 +43,7 @@ class _Batch:
     orders: Orders  # applied before any of its records were read
     read_ahead: ReadAhead
     is_parallel: bool = False  # whether it may use term processes
+    size_bytes: int = 0  # of the split so far; see IndexLimits.split_bytes
 
     @property
     def split_offsets(self) -> range:
@@ -127,7 +128,8 @@ class IndexBuilder:
         gap = self._newest_section(gaps[-1], commit_size)  # new records take precedence over rebuilding old splits
         base = next((split for split in self._index.splits if split.offsets.stop == gap.start), None)
         # Repeated failures may be caused by merging with the base.
-        if base is not None and (self._is_full(base) or self._failures.get(gap.start, 0) >= MAX_FAILURES - 1):
+        has_failed = self._failures.get(gap.start, 0) >= MAX_FAILURES - 1
+        if base is not None and (has_failed or self._is_full(base.offsets, base.size_bytes)):
             base = None
         room = limits.split_records - (len(base.offsets) if base else 0)
         offsets = gap[: min(room, limits.batch_records)]
@@ -152,8 +154,13 @@ class IndexBuilder:
         reaches_multiple = backlog.stop // self._limits.min_records > backlog.start // self._limits.min_records
         return reaches_multiple or contents_bytes(self._read(backlog)) >= BLOCK_BYTES
 
-    def _is_full(self, split: Split) -> bool:
-        return len(split.offsets) >= self._limits.split_records or split.size_bytes >= self._limits.split_bytes
+    def _is_full(self, offsets: range, size_bytes: int) -> bool:
+        return len(offsets) >= self._limits.split_records or size_bytes >= self._limits.split_bytes
+
+    def _is_final(self, batch: _Batch) -> bool:
+        """Return whether no further batch will extend this one's split."""
+        has_successor = any(split.offsets.start == batch.next_offset for split in self._index.splits)
+        return has_successor or self._is_full(batch.split_offsets, batch.size_bytes)
 
     def _read(self, offsets: range) -> list[EncodedBlock]:
         blocks = self._store.blocks([offsets], max_bytes=self._limits.step_bytes)
@@ -166,12 +173,12 @@ class IndexBuilder:
         try:
             if self._batch is None:
                 self._begin(batch, processes)
-            size_bytes = self._add(batch, processes)
+            batch.size_bytes = self._add(batch, processes)
         except CorruptionError:
             if start > batch.offsets.start:
                 self._commit(batch)
             raise
-        is_complete = batch.next_offset == batch.offsets.stop or size_bytes >= self._limits.split_bytes
+        is_complete = batch.next_offset == batch.offsets.stop or batch.size_bytes >= self._limits.split_bytes
         if is_complete or start in self._lost or time.monotonic() >= batch.commit_at:
             self._commit(batch)
         self._last_step = range(start, batch.next_offset)
@@ -211,7 +218,10 @@ class IndexBuilder:
         batch.read_ahead.close()
         root = self._store.root_at(batch.next_offset)
         erasures = batch.orders.affecting(batch.split_offsets).digest
-        split = self._pool.run(partial(writer.commit, self._index.draft, batch.split_offsets, root, erasures))
+        # The word list is too expensive to write at every commit. It is optional, so it must not cause another failure.
+        lists_words = self._is_final(batch) and batch.offsets.start not in self._lost
+        commit = partial(writer.commit, self._index.draft, batch.split_offsets, root, erasures, lists_words=lists_words)
+        split = self._pool.run(commit)
         self._batch = None
         self._failures.pop(batch.offsets.start, None)
         if batch.offsets.start in self._lost:

@@ -16,6 +16,7 @@ import tantivy
 
 from replicad.config.model import SearchSettings
 from replicad.log.block import EncodedBlock
+from replicad.search.index import word_list
 from replicad.search.index.documents import SCHEMA, BlockTerms, TermExtractor
 from replicad.search.index.splits import (
     BrokenSplit,
@@ -56,9 +57,9 @@ def add_terms(directory: Path, terms: bytes) -> int:
     return _writers[directory].add(pickle.loads(terms))  # noqa: S301 - from our own process
 
 
-def commit(directory: Path, offsets: range, root: bytes, erasures: str) -> Split:
+def commit(directory: Path, offsets: range, root: bytes, erasures: str, *, lists_words: bool) -> Split:
     """Finish the split, which covers ``offsets``, and rename its directory. Raises OSError or BrokenSplit."""
-    return _writers.pop(directory).commit(offsets, root, erasures)
+    return _writers.pop(directory).commit(offsets, root, erasures, lists_words=lists_words)
 
 
 @contextmanager
@@ -95,6 +96,8 @@ class _SplitWriter:
         if manifest is None:
             raise BrokenSplit("the index format has changed; restart the node")
         for name, checksum in manifest.checksums.items():
+            if name.startswith(word_list.PREFIX):
+                continue
             source = Path(base.path, name)
             self._inherited[source] = checksum
             try:
@@ -120,7 +123,7 @@ class _SplitWriter:
                 self._writer.add_document(document)
         return self._size_bytes
 
-    def commit(self, offsets: range, root: bytes, erasures: str) -> Split:
+    def commit(self, offsets: range, root: bytes, erasures: str, *, lists_words: bool) -> Split:
         with _writing():
             self._writer.commit()
             self._writer.wait_merging_threads()
@@ -128,6 +131,9 @@ class _SplitWriter:
             documents = self._index.searcher().num_docs
         if documents != len(offsets):
             raise BrokenSplit(f"the split contains {documents} records instead of {len(offsets)}")
+        if lists_words:
+            with _writing():
+                word_list.write(self._directory, self._index.searcher())
         manifest = Manifest(
             format=self._format,
             root=root.hex(),

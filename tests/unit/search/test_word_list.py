@@ -1,0 +1,63 @@
+"""Substring queries in splits with a word list."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from replicad.query.filters import Filter
+from replicad.search.index import word_list
+from replicad.search.index.splits import IndexLimits
+from replicad.search.process.pool import ProcessFailed
+from tests.support.searching import SearchedLog
+
+LINES = ["GetSecretValue", "0a1becafe", "überraschung secret", "naïvetés 删 z", "secretsecret", "4711x", "x", "last"]
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Iterator[SearchedLog]:
+    with closing(SearchedLog(tmp_path, IndexLimits(min_records=1, split_records=len(LINES)))) as searched:
+        yield searched
+
+
+def add(log: SearchedLog, lines: list[str]) -> None:
+    log.add([(line.encode(), {}) for line in lines])
+    log.build()
+
+
+def have_lists(log: SearchedLog) -> list[bool]:
+    return [any(Path(split.path).glob(f"{word_list.PREFIX}*")) for split in log.index.splits]
+
+
+@pytest.mark.parametrize("max_words", [1, word_list.MAX_WORDS])
+def test_every_fragment_is_found(log: SearchedLog, max_words: int) -> None:
+    add(log, [*LINES, "secret"])
+    assert have_lists(log) == [True, False]
+    assert log.restart() == []  # the manifest covers the list
+    fragments = {line[start : start + length] for line in LINES for start in range(len(line)) for length in (1, 4)}
+    with patch.object(word_list, "MAX_WORDS", max_words):
+        for fragment in filter(str.isalnum, fragments):
+            expected = sum(fragment.lower() in line.lower() for line in [*LINES, "secret"])
+            assert log.count(Filter(query=f"*{fragment}*"))[0] == expected, fragment
+
+
+def test_extended_split_does_not_keep_its_list(log: SearchedLog) -> None:
+    add(log, LINES)
+    log.index_limits = IndexLimits(min_records=1)
+    log.restart()
+    add(log, ["newcomer"])
+    assert have_lists(log) == [False]
+    assert log.count(Filter(query="*wcom*"))[0] == 1
+
+
+def test_crash_while_listing_does_not_stop_indexing(log: SearchedLog) -> None:
+    with patch.object(word_list, "write", side_effect=ProcessFailed("was killed")):
+        with pytest.raises(ProcessFailed):
+            add(log, LINES)
+        log.build()
+    assert log.index.records == len(LINES)
+    assert log.count(Filter(query="*ecretval*"))[0] == 1
