@@ -26,7 +26,7 @@ from benchmarks.search.engine import Engine, prepare, progress
 from benchmarks.search.node import Node, source_version
 from benchmarks.search.opensearch import OpenSearch
 from benchmarks.search.postgresql import JsonbTable
-from benchmarks.search.queries import queries
+from benchmarks.search.queries import history_queries, queries
 from replicad.errors import ReplicadError
 
 
@@ -128,7 +128,7 @@ def _parse(argv: list[str]) -> argparse.Namespace:
         "--query",
         action="append",
         default=[],
-        choices=list(queries(rare_id="")),
+        choices=[*queries(rare_id=""), *history_queries(rare_id="")],
         metavar="NAME",
         help="run only this query; can be repeated (%(choices)s)",
     )

@@ -10,10 +10,11 @@ from pathlib import Path
 from zlib import crc32
 
 from benchmarks.mixed_events import BATCH_EVENTS, Event, event_batch, json_text, mixed_events
-from benchmarks.search.queries import Answer, queries
+from benchmarks.search.queries import QUIET_STREAM, Answer, history_queries, queries
 
 ALL_STREAMS = "tenant.*"
 FIRST_STREAM = "tenant.0"
+QUIET_EVENTS = range(7, 100_000, 500)  # those of QUIET_STREAM, whose sender has long been retired
 
 
 class Dataset:
@@ -26,8 +27,9 @@ class Dataset:
         sample = list(event_batch(middle_batch))
         self._rare_number = middle_batch * BATCH_EVENTS
         self.queries = queries(sample[0]["eventID"])
+        self.all_queries = self.queries | history_queries(sample[0]["eventID"])
         # The checksum prevents the reuse of data from a different version of the generator.
-        self.directory = parent.resolve() / f"{size}x{streams}-{crc32(json.dumps(sample).encode()):08x}"
+        self.directory = parent.resolve() / f"{size}x{streams}-{crc32(repr([sample, QUIET_EVENTS]).encode()):08x}"
 
     def events(self) -> Iterator[tuple[int, Event]]:
         return enumerate(islice(mixed_events(), self.size))
@@ -36,11 +38,13 @@ class Dataset:
         """Assign events by hash, because round-robin would limit some streams to a single source."""
         if number == self._rare_number:  # every token must be able to find this event
             return FIRST_STREAM
+        if number in QUIET_EVENTS:
+            return QUIET_STREAM
         return f"tenant.{crc32(str(number).encode()) % self.streams}"
 
     def expected(self, streams: str = ALL_STREAMS) -> dict[str, Answer]:
         """Return the correct answer to each query, for either ALL_STREAMS or FIRST_STREAM."""
-        definitions = [(name, query.text, query.kind, query.by, query.top) for name, query in self.queries.items()]
+        definitions = [(name, query.text, query.kind, query.by, query.top) for name, query in self.all_queries.items()]
         file = self.directory / f"expected-{crc32(json.dumps(definitions).encode()):08x}.json"
         if not file.exists():
             file.write_text(json.dumps(self._evaluate()))
@@ -50,14 +54,14 @@ class Dataset:
         counts = defaultdict[tuple[str, str], Counter[str]](Counter)
         for number, event in self.events():
             text = json_text(event).lower()
-            is_in_first = self.stream_of(number) == FIRST_STREAM
-            for name, query in self.queries.items():
-                if query.matches(event, text):
+            stream = self.stream_of(number)
+            for name, query in self.all_queries.items():
+                if query.stream in (None, stream) and query.matches(event, text):
                     key = query.key_of(number, event)
                     counts[ALL_STREAMS, name][key] += 1
-                    if is_in_first:
+                    if stream == FIRST_STREAM:
                         counts[FIRST_STREAM, name][key] += 1
         return {
-            streams: {name: query.answer_from(counts[streams, name]) for name, query in self.queries.items()}
+            streams: {name: query.answer_from(counts[streams, name]) for name, query in self.all_queries.items()}
             for streams in (ALL_STREAMS, FIRST_STREAM)
         }

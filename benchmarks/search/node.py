@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import sys
 import time
@@ -22,7 +23,7 @@ from benchmarks.search.dataset import Dataset
 from benchmarks.search.engine import Indexing, Reply, Session, progress, spooled
 from benchmarks.search.queries import LIMIT, Query
 from benchmarks.search.usage import STALL_S, Meter, wait_until_idle
-from replicad.client import Client, NewMessage, Posted
+from replicad.client import Client, NewMessage, Posted, Record
 from replicad.dev import DevCluster, load
 from replicad.security.roles import hash_of, new_token
 
@@ -152,11 +153,22 @@ class Node:
         return time.monotonic() - started_at
 
 
+def _key_of(record: Record, query: Query) -> str:
+    event = json.loads(record.payload) if query.kind == "timeline" else {}
+    return query.key_of(int(record.id.rpartition(":")[2]), event)
+
+
 def _execute(client: Client, query: Query) -> Reply:
     started_at = time.perf_counter()
-    if query.kind == "list":
-        records = client.list(query=query.text, limit=LIMIT)
-        answer = dict(Counter(str(int(record.id.rpartition(":")[2])) for record in records))
+    if query.kind in ("list", "newest", "timeline"):
+        records = client.list(
+            query=query.text,
+            stream=query.stream,
+            limit=LIMIT,
+            newest_first=query.kind != "list",
+            order="event" if query.kind == "timeline" else "arrival",
+        )
+        answer = dict(Counter(_key_of(record, query) for record in records))
     elif query.kind == "histogram":
         answer = {str(row.time_ms): row.count for row in client.count(query.text, every="1h", clock="event").rows}
     elif query.by:

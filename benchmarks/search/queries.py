@@ -8,19 +8,20 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
 from benchmarks.mixed_events import Event
 
 LIMIT = 100  # records per listing
+QUIET_STREAM = "tenant.quiet"
 HOUR_MS = 3_600_000
 #: Slashes and hyphens are replaced because PostgreSQL would parse "Terraform/1.9" as one file name.
 SQL_WORDS = "to_tsvector('simple', translate(event::text, '/-', '  '))"
 
-#: Record counts, keyed by event number (listings), Unix time in ms (histograms) or field value. The key is "" for an
-#: ungrouped count and for records that lack the field. Zero counts are omitted.
+#: Record counts, keyed by event number (listings), event time and number (timelines), Unix time in ms (histograms) or
+#: field value. The key is "" for an ungrouped count and for records that lack the field. Zero counts are omitted.
 Answer = dict[str, int]
 
 _TERRAFORM = re.compile(r"\bterraform\b")
@@ -31,9 +32,10 @@ _NETWORK = r"[^0-9.]10\.8\.[0-9]+\.[0-9]+"
 class Query:
     text: str  # in replicad's query language
     matches: Callable[[Event, str], object]  # receives the event and its JSON text in lower case
-    opensearch: dict[str, Any]
-    sql: str
-    kind: Literal["list", "count", "histogram"] = "count"
+    opensearch: dict[str, Any] = field(default_factory=dict)
+    sql: str = ""
+    kind: Literal["list", "newest", "timeline", "count", "histogram"] = "count"
+    stream: str | None = None
     by: str | None = None
     top: int | None = None
 
@@ -47,8 +49,10 @@ class Query:
 
     def key_of(self, number: int, event: Event) -> str:
         """Return the key under which a matching event is counted in the answer."""
-        if self.kind == "list":
+        if self.kind in ("list", "newest"):
             return str(number)
+        if self.kind == "timeline":
+            return f"{event['eventTime']} {number:010}"
         if self.kind == "histogram":
             time_ms = int(datetime.fromisoformat(event["eventTime"]).timestamp()) * 1000
             return str(time_ms - time_ms % HOUR_MS)
@@ -63,6 +67,10 @@ class Query:
         """Apply the query's limit to the counts for all matching events, which must have been added in log order."""
         if self.kind == "list":
             return dict(list(counts.items())[:LIMIT])
+        if self.kind == "newest":
+            return dict(list(counts.items())[-LIMIT:])
+        if self.kind == "timeline":
+            return dict(sorted(counts.items())[-LIMIT:])
         return dict(sorted(counts.items(), key=lambda row: (-row[1], row[0]))[: self.top])
 
 
@@ -141,6 +149,20 @@ def queries(rare_id: str) -> dict[str, Query]:
             lambda _, text: "10.8." in text and re.search(_NETWORK, text),
             {"prefix": {"words": "10.8."}},
             f"event::text ~ '{_NETWORK}'",
+        ),
+    }
+
+
+def history_queries(rare_id: str) -> dict[str, Query]:
+    """Return further queries, which only replicad runs. They show how typical investigations scale with the log."""
+    return {
+        "quiet-stream": Query("*", lambda *_: True, kind="newest", stream=QUIET_STREAM),
+        "rare-value": Query(f"eventID:{rare_id}", lambda event, _: event.get("eventID") == rare_id, kind="newest"),
+        "by-user": Query("*", lambda *_: True, by="userIdentity.userName"),
+        "timeline": Query(
+            "userIdentity.userName:chen",
+            lambda event, _: event.get("userIdentity", {}).get("userName") == "chen",
+            kind="timeline",
         ),
     }
 

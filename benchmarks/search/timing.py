@@ -49,7 +49,7 @@ def measure(
         sessions = {engine.name: stack.enter_context(engine.session()) for engine in engines}
         meters = {system: stack.enter_context(Meter(session.pid)) for system, session in sessions.items()}
         for name in names or dataset.queries:
-            timings[name] = time_query(dataset.queries[name], sessions, expected[name], runs=runs)
+            timings[name] = time_query(dataset.all_queries[name], sessions, expected[name], runs=runs)
             progress(f"{name}: " + ", ".join(f"{system} {ms:.1f} ms" for system, ms in timings[name].times_ms.items()))
     return timings, {
         system: Resources(indexing[system], sessions[system].disk, meters[system].peak_bytes) for system in sessions
