@@ -8,18 +8,21 @@ search for a single record.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import TYPE_CHECKING
 
-from replicad.errors import BadRequest, ErrorVariant, OffsetExpired, ServiceError, Unavailable
+from replicad.errors import ErrorVariant, OffsetExpired, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.query.filters import CLOCKS, Filter
 from replicad.query.hints import REFUTABLE_CODES, Hint, HintCode, hint_json, hints_in
 from replicad.v1 import log_pb2 as pb
+
+if TYPE_CHECKING:
+    from replicad.query.facts import QueryFacts
 
 PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot delay the result for long
 
@@ -31,23 +34,6 @@ Probe = Callable[[Filter], Awaitable[bool | None]]
 # The queries of the probes for records that cannot be searched.
 ERASED_QUERY = "@erased:true"
 ENCRYPTED_QUERY = "@encrypted:true"
-_UNPARSED_QUERY = "@unparsed:true"
-
-#: Built-in fields that are derived from a record's content. Explanation.fields does not list them.
-_DERIVED_FIELDS = (
-    "@event_time",
-    "@undated",
-    "@assumed_year",
-    "@line_time",
-    "@format",
-    "@program",
-    "@maybe_program",
-    "@arrays",
-    "@encrypted",
-    "@unparsed",
-)
-
-_SUBSTRING = re.compile(r"\*[^*\s]++\*")
 
 _STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
 _UNDATED = HintCode.UNDATED.hint(
@@ -318,7 +304,7 @@ async def result_hints(match: Filter, explanation: Explanation, run_probe: Probe
     if is_empty and not hints and not explanation.unknown_fields:  # no specific cause found, so offer general advice
         if match.id and not stream_of(match.id):
             hints.append(HintCode.ID_WITHOUT_STREAM.hint(ID_HAS_STREAM))
-        has_wildcards = _SUBSTRING.search(match.query)  # which is what these two suggest
+        has_wildcards = _facts_of(match).has_substring  # which is what these two suggest
         if explanation.has_exact_values and not has_wildcards:
             hints.append(_EXACT_VALUES)
         if explanation.has_words and not has_wildcards:
@@ -332,9 +318,10 @@ async def result_hints(match: Filter, explanation: Explanation, run_probe: Probe
 
 async def _erased_hint(match: Filter, explanation: Explanation, run_probe: Probe) -> Hint | None:
     """Return a hint if the result depends on content, and the range contains, or may contain, erased records."""
-    uses_derived = match.clock == "event" or any(field in explanation.query for field in _DERIVED_FIELDS)
-    uses_content = explanation.fields or explanation.has_words or match.headers or match.extract or uses_derived
-    if not (explanation.has_erasures and uses_content):
+    if not explanation.has_erasures:
+        return None
+    uses_content = explanation.fields or explanation.has_words or match.headers or match.extract
+    if not (uses_content or match.clock == "event" or _facts_of(match).uses_derived_fields):
         return None
     query = ERASED_QUERY
     probe = replace(match, query=query, texts=(), headers={}, extract="")
@@ -353,7 +340,7 @@ async def _erased_hint(match: Filter, explanation: Explanation, run_probe: Probe
 async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe: Probe) -> Hint | None:
     """Return a hint if the offset range contains, or may contain, records whose content cannot be searched."""
     if not all(field.startswith("@header.") for field in explanation.fields):
-        query = f"{ENCRYPTED_QUERY} OR {_unparsed_query(match)}"
+        query = f"{ENCRYPTED_QUERY} OR {_facts_of(match).unparsed_query}"
         records = "encrypted or unparsed records, whose fields cannot be searched"
     elif explanation.has_words or match.extract:
         query = ENCRYPTED_QUERY
@@ -373,14 +360,10 @@ async def _unsearchable_hint(match: Filter, explanation: Explanation, run_probe:
     return None
 
 
-def _unparsed_query(match: Filter) -> str:
-    """Return a query for the unparsed records that concern this search."""
-    if "program:" in match.query or "event.action:" in match.query:
-        from replicad.query.programs import unparsed_query_for  # noqa: PLC0415 - would slow down startup
+def _facts_of(match: Filter) -> QueryFacts:
+    from replicad.query.facts import facts_of  # noqa: PLC0415 - the parser would slow down startup
 
-        with suppress(BadRequest):  # a newer node may accept more syntax
-            return unparsed_query_for(match.query)
-    return _UNPARSED_QUERY
+    return facts_of(match.query)
 
 
 async def _has_match(match: Filter, offsets: range, read_page: ReadPage) -> bool | None:

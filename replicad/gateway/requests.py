@@ -390,6 +390,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         before_offset=_number(options, "before"),
         min_offset=_number(options, "min_offset"),
     )
+    count_request.skip_hints = is_prometheus
     return CountOptions(
         count_request,
         top=_number(options, "top", least=1, most=MAX_SERIES if is_prometheus else counting.MAX_ROWS),

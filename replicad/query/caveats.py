@@ -88,7 +88,7 @@ def caveats_of(
 def _in_envelopes(condition: Condition, by: Sequence[str]) -> Iterator[Caveat]:
     names = dict.fromkeys([*by, *map(_field_of, leaves_of(condition))])
     # The other payload fields would be inside the envelope too.
-    others = _parts_without(condition, lambda leaf: _is_payload_field(_field_of(leaf)))
+    others = parts_without_payload_fields(condition)
     for name in islice(filter(_is_payload_field, names), MAX_FIELDS_CHECKED):
         for prefix in MESSAGE_PREFIXES:
             nested = prefix + name
@@ -147,6 +147,11 @@ def _parents_of_several_conditions(condition: Condition) -> Iterator[str]:
     if isinstance(condition, And | Or):
         for part in condition.parts:
             yield from _parents_of_several_conditions(part)
+
+
+def parts_without_payload_fields(condition: Condition) -> list[Condition]:
+    """Return the required parts that a record can satisfy without any field of its own."""
+    return _parts_without(condition, lambda leaf: _is_payload_field(_field_of(leaf)))
 
 
 def _parts_without(condition: Condition, is_affected: Callable[[Leaf], bool]) -> list[Condition]:

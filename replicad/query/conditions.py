@@ -130,6 +130,12 @@ def all_of(conditions: Iterable[Condition]) -> Condition:
     return parts[0] if len(parts) == 1 else And(parts)
 
 
+def any_of(conditions: Iterable[Condition]) -> Condition:
+    """Return the disjunction of one or more conditions, without duplicates."""
+    parts = tuple(dict.fromkeys(conditions))
+    return parts[0] if len(parts) == 1 else Or(parts)
+
+
 def required_parts(condition: Condition) -> Iterator[Condition]:
     """Yield the top-level AND operands, all of which a matching record must satisfy."""
     if isinstance(condition, And):

@@ -19,7 +19,7 @@ from binascii import unhexlify
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from replicad.query.scanning import matches_in, position_of, replace_matches
+from replicad.query.scanning import position_of, replace_matches
 
 ESCAPE_LEVELS = 3  # a journal message may be JSON that contains a URL with another URL as a parameter
 
@@ -40,6 +40,24 @@ _AUDIT_KEYS = (
 _AFTER_AUDIT_KEY = b"|".join(b"(?<=%b=)" % key for key in _AUDIT_KEYS)
 #: A byte array after an uppercase key. journalctl omits longer values unless it is run with --all.
 _JOURNAL_BYTES = re.compile(rb'\[(?:(?<=[A-Z_]{4}":\[)|(?<=[A-Z_]{4}": \[))[0-9]{1,3}(?:, ?[0-9]{1,3}){0,4096}')
+#: The keys whose values the auditd parser decodes, apart from program arguments.
+AUDIT_ENCODED_KEY = r"acct|cmd|o?comm|cwd|data|dir|exe|file|grp|key|name|path|proctitle|profile|vm|watch"
+
+#: Most escapes yield only separators, and most characters remain non-ASCII when they are folded. So if a reading or a
+#: field value has one of these runs, ignoring case, then the raw payload has it too, unless it contains a DISGUISE.
+LITERAL_RUN = re.compile(rb"[a-z0-9._@-]+")
+#: An RE2 expression for everything that can produce a character of a LITERAL_RUN, join two runs or reveal another
+#: disguise. It may match too much. If it matches too little, searches silently miss records.
+DISGUISE = b"|".join(
+    (
+        rb"\\(?:[uUx][[:xdigit:]]{2}|[0-3][0-7]{2})|%[[:xdigit:]]{2}|#0[0-3][0-7]",  # numeric escapes
+        rb"&(?:#|amp;|quot;)",  # the quote may end the key of a byte array
+        rb"\x1b",  # terminal sequences
+        rb"(?:%b|%b|a[0-9]+|\])\\*=[0-9A-F]{2}" % (AUDIT_ENCODED_KEY.encode(), b"|".join(_AUDIT_KEYS)),
+        rb'[A-Z0-9_]\\*": ?\[[\s\\nrt]*[0-9]',  # journalctl's byte arrays, also in nested JSON
+        rb"\xc2[\xaa\xad\xba]|\xc3\x9f|\xcc\x87|[\xc4-\xcb\xe1\xe2\xea\xef-\xf4]",  # may fold to ASCII or to nothing
+    )
+)
 
 
 def readings_of(payload: bytes) -> Iterator[bytes]:
@@ -71,16 +89,6 @@ def decode_backslashes(text: str) -> str:
     if b"\\" in _ESCAPE_IN_STRING.sub(b"", content):
         return text
     return replace_matches(_ESCAPE_IN_STRING, _backslash_escape, content).decode(errors="replace")
-
-
-def may_have_escapes(payload: bytes) -> bool:
-    """Return whether the payload may contain an escape sequence.
-
-    If the result is False, no substring of the payload contains an escape sequence either.
-    """
-    if b"\\" in payload:
-        return True
-    return any(escape.first_byte in payload and any(matches_in(escape.pattern, payload)) for escape in _ESCAPES)
 
 
 def _decode_level(reading: bytes, *, outer: bytes) -> bytes:
@@ -141,7 +149,7 @@ class _Escape(NamedTuple):
     """An escape type that does not use a backslash."""
 
     first_byte: int  # a prefilter that is much faster than the pattern
-    pattern: re.Pattern[bytes]  # a match must still be found when payloads are concatenated
+    pattern: re.Pattern[bytes]
     decode: Callable[[re.Match[bytes]], bytes]
 
 

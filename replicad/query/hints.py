@@ -35,11 +35,13 @@ class HintCode(StrEnum):
     EMPTY_STREAM = "empty_stream"
     FIELD_IN_ENVELOPE = "field_in_envelope"
     LITERAL_OPERATOR = "literal_operator"
+    MAYBE_VALUE_IN_TEXT = "maybe_value_in_text"
     OUTSIDE_STREAMS = "outside_streams"
     QUOTED_VALUE = "quoted_value"
     REPEATED_MESSAGES = "repeated_messages"
     SHIPPER_TIME = "shipper_time"
     UNREADABLE_VALUES = "unreadable_values"
+    VALUE_IN_TEXT = "value_in_text"
     WRONG_TYPE = "wrong_type"
 
     # Added by the client library.

@@ -7,7 +7,7 @@ nothing, and a node calls :func:`check_regexes` in a search process.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 from replicad.query.case import case_variants
@@ -32,6 +32,16 @@ def compile_regex(pattern: str) -> Any:
     except re2.error as exc:
         [reason] = exc.args
         raise ValueError(reason.decode(errors="replace") if isinstance(reason, bytes) else reason) from exc
+
+
+@cache
+def compile_bytes_regex(pattern: bytes) -> Any:
+    """Return an ``re2`` pattern for one of our own expressions, which can match arbitrary bytes."""
+    import re2  # noqa: PLC0415 - most commands do not need it
+
+    options = re2.Options()
+    options.encoding = re2.Options.Encoding.LATIN1
+    return re2.compile(pattern, options)
 
 
 def check_regexes(regexes: Iterable[tuple[int, str]]) -> None:

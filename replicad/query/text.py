@@ -112,10 +112,7 @@ class TextTest(ABC):
         """Return terms that every matching payload contains, for lookup in the index."""
 
     def needles(self) -> list[bytes]:
-        """Return substrings that a lowercased payload must contain in order to match.
-
-        The result is valid only for ASCII payloads that contain no escape sequences (see ``is_plain``).
-        """
+        """Return substrings, each of which occurs in some case-folded reading of every matching payload."""
         return [term.word for term in self.terms()]
 
 

@@ -22,7 +22,6 @@ from functools import cache
 from itertools import chain, groupby
 
 from replicad.errors import BadRequest
-from replicad.query.escapes import may_have_escapes
 from replicad.query.scanning import STEP_BYTES, end_step
 
 # Limits on text filters. Each word costs an index lookup and adds to the time spent per record.
@@ -57,14 +56,6 @@ _MAX_LIGATURE_CHARS = 3  # a few characters expand to entire phrases, which woul
 # Split points in order of preference: an ASCII, Han or Hangul character (never a combining mark), then any character.
 _PIECE_STARTS = (re.compile(rb"[\x00-\x7f\xe4-\xe9\xeb-\xed]"), re.compile(rb"[^\x80-\xbf]"))
 _PIECE_SLACK_BYTES = 4096
-
-
-def is_plain(payload: bytes) -> bool:
-    """Return whether the payload is ASCII without escape sequences, so that lowercasing is enough to normalize it.
-
-    Several payloads can be checked at once: if the result is True for their concatenation, it is True for each payload.
-    """
-    return payload.isascii() and not may_have_escapes(payload)
 
 
 def words_in(text: str) -> list[bytes]:

@@ -10,6 +10,7 @@ from replicad.query.canonical import canonical_query
 from replicad.query.caveats import Caveat, caveats_of
 from replicad.query.compiler import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
 from replicad.query.conditions import (
+    EVERYTHING,
     Condition,
     During,
     HasId,
@@ -25,6 +26,7 @@ from replicad.query.conditions import (
 from replicad.query.event import ASSUMED_YEAR, AUTHOR, BUILTIN_FIELDS, EVENT_TIME, LINE_TIME, STREAM, UNDATED
 from replicad.query.extract import group_names
 from replicad.query.hints import Hint
+from replicad.query.mentions import Mentions, mentions_of
 from replicad.query.parser import parse_query
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.query.tokens import excerpt
@@ -53,7 +55,8 @@ class ParsedRequest:
     undated: Condition | None
     query_leaves: list[Leaf]  # from the query string only, excluding other filter options
     may_read_all: bool  # the principal is not stream-limited
-    caveats: tuple[Caveat, ...]
+    caveats: tuple[Caveat, ...] = ()
+    mentions: Mentions | None = None
 
     @property
     def inspects_log(self) -> bool:
@@ -85,7 +88,8 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
         if grouping.by:
             grouping = replace(grouping, by=(*grouping.by, AUTHOR), ends_with_author=True)
 
-    query_leaves = list(leaves_of(parse_query(match.query))) if match.query else []
+    query = parse_query(match.query) if match.query else EVERYTHING
+    query_leaves = list(leaves_of(query))
     hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
     extracted = group_names(match.extract)
     stored_by = [field for field in grouping.value_fields if field not in extracted]
@@ -99,15 +103,13 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
-    caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None, measured=grouping.measured)
+    parsed = ParsedRequest(request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all)
     # The search that found the offsets has already produced the hints, and searches for hints skip no costly records.
-    if request.offsets or request.skip_costly:
-        return ParsedRequest(
-            request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all, ()
-        )
-    return ParsedRequest(
-        request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves, may_read_all, caveats
-    )
+    if request.offsets or request.skip_costly or request.skip_hints:
+        return parsed
+    caveats = caveats_of(condition, by=stored_by, uses_event_time=undated is not None, measured=grouping.measured)
+    mentions = mentions_of(query, condition=condition)
+    return replace(parsed, preconditions=needs, hints=hints, undated=undated, caveats=caveats, mentions=mentions)
 
 
 def _authorize_condition(principal: Principal, condition: Condition) -> None:

@@ -18,10 +18,11 @@ from replicad.query.compiler import condition_of, streams_condition
 from replicad.query.conditions import Condition, During, all_of, required_parts
 from replicad.query.event import HEADER_PREFIX, TIME, Event, is_builtin_field
 from replicad.query.extract import check_extract
+from replicad.query.facts import facts_of
 from replicad.query.hints import HintCode
+from replicad.query.mentions import MAX_MENTION_HINTS, any_mention
 from replicad.query.parser import parse_query, query_regexes
 from replicad.query.preconditions import has_any_value
-from replicad.query.programs import unparsed_query_for
 from replicad.query.regexes import check_regexes
 from replicad.query.words import check_texts
 from replicad.search.engine.matching import Matcher
@@ -38,7 +39,8 @@ from replicad.search.explanation import (
 from replicad.search.request import ParsedRequest, parse_search
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
-from replicad.wire.records import block_records
+
+PASS_RECORDS = 1024  # per pass of the prefilter, which has a fixed cost
 
 
 @dataclass(slots=True)
@@ -98,7 +100,7 @@ class RecordScan:
         scope = [condition_of(without_content), During(TIME, self._times.start, self._times.stop)]
         self.erased = all_of([has_any_value(HEADER_PREFIX + ERASED_HEADER), *scope])
         self.encrypted = all_of([has_any_value(HEADER_PREFIX + ENCRYPTION_HEADER), *scope])
-        self.unparsed = all_of([parse_query(unparsed_query_for(match.query)), *scope])
+        self.unparsed = all_of([parse_query(facts_of(match.query).unparsed_query), *scope])
         self._streams = {pattern: streams_condition(Streams.of([pattern])) for pattern in parsed.streams.patterns}
         # These are looked for in all records, until one satisfies them.
         everywhere = [self.erased, self.encrypted, *parsed.preconditions, *self._streams.values()]
@@ -109,6 +111,14 @@ class RecordScan:
             self._candidate_probes.append(parsed.undated)
         if not all(is_builtin_field(need.field) for need in parsed.preconditions):
             self._candidate_probes.append(self.unparsed)
+        self._mention_caveats = parsed.mentions.caveats if parsed.mentions else ()
+        self._look_for_mentions([caveat.condition for caveat in self._mention_caveats])
+
+    def _look_for_mentions(self, probes: list[Condition]) -> None:
+        """These probes are looked for in all records too, but they can share one pass."""
+        self._mention_probes = probes
+        self._any_mention = any_mention(probes)
+        self._mention_prefilter = prefilter_of(self._any_mention)
 
     def matches(self, block: Block) -> Iterator[Event]:
         """Yield a block's matches in order. Raises BadRequest, or ValueError if a record is malformed."""
@@ -122,45 +132,51 @@ class RecordScan:
         """Yield the records in the requested streams that the prefilter does not rule out. Raises ValueError."""
         request = self._parsed.request
         stop = min(block.end, request.before_offset)
-        for start in range(max(block.first_offset, request.from_offset or 0), stop, BLOCK_RECORDS):
-            small = block.cut(start, min(stop, start + BLOCK_RECORDS))
-            if any(arrival.time_ms in self._times for arrival in small.arrivals):
-                yield from self._candidates_in(small)
+        for start in range(max(block.first_offset, request.from_offset or 0), stop, PASS_RECORDS):
+            part = block.cut(start, min(stop, start + PASS_RECORDS))
+            if any(arrival.time_ms in self._times for arrival in part.arrivals):
+                yield from self._candidates_in(BlockBytes(part.encode(), self._parsed.streams))
 
-    def _candidates_in(self, block: Block) -> Iterator[Event]:
-        seen = self.observations
-        content = BlockBytes(block.encode(), self._parsed.streams)
+    def _candidates_in(self, content: BlockBytes) -> Iterator[Event]:
         if not content.included:
             return
+        seen = self.observations
         candidates = self._prefilter(content, content.included)
         seen.records += len(content.included)
         seen.has_skipped |= len(candidates) < len(content.included)
-        events: list[Event] = []
+        records = dict(zip(candidates, content.records(candidates, MAX_INT64), strict=True))
 
         def event_at(index: int) -> Event:
-            if not events:
-                events.extend(map(self._matcher.event_of, block_records(block, MAX_INT64)))
-            return events[index]
+            return self._matcher.event_of(records.get(index) or content.records([index], MAX_INT64)[0])
 
         for probe, prefilter in list(self._probes.items()):
             if any(probe.matches(event_at(index)) for index in prefilter(content, content.included)):
                 seen.met.add(probe)
                 del self._probes[probe]
         if any(need in self._probes for need in self._parsed.preconditions):
-            fields = event_at(content.included[-1]).fields
-            names = (name for name in fields if len(name) <= COMPARED_CHARS and not is_builtin_field(name))
-            seen.names.update(islice(names, COMPARED_NAMES - len(seen.names)))
-        for event in map(event_at, candidates):
-            for probe in [probe for probe in self._candidate_probes if probe.matches(event)]:
-                seen.met.add(probe)
-                self._candidate_probes.remove(probe)
-            yield event
+            for event in map(event_at, content.included[::-BLOCK_RECORDS]):
+                names = (name for name in event.fields if len(name) <= COMPARED_CHARS and not is_builtin_field(name))
+                seen.names.update(islice(names, COMPARED_NAMES - len(seen.names)))
+        mentioning = set(self._mention_prefilter(content, content.included))
+        for index in sorted(mentioning.union(candidates)):
+            event = event_at(index)
+            if index in mentioning and self._any_mention.matches(event):
+                seen.met.update(probe for probe in self._mention_probes if probe.matches(event))
+                self._look_for_mentions([probe for probe in self._mention_probes if probe not in seen.met])
+            if index in records:
+                for probe in [probe for probe in self._candidate_probes if probe.matches(event)]:
+                    seen.met.add(probe)
+                    self._candidate_probes.remove(probe)
+                yield event
 
     def explanation(self) -> pb.Explanation:
         """Explain the result as a node would, based on :attr:`observations`."""
         parsed = self._parsed
         seen = self.observations
         hints = [*parsed.hints, *(caveat.hint for caveat in parsed.caveats if caveat.condition in seen.met)]
+        hints += [caveat.hint for caveat in self._mention_caveats if caveat.condition in seen.met][:MAX_MENTION_HINTS]
+        if parsed.mentions and not parsed.mentions.has_all_fields:
+            hints.append(parsed.mentions.unchecked)
         for pattern, probe in self._streams.items():
             if probe not in seen.met:
                 text = f"stream {pattern} contains no records in the searched range; check the stream name"

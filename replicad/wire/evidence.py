@@ -49,6 +49,7 @@ HINT_TEXTS: dict[str, str] = {
     HintCode.FIELD_IN_ENVELOPE: "some records have a queried field inside an envelope, where the query does not look",
     HintCode.MAYBE_ERASED: "the range was not fully checked for erased records",
     HintCode.MAYBE_UNSEARCHABLE: "the range was not fully checked for encrypted or unparsed records",
+    HintCode.MAYBE_VALUE_IN_TEXT: "the range was not fully checked for text lines with a queried value",
     HintCode.OUTSIDE_STREAMS: "the query may refer to records outside the searched streams",
     HintCode.RECORDS_DELETED: "retention has deleted older records, which might have matched",
     HintCode.SHIPPER_TIME: "some records are dated by their shipper, although their own timestamp differs",
@@ -58,6 +59,7 @@ HINT_TEXTS: dict[str, str] = {
     HintCode.UNKNOWN_FIELD: "a queried field was not found in recent records, so it may be misspelled",
     HintCode.UNREADABLE_VALUES: "some values of a queried field have the wrong type, so they could not match",
     HintCode.UNSEARCHABLE: "the range contains encrypted or unparsed records, which could not be searched",
+    HintCode.VALUE_IN_TEXT: "some text lines contain a queried value, but not as a field, so they did not match",
     HintCode.WRONG_TYPE: "the recent values of a queried field have the wrong type, so they could not match",
 }
 _OTHER_HINT_TEXT = "the result may not be what the query suggests; see the hints in the search reference"

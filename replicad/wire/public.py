@@ -135,6 +135,7 @@ class ReadRequest:
     skip_costly: bool = False  # attribute the cost and the rows of a count to authors
     skipped_authors: tuple[str, ...] = ()
     only_author: str = ""
+    skip_hints: bool = False
 
 
 def decode_list(data: bytes) -> ReadRequest:
@@ -181,6 +182,7 @@ def decode_count(data: bytes) -> ReadRequest:
         skip_costly=request.HasField("skip_costly"),
         skipped_authors=tuple(authors),
         only_author=only_author,
+        skip_hints=request.skip_hints,
     )
 
 

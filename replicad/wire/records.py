@@ -159,8 +159,11 @@ def _joined_blocks(messages: Iterable[log_pb2.Block]) -> list[Block]:
     return [join_blocks(run) for run in runs]
 
 
-def block_records(block: Block, commit_size: int) -> list[Record]:
-    """Convert a block to a list of records. Raises ValueError if a record is invalid."""
+def block_records(block: Block, commit_size: int, offsets: Sequence[int] = ()) -> list[Record]:
+    """Convert a block to a list of records. Raises ValueError if a record is invalid.
+
+    If the records are not consecutive, pass their ascending ``offsets``.
+    """
     if not b"".join(block.ids).isascii():
         raise ValueError("an ID is not ASCII")
     epochs: list[int] = []
@@ -171,7 +174,7 @@ def block_records(block: Block, commit_size: int) -> list[Record]:
         epochs += [arrival.epoch] * count
         times += [arrival.time_ms] * count
         authors += [arrival.author.decode()] * count
-    columns = (range(block.first_offset, block.end), epochs, times, map(bytes.decode, block.ids), authors)
+    columns = (offsets or range(block.first_offset, block.end), epochs, times, map(bytes.decode, block.ids), authors)
     return _zip_records(columns, headers=block.headers, payloads=block.payloads, commit_size=commit_size)
 
 
@@ -207,7 +210,7 @@ def committed_record(stored: StoredRecord) -> Record:
 def _zip_records(
     columns: _Columns, *, headers: Sequence[bytes], payloads: Sequence[bytes], commit_size: int
 ) -> list[Record]:
-    """Assemble one or more consecutive records from columns. Raises ValueError if any headers are invalid."""
+    """Assemble one or more ascending records from columns. Raises ValueError if any headers are invalid."""
     offsets, *_ = columns
     if offsets[0] < commit_size <= offsets[-1]:
         committed: Iterable[bool] = [offset < commit_size for offset in offsets]

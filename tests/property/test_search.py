@@ -1,4 +1,4 @@
-"""Property tests that the search index, a scan and a naive model return the same records and counts."""
+"""Property tests that the index, a scan, the archive and a naive model return the same records and counts."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ from replicad.query.compiler import condition_of
 from replicad.query.conditions import Condition, HasField, HasText, HasValue
 from replicad.query.event import Event
 from replicad.query.filters import Filter
+from replicad.query.mentions import MAX_MENTION_HINTS
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals
 from replicad.query.words import words_in
@@ -35,6 +36,8 @@ from replicad.search.engine.prefilter import BlockBytes, prefilter_of
 from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
 from replicad.server.services.retention.expiry import base_for
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.public import ReadRequest
 from replicad.wire.records import block_records
 from tests.support.query_model import (
     AUTHORS,
@@ -47,7 +50,7 @@ from tests.support.query_model import (
     quoted,
     random_query,
 )
-from tests.support.searching import SearchedLog
+from tests.support.searching import SearchedLog, mention_hints
 from tests.support.texts import words_of
 
 QUERIES = 6  # for each log
@@ -159,6 +162,11 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
         in_time = sorted(expected, key=lambda offset: (records[offset].times_ms["event"], offset))[::step]
         ordered = Range(offsets.start, filter=match, limit=limit, end=offsets.stop, newest_first=step < 0, scan=scan)
         assert log.timeline(Timeline(ordered)) == in_time[:limit], (match, scan)
+    request = ReadRequest(offsets.start, "committed", limit, 0, match, before_offset=max(0, offsets.stop))
+    archived, explanation = log.scan_like_the_archive(request)
+    assert archived == expected, match
+    hints = mention_hints(page.explanation for page in log.responses(pb.ListResponse, request, offsets[::step]))
+    assert hints == mention_hints([explanation]) or len(hints) >= MAX_MENTION_HINTS, match
     others, _ = log.count(replace(match, query=f"NOT {query.text}"), offsets)
     assert len(expected) + others == len(candidates), match
     log.principal = ANONYMOUS

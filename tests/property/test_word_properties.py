@@ -8,9 +8,8 @@ from itertools import combinations, cycle
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replicad.query.escapes import readings_of
 from replicad.query.text import pattern_test
-from replicad.query.words import fold, is_plain, word_line, words_in
+from replicad.query.words import words_in
 from tests.support.texts import checked_accepts, words_of
 
 ASCII_PARTS = ["Anna", "7", "41", "011", "cmd", "=", "6C73202F", "&", "lt;", "%", "%41", "#", *' ./:-"_@']
@@ -33,18 +32,6 @@ def test_an_accepted_payload_has_the_terms_and_needles(parts: list[str], last_by
             checked_accepts(test, content)
             assert not checked_accepts(test, b"")
             assert pattern_test(test.pieces) == test
-
-
-@given(st.lists(ascii_parts.map("".join).map(str.encode), max_size=3))
-def test_plain_payloads_can_be_handled_together(payloads: list[bytes]) -> None:
-    spaced = b" ".join(payloads)
-    if is_plain(b"".join(payloads)) or is_plain(spaced):
-        assert all(map(is_plain, payloads))
-    if is_plain(spaced):
-        assert words_of(spaced).split() == b"".join(map(words_of, payloads)).split()
-    for payload in filter(is_plain, payloads):
-        assert list(readings_of(payload)) == [payload]
-        assert words_of(payload).split() == word_line(fold(payload)).split()
 
 
 @given(ascii_parts.map("".join), any_parts.map("".join), st.lists(st.booleans(), min_size=1), st.floats())

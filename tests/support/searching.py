@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import pickle
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
@@ -24,6 +24,7 @@ from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.query.filters import Filter
+from replicad.query.hints import Hint, HintCode, hints_in
 from replicad.search.engine import execution, lookup
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.engine.prefilter import BlockBytes
@@ -32,6 +33,7 @@ from replicad.search.index.builder import IndexBuilder
 from replicad.search.index.catalog import SearchIndex
 from replicad.search.index.splits import IndexLimits
 from replicad.search.process.pool import ProcessPool
+from replicad.search.scan import RecordScan, parse_scan
 from replicad.security.roles import ANONYMOUS
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.reader import LogReader
@@ -64,6 +66,11 @@ class InlinePool(ProcessPool):
 
 def _copied(value: T) -> T:
     return cast(T, pickle.loads(pickle.dumps(value)))  # noqa: S301 - our own
+
+
+def mention_hints(explanations: Iterable[pb.Explanation]) -> set[Hint]:
+    codes = (HintCode.VALUE_IN_TEXT, HintCode.MAYBE_VALUE_IN_TEXT)
+    return {hint for explanation in explanations for hint in hints_in(explanation) if hint.code in codes}
 
 
 class SearchedLog:
@@ -170,6 +177,13 @@ class SearchedLog:
                 group_values = (value, second_value)[: len(by)]
                 counts[row.time_ms, *group_values] += row.count
         return sum(response.total for response in responses), counts
+
+    def scan_like_the_archive(self, request: ReadRequest) -> tuple[list[int], pb.Explanation]:
+        """Return the offsets of the matches, and the explanation."""
+        scan = RecordScan(parse_scan(request))
+        blocks = self.store.blocks([range(self.store.begin, len(self.records))], max_bytes=1 << 30)
+        offsets = [event.record.offset for block in blocks for event in scan.matches(block.decode())]
+        return offsets, scan.explanation()
 
     async def _serve(self, request: ReadRequest, response: ResponseT) -> ResponseT:
         """Respond to one request as the service would."""

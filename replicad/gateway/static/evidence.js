@@ -23,6 +23,7 @@ const HINT_TEXTS = new Map([
   ["field_in_envelope", "some records have a queried field inside an envelope, where the query does not look"],
   ["maybe_erased", "the range was not fully checked for erased records"],
   ["maybe_unsearchable", "the range was not fully checked for encrypted or unparsed records"],
+  ["maybe_value_in_text", "the range was not fully checked for text lines with a queried value"],
   ["outside_streams", "the query may refer to records outside the searched streams"],
   ["records_deleted", "retention has deleted older records, which might have matched"],
   ["shipper_time", "some records are dated by their shipper, although their own timestamp differs"],
@@ -32,6 +33,7 @@ const HINT_TEXTS = new Map([
   ["unknown_field", "a queried field was not found in recent records, so it may be misspelled"],
   ["unreadable_values", "some values of a queried field have the wrong type, so they could not match"],
   ["unsearchable", "the range contains encrypted or unparsed records, which could not be searched"],
+  ["value_in_text", "some text lines contain a queried value, but not as a field, so they did not match"],
   ["wrong_type", "the recent values of a queried field have the wrong type, so they could not match"],
 ]);
 const OTHER_HINT_TEXT = "the result may not be what the query suggests; see the hints in the search reference";

@@ -89,6 +89,8 @@ function recordsOf({ code, values }) {
       const search = { q: `${quotedName(values.nested_field)}:*` };
       return { label: `with ${shortLine(values.nested_field)} instead`, search };
     }
+    case "value_in_text":
+      return { label: `with the value in text, but without ${shortLine(values.field)}`, search: { q: values.query } };
     case "erased":
     case "maybe_erased":
       return { label: "erased", search: { q: values.query, ...anyTime } };

@@ -6,5 +6,8 @@ Attackers write parts of every log line, such as user names and command argument
 time, anchor its patterns in text that the logging program controls, and report a line as incomplete rather than choose
 between two interpretations.
 
+Scans assume that a field's value is copied from the payload, apart from escapes. A parser must list any other field in
+its COMPUTED_FIELDS, which ``layers`` collects.
+
 The search index stores the results, so increment FORMAT in search/index/splits.py if you change them.
 """

@@ -5,9 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from replicad.query.escapes import AUDIT_ENCODED_KEY
 from replicad.query.formats.parsed import MAX_FIELDS, Fields, Parsed, fields_from, unique_fields
 
 AUDITD = "auditd"
+COMPUTED_FIELDS = ("event.id",)
 
 _HEADER = re.compile(
     r"""
@@ -31,7 +33,7 @@ _PAIR = re.compile(
 _PROGRAM_TEXT = re.compile(rf"(.*)'{_ESCAPED_SEPARATOR}? *+((?:[A-Z]++=.*)?)")
 _RECORD_TYPE = re.compile(r"(?:[A-Z][A-Z\d_]++|<audit-\d++>) ")
 #: These values are quoted, or hex-encoded if they contain a space, a quote or an unusual byte.
-_ENCODED_KEY = re.compile(r"acct|cmd|o?comm|cwd|data|dir|exe|file|grp|key|name|path|proctitle|profile|vm|watch")
+_ENCODED_KEY = re.compile(AUDIT_ENCODED_KEY)
 _ARGUMENT_KEY = re.compile(r"a[0-9]+(?:\[[0-9]+\])?")  # encoded in EXECVE records, but plain numbers in all others
 _HEX = re.compile(r"[0-9A-F]++")
 _RULE_KEY_SEPARATOR = "\x01"

@@ -10,6 +10,7 @@ from replicad.query.times import MONTH
 
 PROGRAM = "process.name"
 REPEATED = "log.syslog.repeated"
+COMPUTED_FIELDS = ("log.syslog.facility.code", "log.syslog.severity.code")
 
 _CLOCK = r"\d\d:\d\d:\d\d(?>[.,]\d{1,9}|)"
 _OFFSET = r"[+-]\d\d(?>:?\d\d|)"

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
+from replicad.query.formats import auditd, headers, pam, sshd, sudo
 from replicad.query.formats.access import parse_access
 from replicad.query.formats.auditd import parse_auditd, parse_forwarded_audit, parse_journal_audit
 from replicad.query.formats.cef import CEF, parse_cef
@@ -35,6 +36,7 @@ MESSAGE_FIELDS = (MESSAGE, "MESSAGE", "log", "body")  # where shippers put the o
 MESSAGE_PREFIXES = tuple(f"{name}." for name in MESSAGE_FIELDS)
 #: rsyslog and Docker use the other two. So do applications, so they are parsed only if the program is known.
 LINE_FIELDS = (*MESSAGE_FIELDS, "msg", "line")
+COMPUTED_FIELDS = tuple(name for parser in (auditd, headers, pam, sshd, sudo) for name in parser.COMPUTED_FIELDS)
 MAX_LAYERS = 8  # each one may copy the entire payload
 
 _SAMPLE_BYTES = 4096  # enough to recognize the format of an oversized payload

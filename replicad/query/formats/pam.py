@@ -9,6 +9,7 @@ from replicad.query.formats.parsed import Parsed, fields_from, source_fields
 
 PAM = "pam"
 SU = "su"
+COMPUTED_FIELDS = ("event.action", "event.outcome", "pam.service")  # the service can come from a header
 
 _MODULE = re.compile(r"pam_\w++\((?P<service>[^\s:()]++):\w++\): ")
 #: pam_unix logs only the first failure of a connection immediately, and summarizes the others when it ends.

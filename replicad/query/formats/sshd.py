@@ -18,6 +18,7 @@ from replicad.query.formats.parsed import Parsed, fields_from, source_fields
 
 SSHD = "sshd"
 EVENT_COUNT = "event.count"
+COMPUTED_FIELDS = ("event.action", "event.outcome", EVENT_COUNT, "source.network", "ssh.invalid_user")
 
 _TRUNCATED_CHARS = 500  # sshd cuts messages at this length, which could remove the real peer
 

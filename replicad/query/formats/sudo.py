@@ -7,6 +7,7 @@ import re
 from replicad.query.formats.parsed import Parsed, fields_from
 
 SUDO = "sudo"
+COMPUTED_FIELDS = ("event.action", "event.outcome")
 
 _KEYS = ("HOST", "TTY", "CHROOT", "PWD", "USER", "GROUP", "TSID", "ENV")  # in the order in which sudo writes them
 _VALUE = rf"(?>.*?(?= ; (?:{'|'.join(_KEYS)}|COMMAND)=))"

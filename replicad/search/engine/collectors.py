@@ -17,6 +17,7 @@ from typing import Self
 from google.protobuf.message import Message
 
 from replicad.errors import BadRequest, ErrorVariant
+from replicad.log.limits import MAX_INT64
 from replicad.log.splice import field_bytes
 from replicad.query.canonical import in_quotes
 from replicad.query.conditions import Condition
@@ -475,9 +476,16 @@ class FieldSummary(Collector):
 
 
 class FirstMatch(Collector):
-    """Stops the search at its first match, and stores which of ``conditions`` that record satisfies."""
+    """Stops the search at its first match, and stores which of ``conditions`` that record satisfies.
 
-    def __init__(self, conditions: Sequence[Condition] = ()) -> None:
+    Attributes:
+        budget: How many more candidates the search may take from the index. It becomes negative, and the search stops,
+            at the first one beyond that. Candidates are always in the searched streams, and that one is the same
+            wherever the splits end, so this reveals nothing about other streams.
+    """
+
+    def __init__(self, conditions: Sequence[Condition] = (), *, budget: int = MAX_INT64) -> None:
+        self.budget = budget
         self._conditions = conditions
         self._is_found = False
         self.met: set[Condition] = set()
@@ -489,7 +497,7 @@ class FirstMatch(Collector):
 
     @property
     def has_enough(self) -> bool:
-        return self._is_found
+        return self._is_found or self.budget < 0
 
 
 class AnyMatch(Tally):

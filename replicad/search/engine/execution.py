@@ -32,6 +32,7 @@ from replicad.search.engine.collectors import (
     Aggregate,
     AuthorTally,
     Collector,
+    FirstMatch,
     Tally,
     TimelineKeys,
     TooManyRows,
@@ -45,7 +46,7 @@ from replicad.search.index.splits import BrokenSplit, Split
 from replicad.search.offsets import cut_at_multiples, part_within
 from replicad.search.process.channel import REPORT_OFFSET
 from replicad.storage.store import parsing_block
-from replicad.wire.records import Record, block_records
+from replicad.wire.records import Record
 
 CollectorT = TypeVar("CollectorT", bound=Collector)
 
@@ -206,12 +207,16 @@ class SearchState(Generic[CollectorT]):
             self.set_candidates((), within=offsets)
             return
         limit = self._limits.lookup_records
+        if isinstance(self.collector, FirstMatch):
+            limit = min(limit, max(1, self.collector.budget))
         with looking_up(split, self.query) as lookup:
             count_offsets = min(self._count_offsets, lookup.count_offsets)
             counts = count_offsets > 0
             if counts:
                 offsets = offsets[:count_offsets]
             candidates = lookup.candidates(offsets, limit=limit, only_undecided=counts, event_times=event_times)
+        if isinstance(self.collector, FirstMatch):
+            self.collector.budget -= len(candidates)
         if len(candidates) == limit:  # there may be more
             offsets = offsets[: offsets.index(candidates[-1]) + 1]
         if counts:
@@ -321,14 +326,9 @@ class SearchState(Generic[CollectorT]):
             if isinstance(self.collector, AuthorTally):
                 for author, size_bytes in block_bytes.block.author_sizes(block_bytes.included):
                     self.collector.cpu_s[author] += READ_RECORD_S + READ_BYTE_S * size_bytes
-            indexes = prefilter(block_bytes, block_bytes.included)
-            if not indexes:
-                return []
-            # Blocks are decoded by column, so including the records in between is cheaper than decoding each one.
-            span = range(block.first_offset + indexes[0], block.first_offset + indexes[-1] + 1)
-            records = block_records(block_bytes.block.decode(span), self.commit_size)
+            records = block_bytes.records(prefilter(block_bytes, block_bytes.included), self.commit_size)
         self.work += RECORD_WORK * len(records)
-        return [records[index - indexes[0]] for index in indexes]
+        return records
 
     def _offer_timed(self, record: Record) -> bool:
         tally = cast(AuthorTally, self.collector)

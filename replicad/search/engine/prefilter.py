@@ -1,7 +1,8 @@
 """Rule out records by searching a block's raw bytes before decoding it.
 
 A *needle* is a string that every match must contain. Searching an entire column of the block with ``bytes.find`` is
-much faster than testing each record. The prefilter allows false positives, but never false negatives.
+much faster than testing each record. The prefilter allows false positives, but never false negatives. A needle may
+be escaped or need folding, so a payload with a *disguise* (:mod:`replicad.query.escapes`) passes without it.
 
 Each condition compiles to a *prefilter*: a function that takes record indexes and returns those that may match.
 """
@@ -9,25 +10,29 @@ Each condition compiles to a *prefilter*: a function that takes record indexes a
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from os.path import commonprefix
 
-from replicad.log.block import EncodedBlock
-from replicad.log.record import encode_headers
+from replicad.log.block import Arrival, Block, EncodedBlock
+from replicad.log.record import TIMESTAMP_PREFIX, encode_headers
 from replicad.log.source_ids import name_of
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Not, Or
-from replicad.query.event import AUTHOR, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
-from replicad.query.formats.layers import LINE_FIELDS
+from replicad.query.escapes import DISGUISE, LITERAL_RUN
+from replicad.query.event import AUTHOR, FORMAT, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
+from replicad.query.formats.json_objects import JSON
+from replicad.query.formats.layers import COMPUTED_FIELDS, LINE_FIELDS
+from replicad.query.regexes import compile_bytes_regex
 from replicad.query.scanning import end_step
 from replicad.query.values import Equals
-from replicad.query.words import is_plain
+from replicad.wire.records import Record, block_records
 
 MAX_NEEDLES = 4  # per condition; only the longest are used, because each costs a pass over the block
 
-_MESSAGE_KEYS = {f'"{name.lower()}"'.encode() for name in LINE_FIELDS}
+_ENVELOPE_NEEDLES = sorted({b"\\u", *(f'"{name.lower()}"'.encode() for name in LINE_FIELDS)})  # a key can be escaped
 _HAS_SHORT_ESCAPE = re.compile(rb'["\\/\x00-\x1f]').search  # JSON escapes all other characters only as \uXXXX
 
 
@@ -56,29 +61,50 @@ class BlockBytes:
         self.ids = borders[: count + 1]
         self.headers = borders[count : 2 * count + 1]
         self.payloads = borders[2 * count :]
-        self._not_plain: set[int] | None = None
-        self._with_text: set[int] | None = None
+        self._disguised: set[int] | None = None
+        self._has_text: dict[int, bool] = {}
+        self._arrivals: list[Arrival] = []
 
-    def with_text(self) -> set[int]:
-        """Return the indexes of payloads that are not JSON objects or may be envelopes."""
-        if self._with_text is None:
-            included = self.included
-            self._with_text = {index for index in included if not self.content.startswith(b"{", self.payloads[index])}
-            for key in _MESSAGE_KEYS:
-                self._with_text.update(_containing([key], self.content, self.payloads, included))
-        return self._with_text
+    def arrivals(self) -> list[Arrival]:
+        if not self._arrivals:
+            self._arrivals = self.block.arrivals(self.payloads[-1])
+        return self._arrivals
 
-    def not_plain(self) -> set[int]:
+    def disguised(self) -> set[int]:
         """Return the indexes of payloads whose words may not appear in them literally."""
-        if self._not_plain is None:
-            content = self.block.content
-            borders = self.payloads
-            not_plain: set[int] = set()
-            if not is_plain(content[borders[0] : borders[-1]]):
-                indexes = range(self.block.count)
-                not_plain = {index for index in indexes if not is_plain(content[borders[index] : borders[index + 1]])}
-            self._not_plain = not_plain
-        return self._not_plain
+        if self._disguised is None:
+            search = compile_bytes_regex(DISGUISE).search
+            self._disguised = set()
+            position = self.payloads[0]
+            while match := search(self.block.content, position, self.payloads[-1]):
+                end_step()
+                following = bisect_right(self.payloads, match.start())
+                self._disguised.add(following - 1)
+                position = self.payloads[following]
+        return self._disguised
+
+    def with_text(self, indexes: Indexes) -> Indexes:
+        """Return the indexes of payloads that may be text or envelopes, and so may have extracted fields."""
+        if new := [index for index in indexes if index not in self._has_text]:
+            in_messages = (partial(_in_payloads, [needle]) for needle in _ENVELOPE_NEEDLES)
+            self._has_text |= dict.fromkeys(new, False)
+            self._has_text |= dict.fromkeys(_through_any([_not_json, *in_messages], self, new), True)
+        return [index for index in indexes if self._has_text[index]]
+
+    def records(self, indexes: Indexes, commit_size: int) -> list[Record]:
+        """Decode only these records. Raises ValueError if one of them is malformed."""
+        if not indexes:
+            return []
+        content = self.block.content
+        arrivals = self.arrivals()
+
+        def column(borders: list[int]) -> list[bytes]:
+            return [content[borders[index] : borders[index + 1]] for index in indexes]
+
+        offsets = [self.block.first_offset + index for index in indexes]
+        ids, headers, payloads = map(column, (self.ids, self.headers, self.payloads))
+        block = Block(offsets[0], ids, headers, payloads, [arrivals[index] for index in indexes], salts=b"")
+        return block_records(block, commit_size, offsets)
 
 
 Indexes = Sequence[int]  # ascending record positions within a block
@@ -107,7 +133,7 @@ def prefilter_of(condition: Condition) -> Prefilter:
         case Or(parts):
             prefilter = partial(_through_any, list(map(prefilter_of, parts)))
         case HasText(test) if test.needles():
-            prefilter = partial(_with_words, _longest(test.needles()))
+            prefilter = _words_prefilter(b" ".join(test.needles()))
         case HasId(record_id):
             # A matching ID either equals this one or, for a log shipper event, starts with the name derived from it.
             prefilter = partial(_in_ids, _encoded([commonprefix([record_id, name_of(record_id)])]))  # noqa: RUF071 - no paths
@@ -118,6 +144,9 @@ def prefilter_of(condition: Condition) -> Prefilter:
             prefilter = partial(_by_author, condition)
         case Not(HasValue(field) as excluded) if field == AUTHOR:
             prefilter = partial(_by_other_author, excluded)
+        case HasValue(field, test) if field == FORMAT and not test.accepts(JSON):
+            # Searches ignore the payload of a timestamp record.
+            prefilter = partial(_through_any, [_not_json, partial(_in_ids, [TIMESTAMP_PREFIX.encode()])])
         case HasValue(field, test):
             prefilter = _field_prefilter(field, test.needles())
         case HasField(field):
@@ -137,16 +166,28 @@ def _field_prefilter(field: str, in_value: Sequence[str]) -> Prefilter:
     in_headers = partial(_in_headers, needles)
     if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
-    escape = b"\\" if any(map(_HAS_SHORT_ESCAPE, needles)) else b"\\u"
-    prefilters: list[Prefilter] = [
-        _with_extracted_fields,
-        in_headers,
-        partial(_in_payloads, needles),
-        partial(_in_payloads, [escape]),
-    ]
-    if field == field.upper():  # possibly a journal field, whose value can be encoded as a byte array
-        prefilters += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
-    return partial(_through_any, prefilters)
+    prefilters: list[Prefilter] = [BlockBytes.with_text]  # the names of extracted fields need not be in the payload
+    if field not in LINE_FIELDS:  # otherwise the first has already passed the payloads with this key
+        prefilters.append(partial(_in_payloads, needles))
+        if any(map(_HAS_SHORT_ESCAPE, needles)):
+            prefilters.append(partial(_in_payloads, [b"\\"]))
+        if field == field.upper():  # possibly a journal field, whose value can be encoded as a byte array
+            prefilters += [partial(_in_payloads, [start % field.encode()]) for start in (b'"%b":[', b'"%b": [')]
+    in_payloads: Prefilter = partial(_through_any, prefilters)
+    if not field.endswith(COMPUTED_FIELDS):  # a name that is already taken gets a prefix
+        with_value = partial(_with_runs, _runs_in(" ".join(in_value).encode(errors="replace").lower()))
+        in_payloads = partial(_through_all, [with_value, in_payloads])
+    return partial(_through_any, [in_headers, in_payloads])
+
+
+def _words_prefilter(folded: bytes) -> Prefilter:
+    """Return the prefilter for payloads whose readings must contain these space-separated strings."""
+    with_runs = partial(_with_runs, _runs_in(folded))
+    return with_runs if folded.isascii() else partial(_through_all, [with_runs, _beyond_ascii])
+
+
+def _runs_in(text: bytes) -> list[bytes]:
+    return _longest(LITERAL_RUN.findall(text))
 
 
 def _encoded(texts: Iterable[str]) -> list[bytes]:
@@ -171,9 +212,11 @@ def _through_all(prefilters: Sequence[Prefilter], block: BlockBytes, indexes: In
 
 def _through_any(prefilters: Sequence[Prefilter], block: BlockBytes, indexes: Indexes) -> Indexes:
     passed: set[int] = set()
+    rejected = indexes
     for prefilter in prefilters:
-        if len(passed) < len(indexes):
-            passed.update(prefilter(block, indexes))
+        if rejected and (more := prefilter(block, rejected)):
+            passed.update(more)
+            rejected = [index for index in rejected if index not in passed]
     return sorted(passed)
 
 
@@ -189,19 +232,26 @@ def _in_payloads(needles: Sequence[bytes], block: BlockBytes, indexes: Indexes) 
     return _containing(needles, block.content, block.payloads, indexes)
 
 
-def _with_extracted_fields(block: BlockBytes, indexes: Indexes) -> Indexes:
-    """Pass the records that may have extracted fields, whose names and values need not appear in the payload."""
-    return sorted(block.with_text().intersection(indexes))
+def _not_json(block: BlockBytes, indexes: Indexes) -> Indexes:
+    return [index for index in indexes if not block.content.startswith(b"{", *block.payloads[index : index + 2])]
 
 
-def _with_words(needles: Sequence[bytes], block: BlockBytes, indexes: Indexes) -> Indexes:
-    not_plain = block.not_plain()
-    with_needles = _in_payloads(needles, block, indexes)
-    return sorted(not_plain.intersection(indexes).union(with_needles)) if not_plain else with_needles
+def _with_runs(runs: Sequence[bytes], block: BlockBytes, indexes: Indexes) -> Indexes:
+    return _or_disguised(_in_payloads(runs, block, indexes), block, indexes)
+
+
+def _beyond_ascii(block: BlockBytes, indexes: Indexes) -> Indexes:
+    borders = block.payloads
+    passed = [index for index in indexes if not block.content[borders[index] : borders[index + 1]].isascii()]
+    return _or_disguised(passed, block, indexes)
+
+
+def _or_disguised(passed: Indexes, block: BlockBytes, indexes: Indexes) -> Indexes:
+    return passed if len(passed) == len(indexes) else sorted(block.disguised().intersection(indexes).union(passed))
 
 
 def _by_author(condition: HasValue, block: BlockBytes, indexes: Indexes) -> Indexes:
-    arrivals = block.block.arrivals(block.payloads[-1])
+    arrivals = block.arrivals()
     authors = {arrivals[index].author for index in indexes}
     accepted = {author for author in authors if condition.test.accepts(author.decode())}
     return [index for index in indexes if arrivals[index].author in accepted]
@@ -212,7 +262,7 @@ def _by_other_author(excluded: HasValue, block: BlockBytes, indexes: Indexes) ->
 
 
 def _by_time(times: range, block: BlockBytes, indexes: Indexes) -> Indexes:
-    arrivals = block.block.arrivals(block.payloads[-1])
+    arrivals = block.arrivals()
     return [index for index in indexes if arrivals[index].time_ms in times]
 
 
@@ -220,7 +270,8 @@ def _containing(needles: Sequence[bytes], content: bytes, borders: Sequence[int]
     """Return the indexes whose values contain all needles. Value i is ``content[borders[i] : borders[i + 1]]``."""
     for needle in map(bytes.lower, needles):
         end_step()
-        if content.find(needle, borders[0], borders[-1]) < 0:  # the usual case in a scan
+        is_dense = 2 * len(indexes) > len(borders)
+        if is_dense and content.find(needle, borders[0], borders[-1]) < 0:  # the usual case in a scan
             return []
         indexes = [index for index in indexes if content.find(needle, borders[index], borders[index + 1]) >= 0]
     return indexes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import json
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
@@ -37,7 +38,7 @@ from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
 from tests.support.builders import signer
 from tests.support.queries import checked_parse, event_with
-from tests.support.texts import checked_accepts
+from tests.support.texts import check_prefilter, checked_accepts
 
 _LINE_CHARS = 5000  # maximum error length: the longest config value plus the message about it
 
@@ -175,6 +176,15 @@ def text_search(data: bytes) -> None:
     except ValueError:
         return
     checked_accepts(test, payload)
+
+
+def prefilter(data: bytes) -> None:
+    """The prefilter must pass a line for each of its words and values, alone and in nested envelopes."""
+    line = data.decode(errors="replace")
+    entry = json.dumps({"__CURSOR": "s", "_COMM": "sshd", "_UID": "0", "MESSAGE": line}, ensure_ascii=False)
+    for payload in (data, entry.encode(), json.dumps({"log": entry}, ensure_ascii=False).encode()):
+        check_prefilter(payload, {})
+    check_prefilter(data, {"program": "login(pam_unix)"})
 
 
 def _text_searches() -> list[bytes]:
@@ -439,6 +449,7 @@ TARGETS = (
         _text_searches,
     ),
     Target("text.query", query, (BadRequest,), ("query.parser.parse_query",), _queries),
+    Target("text.prefilter", prefilter, (), (), _log_lines),
     Target("text.log_line", log_line, (), _FORMAT_PARSERS, _log_lines),
     Target(
         "text.stated_time",

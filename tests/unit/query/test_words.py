@@ -13,12 +13,13 @@ import pytest
 from replicad.query.escapes import ESCAPE_LEVELS, readings_of
 from replicad.query.scanning import STEP_BYTES, matches_in, position_of
 from replicad.query.text import Payload, pattern_test
-from replicad.query.words import fold, is_plain
-from tests.support.texts import words_of
+from replicad.query.words import fold
+from tests.support.texts import block_of, words_of
 
 
-def test_ordinary_events_are_plain() -> None:
-    assert is_plain(b'{"uri":"/a?b=1&id=0B1C2D3E4F#top","note":"95% of #4711","ports":[22,80],"audit":"a0=7ffd12"}')
+def test_ordinary_events_have_no_disguise() -> None:
+    event = r'{"uri":"\/a?b=1&id=0B1C2D3E4F#top","note":"95% of \"#4711\" für Иван","ports":[22,80],"a":"a0=7ffd12"}'
+    assert not block_of(event.encode()).disguised()
 
 
 def test_escapes_that_change_no_word_add_nothing_to_the_index() -> None:

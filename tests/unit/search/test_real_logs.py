@@ -169,7 +169,8 @@ def test_extract(log: SearchedLog) -> None:
 @pytest.mark.parametrize(
     ("query", "match", "cause", "code"),
     [
-        ("action:delete", {"action": "delete"}, {"message": "action=delete"}, "field_in_envelope"),
+        ("action:del*", {"action": "delete"}, {"message": "action=delete"}, "field_in_envelope"),
+        ("user:bo", "user=bo", "login of bo", "value_in_text"),
         ("user:bo", "user=bo", f"{T} h app: message repeated 2 times: [ user=bo]", "repeated_messages"),
         ("size:>1", {"size": [2, "-"]}, {"size": "2 MB"}, "unreadable_values"),
         ("ip:10.0.0.0/8", {"ip": "10.0.0.1"}, {"ip": "web-1"}, "unreadable_values"),

@@ -307,12 +307,12 @@ def test_the_prefilter_rules_out_records_by_each_condition(log: SearchedLog, mat
     assert [256 + index for index in prefilter_of(condition_of(match))(BlockBytes(block), range(64))] == passed
 
 
-def test_prefilter_rules_out_json_by_field_but_passes_text_and_envelopes(tmp_path: Path) -> None:
-    payloads = [b'{"user":"ANNA"}', b'{"user":"bo"}', b'{"other":"anna"}', b"text", b'{"MESSAGE":"text"}']
+def test_prefilter_requires_the_value_and_also_the_name_in_plain_json(tmp_path: Path) -> None:
+    payloads = [b'{"user":"ANNA"}', b'{"user":"bo"}', b'{"other":"anna"}', b"anna", b'{"MESSAGE":"anna"}', b"text"]
     with closing(SearchedLog(tmp_path)) as log:
         log.add([(payload, {}) for payload in payloads])
-        [block] = log.store.blocks([range(5)], max_bytes=1)
-    assert prefilter_of(condition_of(Filter(query="user:Anna")))(BlockBytes(block), range(5)) == [0, 3, 4]
+        [block] = log.store.blocks([range(6)], max_bytes=1)
+    assert prefilter_of(condition_of(Filter(query="user:Anna")))(BlockBytes(block), range(6)) == [0, 3, 4]
 
 
 def test_a_header_that_no_record_can_have_matches_none(log: SearchedLog) -> None:

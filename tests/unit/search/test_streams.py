@@ -125,6 +125,7 @@ def steps_beside(directory: Path, other: object) -> list[object]:
             "sec*",
             "user:*cret",
             "user:mira",
+            "owner:secret",
             "NOT salary:>5",
             "salery:1",
             "@event_time:>=2001-01-01",
@@ -147,7 +148,7 @@ def steps_beside(directory: Path, other: object) -> list[object]:
 
 @pytest.mark.extended
 def test_no_step_depends_on_the_content_of_another_stream(tmp_path: Path) -> None:
-    wide = {"salary": 9, **dict.fromkeys("abcdefgh", 0), "user": "secret", "ip": "10.1.2.3"}
+    wide = {"salary": 9, **dict.fromkeys("abcdefgh", 0), "user": "secret", "ip": "10.1.2.3", "log": "secret"}
     assert steps_beside(tmp_path / "wide", wide) == steps_beside(tmp_path / "plain", {"time": 1_600_000_000})
 
 

@@ -6,7 +6,7 @@ Most of them require additional searches. Hints about a whole result, such as wh
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
@@ -14,13 +14,10 @@ from typing import NamedTuple
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.limits.quota import Share
 from replicad.log.limits import MAX_INT64
-from replicad.log.streams import Streams
 from replicad.query.caveats import Caveat
-from replicad.query.conditions import (
-    Or,
-    all_of,
-)
+from replicad.query.conditions import Condition, Or, all_of
 from replicad.query.hints import Hint, HintCode
+from replicad.query.mentions import MAX_MENTION_HINTS, Mentions, any_mention
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.search.engine.collectors import (
     FirstMatch,
@@ -38,15 +35,19 @@ from replicad.wire.pages import Page
 Response = Page | pb.CountResponse | pb.FieldsResponse
 MAX_CAVEAT_HINTS = 4  # each one takes a search
 MAX_CACHED_QUERIES = 64
+#: How many indexed records a search for mentions may read in vain, such as journal entries with the value in a field.
+MENTION_BUDGET = 256
 
 
 class _SearchState(NamedTuple):
     searched: range
     found_at: Mapping[Hint, int]  # the offset of a record to which each hint applies
+    abandoned_at: int | None = None  # the offset at which the budget ran out
 
     def can_continue_in(self, offsets: range) -> bool:
         is_adjacent = offsets.start in self.searched or offsets.start == self.searched.stop
-        return is_adjacent and all(offset in offsets for offset in self.found_at.values())
+        relevant = [*self.found_at.values(), *([] if self.abandoned_at is None else [self.abandoned_at])]
+        return is_adjacent and all(offset in offsets for offset in relevant)
 
 
 class CaveatSearch:
@@ -60,28 +61,67 @@ class CaveatSearch:
         self._runner = runner
         self._progress: dict[object, _SearchState] = {}  # least recently used first
 
-    async def hints(
-        self, caveats: tuple[Caveat, ...], offsets: range, share: Share, *, streams: Streams, may_read_all: bool
-    ) -> list[Hint]:
-        """Return the hints that apply to a record in these offsets and streams. Raises ServiceError."""
-        key = (share.principal, streams, caveats, offsets.step)
+    async def hints(self, parsed: ParsedRequest, offsets: range, share: Share) -> list[Hint]:
+        """Return the hints of the caveats that apply to a record in these offsets. Raises ServiceError."""
+        progress = await self._advance(parsed.caveats, parsed, offsets, share, combine=Or, max_hints=MAX_CAVEAT_HINTS)
+        return list(progress.found_at)[:MAX_CAVEAT_HINTS]
+
+    async def mention_hints(
+        self, mentions: Mentions, parsed: ParsedRequest, offsets: range, share: Share
+    ) -> tuple[list[Hint], range]:
+        """Return the hints about mentions, and the prefix of ``offsets`` for which they are valid.
+
+        Raises ServiceError.
+        """
+        caveats = mentions.caveats
+        progress = await self._advance(
+            caveats, parsed, offsets, share, combine=any_mention, max_hints=MAX_MENTION_HINTS, budget=MENTION_BUDGET
+        )
+        hints = [caveat.hint for caveat in caveats if caveat.hint in progress.found_at][:MAX_MENTION_HINTS]
+        is_abandoned = progress.abandoned_at is not None
+        is_finished = is_abandoned or len(hints) == MAX_MENTION_HINTS or progress.searched.stop not in offsets
+        if is_abandoned or not mentions.has_all_fields:
+            hints.append(mentions.unchecked)
+        return hints, offsets if is_finished else range(offsets.start, progress.searched.stop, offsets.step)
+
+    async def _advance(
+        self,
+        caveats: tuple[Caveat, ...],
+        parsed: ParsedRequest,
+        offsets: range,
+        share: Share,
+        *,
+        combine: Callable[[tuple[Condition, ...]], Condition],
+        max_hints: int,
+        budget: int = MAX_INT64,
+    ) -> _SearchState:
+        key = (share.principal, parsed.streams, caveats, offsets.step)
         progress = self._progress.pop(key, None)
         if progress is None or not progress.can_continue_in(offsets):
             progress = _SearchState(offsets[:0], {})
         found_at = dict(progress.found_at)
+        abandoned_at = progress.abandoned_at
         remaining = range(progress.searched.stop, offsets.stop, offsets.step)
-        while remaining and len(found_at) < min(len(caveats), MAX_CAVEAT_HINTS):
+        while remaining and len(found_at) < min(len(caveats), max_hints) and abandoned_at is None:
             conditions = tuple(caveat.condition for caveat in caveats if caveat.hint not in found_at)
             first, remaining = await self._runner.collect(
-                FirstMatch(conditions), Or(conditions), remaining, share, streams=streams, may_read_all=may_read_all
+                FirstMatch(conditions, budget=budget),
+                combine(conditions),
+                remaining,
+                share,
+                streams=parsed.streams,
+                may_read_all=parsed.may_read_all,
             )
-            if not first.has_enough:
+            if first.budget < 0:
+                abandoned_at = remaining.start
+            elif not first.has_enough:
                 break
             found_at |= {caveat.hint: remaining.start for caveat in caveats if caveat.condition in first.met}
-        self._progress[key] = _SearchState(range(progress.searched.start, remaining.start, offsets.step), found_at)
+        progress = _SearchState(range(progress.searched.start, remaining.start, offsets.step), found_at, abandoned_at)
+        self._progress[key] = progress
         if len(self._progress) > MAX_CACHED_QUERIES:
             del self._progress[next(iter(self._progress))]
-        return list(found_at)[:MAX_CAVEAT_HINTS]
+        return progress
 
 
 def _needs_shown(response: Response, parsed: ParsedRequest) -> set[Precondition]:
@@ -144,6 +184,7 @@ class HintFinder:
         """Fill the response's explanation. Raises ServiceError."""
         parsed = await self._with_empty_stream_hint(parsed, share)
         parsed = await self._with_caveat_hints(parsed, offsets, share)
+        parsed, offsets = await self._with_mention_hints(parsed, offsets, share)
         unmet = await self._unmet_needs(parsed, share)
         write_hints(response.explanation, parsed, unmet, shown=set())  # a page must leave room for them
         return Explained(await self._describe(response.explanation, parsed, offsets, share), parsed, unmet)
@@ -151,7 +192,7 @@ class HintFinder:
     async def _with_empty_stream_hint(self, parsed: ParsedRequest, share: Share) -> ParsedRequest:
         """Add a hint if the filter names an empty stream. Streams are implicit, so a typo cannot be rejected."""
         named = parsed.request.filter.streams
-        if named.is_limited and not parsed.request.skip_costly:
+        if named.is_limited and not (parsed.request.skip_costly or parsed.request.skip_hints):
             with suppress(Unavailable, OffsetExpired):  # see _unmet_needs
                 if stream := await self._recent_fields.first_empty_stream(named, share):
                     text = f"stream {stream} contains no committed records; check the stream name"
@@ -163,12 +204,22 @@ class HintFinder:
     async def _with_caveat_hints(self, parsed: ParsedRequest, offsets: range, share: Share) -> ParsedRequest:
         if parsed.caveats and offsets:
             with suppress(Unavailable, OffsetExpired, BadRequest):  # the page itself may never reach the faulty record
-                hints = await self._caveat_search.hints(
-                    parsed.caveats, offsets, share, streams=parsed.streams, may_read_all=parsed.may_read_all
-                )
+                hints = await self._caveat_search.hints(parsed, offsets, share)
                 parsed = replace(parsed, hints=[*parsed.hints, *hints])
             share.release_all()
         return parsed
+
+    async def _with_mention_hints(
+        self, parsed: ParsedRequest, offsets: range, share: Share
+    ) -> tuple[ParsedRequest, range]:
+        """Also return the offsets that the page may cover. It must not get ahead of the check without saying so."""
+        if parsed.mentions is None or not offsets:
+            return parsed, offsets
+        hints = [parsed.mentions.unchecked]
+        with suppress(Unavailable, OffsetExpired, BadRequest):  # the page itself may never reach the faulty record
+            hints, offsets = await self._caveat_search.mention_hints(parsed.mentions, parsed, offsets, share)
+        share.release_all()
+        return replace(parsed, hints=[*parsed.hints, *hints]), offsets
 
     async def _unmet_needs(self, parsed: ParsedRequest, share: Share) -> UnmetPreconditions:
         unmet = UnmetPreconditions()
