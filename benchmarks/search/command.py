@@ -20,7 +20,7 @@ from benchmarks.compare import ROOT, CompareError, checkout
 from benchmarks.others.replicad import Replicad
 from benchmarks.others.system import BenchmarkError
 from benchmarks.rig import signals_interrupt
-from benchmarks.search import indexing_speed, post_latency, report, timing
+from benchmarks.search import indexing_speed, large_log, post_latency, report, timing
 from benchmarks.search.dataset import ALL_STREAMS, FIRST_STREAM, Dataset
 from benchmarks.search.engine import Engine, prepare, progress
 from benchmarks.search.node import Node, source_version
@@ -88,6 +88,12 @@ def _run(options: argparse.Namespace) -> int:
         if options.indexing_speed:
             indexing_speed.compare(nodes, dataset, runs=options.runs)
             return 0
+        if options.memory:
+            timings = large_log.measure(
+                nodes[0], dataset, memory_mib=options.memory, names=options.query, runs=options.runs
+            )
+            print(report.query_table(timings, ["cold", "warm"]))
+            return 1 if any(result.mismatches for result in timings.values()) else 0
         prepare(nodes[0], dataset, reindex=options.reindex)
         print(f"Events: {dataset.size:,}. Streams: {dataset.streams:,}. Token: {options.limited or 'unrestricted'}.\n")
         if options.post_latency:
@@ -140,12 +146,15 @@ def _parse(argv: list[str]) -> argparse.Namespace:
     add("--postgresql", action="store_true", help="compare with PostgreSQL")
     add("--post-latency", action="store_true", help="instead of queries, measure posts during scans and index rebuilds")
     add("--indexing-speed", action="store_true", help="instead of queries, measure rebuilds and sustained indexing")
+    add("--memory", type=int, metavar="MIB", help="limit the node's memory, and measure cold and warm; requires root")
     add("--seconds", type=float, default=12.0, help="duration of a --post-latency sample (default: %(default)s)")
     options = parser.parse_args(argv)
     if min(options.events, options.streams, options.runs, options.seconds) <= 0:
         parser.error("--events, --streams, --runs and --seconds must be positive")
     if (options.opensearch or options.postgresql) and (options.limited or options.post_latency):
         parser.error("--limited and --post-latency apply only to replicad; omit --opensearch and --postgresql")
+    if options.memory and (options.opensearch or options.postgresql or options.baseline or options.limited):
+        parser.error("--memory measures only this checkout, with an unrestricted token")
     return options
 
 

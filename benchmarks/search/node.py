@@ -7,7 +7,7 @@ import shutil
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
@@ -87,17 +87,17 @@ class Node:
         return Indexing(meter.cpu_s, meter.peak_bytes, self.version, searchable_s)
 
     @contextmanager
-    def session(self) -> Iterator[Session]:
-        with self.running() as pid, self.reader() as client:
+    def session(self, prefix: Sequence[str] = ()) -> Iterator[Session]:
+        with self.running(prefix) as pid, self.reader() as client:
             self.wait_for_index()
             wait_until_idle(pid)
             yield Session(pid, partial(_execute, client), disk_usage(self._data_dir))
 
     @contextmanager
-    def running(self) -> Iterator[int]:
-        """Run the node and yield its PID, without waiting for the index."""
+    def running(self, prefix: Sequence[str] = ()) -> Iterator[int]:
+        """Run the node behind a command prefix, and yield its PID, without waiting for the index."""
         self._write_tokens()
-        with DevCluster(load(self.directory), command=[*self._python, "-m", "replicad"]) as cluster:
+        with DevCluster(load(self.directory), command=[*prefix, *self._python, "-m", "replicad"]) as cluster:
             cluster.start(timeout_s=TIMEOUT_S)
             yield cluster.running()[cluster.master.name]
 

@@ -13,7 +13,7 @@ Each request performs a bounded amount of work and reports where to continue. Ho
 records, as do the boundaries of reads, blocks and splits. A stream-limited search must not reveal any of these, so it
 ignores work: it ends right after the match that fills its collector, or after a fixed number of offsets. To avoid
 client timeouts, a slow request ends earlier, but only after one of its own records or at a multiple of BLOCK_RECORDS,
-which reveals no more than the response time does.
+which reveals no more than the response time does. If the caller may read all streams anyway, work applies as usual.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ class SearchState(Generic[CollectorT]):
     @property
     def _must_end(self) -> bool:
         has_advanced = self.remaining.start != self._first_offset
-        if self.work >= self._limits.call_work and has_advanced and not self.query.streams.is_limited:
+        if self.work >= self._limits.call_work and has_advanced and not self.query.is_isolated:
             return True
         return self._is_full or not self.remaining or self.collector.has_enough
 

@@ -241,7 +241,8 @@ class Lookup:
             counts[value] += count
             terms[value].append(term)
         without_value = difference(query, self._with_value[field])
-        if count := self._total(without_value):
+        # This is faster than counting the records without a value, especially if the field is rare.
+        if count := total - self._total(intersection(query, self._with_value[field])):
             counts[None] = count
 
         started = time.thread_time()

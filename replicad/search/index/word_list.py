@@ -18,7 +18,7 @@ from replicad.search.index.documents import WORDS
 PREFIX = "words-"
 #: Words with other initials are not listed, because there are too many initials to fetch one at a time.
 INITIALS = string.digits + string.ascii_lowercase
-#: Listing the words of a larger dictionary could exhaust the indexer's memory. A typical one is a third of this size.
+#: Listing the words of a larger dictionary could exhaust the indexer's memory. A typical one is half this size.
 MAX_DICTIONARY_BYTES = 48 << 20
 MAX_WORDS = 1000  # looking up more is no faster than walking the dictionary
 

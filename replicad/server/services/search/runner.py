@@ -127,13 +127,14 @@ class SearchRunner:
             return collector, offsets
         stop = offsets.stop
         ids = [] if scan or only else _possible_ids(condition)
-        if streams.is_limited and not (ids or only):  # the ID index covers any range in one lookup
+        is_isolated = streams.is_limited and not may_read_all
+        if is_isolated and not (ids or only):  # the ID index covers any range in one lookup
             offsets = offsets[: self._limits.limited_offsets]
         query = IndexQuery(
             condition=condition,
             grouping=collector.grouping if isinstance(collector, Aggregate) else None,
             streams=streams,
-            is_isolated=streams.is_limited and not may_read_all,
+            is_isolated=is_isolated,
             settings=self._index.settings,
             value_chars=self._index.limits.value_chars,
             budget=self._limits.plan_budget,
