@@ -55,6 +55,7 @@ def check_regexes(regexes: Iterable[tuple[int, str]]) -> None:
             raise invalid_query(position, f"invalid regular expression ({excerpt(str(exc))}); {remedy}") from exc
 
 
+@lru_cache(maxsize=256)  # the plans for all splits escape the same strings
 def escape(text: str, *, ignores_case: bool = False) -> str:
     """Return a regex that matches the text literally, in syntax that both RE2 and tantivy accept."""
     if ignores_case:

@@ -18,6 +18,7 @@ from replicad.query.conditions import During, required_parts
 from replicad.query.event import EVENT_TIME, TIME
 from replicad.query.scanning import end_step
 from replicad.search.engine.bounds import (
+    ALL,
     NONE,
     TooExpensive,
     any_term,
@@ -220,6 +221,8 @@ class Lookup:
     def _total(self, query: Query) -> int:
         if query is NONE:
             return 0
+        if query is ALL:
+            return len(self._split.offsets)
         end_step()
         # Unlike search(), an aggregation does not compute relevance scores.
         return int(self._searcher.aggregate(query, {"total": {"value_count": {"field": OFFSET}}})["total"]["value"])

@@ -10,6 +10,7 @@ not depend on the clock, because the steps of a count may run in different proce
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -22,7 +23,19 @@ from tantivy import Query
 
 from replicad.config.model import SearchSettings
 from replicad.log.streams import Streams
-from replicad.query.conditions import And, Condition, During, HasField, HasText, HasValue, Leaf, Not, Or, flag
+from replicad.query.conditions import (
+    And,
+    Condition,
+    During,
+    HasField,
+    HasText,
+    HasValue,
+    Leaf,
+    Not,
+    Or,
+    flag,
+    required_parts,
+)
 from replicad.query.event import ARRAYS, FLAGS, ID, TIME, is_builtin_field, shared_parents
 from replicad.query.extract import group_names
 from replicad.query.preconditions import has_any_value
@@ -86,6 +99,15 @@ class IndexQuery:
         return field == TIME or is_metadata_field(field) or (self.settings.fields and field != ID)
 
 
+def _negated_by(condition: Condition) -> Condition | None:
+    match condition:
+        case Not(part):
+            return part
+        case HasValue(field, Equals("false")) if field in FLAGS:
+            return flag(field, True)  # far fewer postings to read
+    return None
+
+
 class Planner:
     """Plans one query for one split."""
 
@@ -122,31 +144,40 @@ class Planner:
         return union(*too_long, repeated, *in_arrays)
 
     def _bounds(self, condition: Condition) -> Bounds:
-        match condition:
-            case And(parts) | Or(parts):
-                return self._combined(parts, is_conjunction=isinstance(condition, And))
-            case Not(part):
-                operand = self._bounds(part)
-                sure = difference(ALL, operand.maybe)
-                return exactly(sure) if operand.is_exact else Bounds(sure, difference(ALL, operand.sure))
-            case HasValue(field, Equals("false")) if field in FLAGS:
-                return self._bounds(Not(flag(field, True)))  # far fewer postings to read
+        if isinstance(condition, Or):
+            return self._disjunction(condition.parts)
+        if isinstance(condition, And | Not) or _negated_by(condition):
+            return self._conjunction(required_parts(condition))
         try:
             return self._leaf(condition)
         except TooExpensive:
             return UNDECIDED
 
-    def _combined(self, parts: tuple[Condition, ...], *, is_conjunction: bool) -> Bounds:
-        operands = []
-        for operand in map(self._bounds, parts):
-            if is_conjunction and operand.maybe is NONE:  # planning the other parts can be expensive
-                return operand
-            operands.append(operand)
-        combine = intersection if is_conjunction else union
-        sure = combine(*(operand.sure for operand in operands))
+    def _disjunction(self, parts: Iterable[Condition]) -> Bounds:
+        operands = list(map(self._bounds, parts))
+        sure = union(*(operand.sure for operand in operands))
         if all(operand.is_exact for operand in operands):
             return exactly(sure)
-        return Bounds(sure, combine(*(operand.maybe for operand in operands)))
+        return Bounds(sure, union(*(operand.maybe for operand in operands)))
+
+    def _conjunction(self, parts: Iterable[Condition]) -> Bounds:
+        """Subtract the negated parts from the others, which is faster than intersecting with their complements."""
+        included: list[Bounds] = []
+        excluded: list[Bounds] = []
+        for part in parts:
+            if negated := _negated_by(part):
+                excluded.append(self._bounds(negated))
+                is_empty = excluded[-1].sure is ALL
+            else:
+                included.append(self._bounds(part))
+                is_empty = included[-1].maybe is NONE
+            if is_empty:  # planning the other parts can be expensive
+                return exactly(NONE)
+        sure = difference(intersection(*(part.sure for part in included)), union(*(part.maybe for part in excluded)))
+        if all(operand.is_exact for operand in included + excluded):
+            return exactly(sure)
+        maybe = difference(intersection(*(part.maybe for part in included)), union(*(part.sure for part in excluded)))
+        return Bounds(sure, maybe)
 
     def _leaf(self, leaf: Leaf) -> Bounds:
         terms = self._terms

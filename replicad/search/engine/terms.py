@@ -67,7 +67,9 @@ class SplitTerms:
         return self._list(VALUES, key, within=within)
 
     def _with_term(self, column: str, key: str, value: str) -> Query:
-        queries = [any_term(column, [key + scope + value for scope in self._scopes if scope.endswith(":")])]
+        terms = (key + scope + value for scope in self._scopes if scope.endswith(":"))
+        # Without the absent terms, the query may become NONE, and then the split need not be searched at all.
+        queries = [any_term(column, [term for term in terms if self.searcher.doc_freq(column, term)])]
         for scope in self._scopes:
             if not scope.endswith(":"):
                 self.spend(SEEK_COST * (1 + len(value.encode()) // 100))

@@ -117,6 +117,7 @@ def test_the_tour_runs_again_on_a_later_day_and_needs_few_programs(cluster: DevC
         assert ran.returncode == 0, ran.stdout + ran.stderr
         check_the_story(ran.stdout)
         assert "2025-03-25T14:21:30Z" in ran.stdout
+        assert "text lines" not in ran.stdout + ran.stderr  # the hint about values in text
         assert ("20000 duplicates" in ran.stdout) == is_repeated
         assert cluster.running() == {}
 
