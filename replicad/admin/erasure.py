@@ -30,7 +30,8 @@ from replicad.query.compiler import condition_of
 from replicad.query.conditions import And, Condition, HasField, HasText, HasValue, Leaf, Not, Or, leaves_of
 from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_field, time_fields_with
 from replicad.query.filters import Filter
-from replicad.query.parser import query_regexes
+from replicad.query.mentions import any_mention, mentions_of
+from replicad.query.parser import parse_query, query_regexes
 from replicad.query.regexes import check_regexes
 from replicad.query.text import Contains, MailAddress, Payload, Words
 from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase
@@ -57,8 +58,8 @@ class Candidate:
             self._parts = [Event(part, time_fields) for part in records]
             headers = {key: value for key, value in whole.headers.items() if key != PART_HEADER}
             whole = whole._replace(payload=b"".join(part.payload for part in records), headers=headers)
-        self._event = Event(whole, time_fields)
-        self._texts = [self._event.payload]
+        self.event = Event(whole, time_fields)
+        self._texts = [self.event.payload]
         if whole.headers:
             self._texts += [_payload_of(f"{key} {value}") for key, value in whole.headers.items()]
             self._texts += map(_payload_of, whole.headers.values())  # for anchored regular expressions
@@ -66,7 +67,7 @@ class Candidate:
     @property
     def obstacle(self) -> str:
         """The reason that the payload cannot be read in full, or ""."""
-        record = self._event.record
+        record = self.event.record
         if record.encrypted and not record.decrypted:
             return "encrypted"
         if record.payload.startswith(_COMPRESSED):
@@ -79,17 +80,17 @@ class Candidate:
             if any(map(leaf.test.accepts, self._texts)):
                 return True
             return None if self.obstacle else False
-        if any(map(leaf.matches, [self._event, *self._parts])):  # the whole may be too large to parse
+        if any(map(leaf.matches, [self.event, *self._parts])):  # the whole may be too large to parse
             return True
         is_payload_field = isinstance(leaf, HasValue | HasField) and not is_builtin_field(leaf.field)
-        return None if is_payload_field and (self.obstacle or "true" in self._event.values(UNPARSED)) else False
+        return None if is_payload_field and (self.obstacle or "true" in self.event.values(UNPARSED)) else False
 
     def may_match(self, leaf: Leaf) -> bool | None:
         """Like :meth:`matches`, but also return None for text inside a longer word, or in UTF-16 or Latin-1."""
         result = self.matches(leaf)
         if result is not False or not isinstance(leaf, HasText):
             return result
-        texts = _in_other_encodings(self._event.payload.content)
+        texts = _in_other_encodings(self.event.payload.content)
         if isinstance(leaf.test, Words | MailAddress):
             is_near = any(map(_substring_test(leaf.test.text).accepts, [*self._texts, *texts]))
         else:
@@ -128,6 +129,12 @@ class Terms:
                 )
         if match.query:
             check_regexes(query_regexes(match.query))
+        mentions = mentions_of(parse_query(match.query), condition=self._condition) if match.query else None
+        self._any_mention = any_mention(caveat.condition for caveat in mentions.caveats) if mentions else None
+
+    def are_mentioned(self, candidate: Candidate) -> bool:
+        """Return whether the candidate is text that contains a field's value, but lacks the field."""
+        return self._any_mention is not None and self._any_mention.matches(candidate.event)
 
     def match(self, candidate: Candidate) -> bool | None:
         """Like a query, except that words also match in headers. Return None if the result is unknown."""
@@ -253,6 +260,9 @@ class Selection:
 
     def _select_if_matching(self, candidate: Candidate, terms: Terms) -> bool:
         if not terms.nearly_match(candidate):
+            if not candidate.records[0].is_system and terms.are_mentioned(candidate):
+                for record in candidate.records:
+                    self.caveats["unparsed"].add(record.offset)
             return False
         result = terms.match(candidate)
         for record in candidate.records:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, cast
 
+from replicad.errors import BadRequest
 from replicad.query.canonical import canonical_query
 from replicad.query.caveats import MAX_FIELDS_CHECKED, Caveat, parts_without_payload_fields
 from replicad.query.conditions import (
@@ -30,10 +31,11 @@ from replicad.query.conditions import (
 )
 from replicad.query.event import FORMAT, is_builtin_field
 from replicad.query.formats.json_objects import JSON
-from replicad.query.formats.layers import LINE_FIELDS, MESSAGE_FIELDS
+from replicad.query.formats.layers import COMPUTED_FIELDS, LINE_FIELDS, MESSAGE_FIELDS, parse_layers
 from replicad.query.hints import Hint, HintCode
+from replicad.query.parser import parse_query
 from replicad.query.preconditions import has_any_value, preconditions_of
-from replicad.query.text import TextTest, quoted_test
+from replicad.query.text import Payload, Term, TextTest, quoted_test
 from replicad.query.tokens import excerpt
 from replicad.query.values import (
     ContainsWords,
@@ -42,12 +44,11 @@ from replicad.query.values import (
     EqualsIgnoringCase,
     InNetwork,
     MatchesRegex,
-    Pattern,
     ValueTest,
 )
 from replicad.query.words import MAX_TEXT_CHARS
 
-MAX_MENTION_HINTS = 4  # each one takes a search
+_SHORT_QUERY_CHARS = 128  # too few to exceed any limit of the parser
 _NOT_EMPTY = MatchesRegex("?*", "(?s).")
 
 
@@ -57,6 +58,38 @@ class _NotJson(ValueTest):
 
     def accepts(self, value: str) -> bool:
         return value != JSON
+
+
+_IS_NOT_JSON = HasValue(FORMAT, _NotJson())
+
+
+@dataclass(frozen=True)
+class InLines(TextTest):
+    """Applies a test to a payload's text, but not to the other fields of JSON, however deeply that is wrapped."""
+
+    test: TextTest
+
+    @property
+    def pieces(self) -> tuple[str, ...]:
+        return self.test.pieces
+
+    def accepts(self, payload: Payload) -> bool:
+        if not self.test.accepts(payload):
+            return False
+        layers = (layer.parsed for layer in parse_layers(payload.content))
+        objects = [parsed for parsed in layers if parsed.format == JSON and parsed.keys]
+        if not objects:
+            return True
+        messages = [[text for name in LINE_FIELDS for text in parsed.keys.get(name, ())] for parsed in objects]
+        # A message of an outer object is either text or the next object.
+        lines = [*(text for outer in messages[:-1] for text in outer if "{" not in text), *messages[-1]]
+        return any(self.test.accepts(Payload(line.encode(errors="replace"))) for line in lines)
+
+    def terms(self) -> list[Term]:
+        return self.test.terms()
+
+    def needles(self) -> list[bytes]:
+        return self.test.needles()
 
 
 class Mentions(NamedTuple):
@@ -72,6 +105,11 @@ class Mentions(NamedTuple):
     has_all_fields: bool
     unchecked: Hint
 
+    @property
+    def outside_json(self) -> tuple[Caveat, ...]:
+        """The caveats about payloads that are not JSON, for which the index rarely has false candidates."""
+        return tuple(caveat for caveat in self.caveats if cast(And, caveat.condition).parts[1] == _IS_NOT_JSON)
+
 
 def mentions_of(query: Condition, *, condition: Condition) -> Mentions | None:
     """Return the caveats for a query string, or None if it has none. ``condition`` includes the other filters too."""
@@ -84,7 +122,7 @@ def mentions_of(query: Condition, *, condition: Condition) -> Mentions | None:
     fields = list(tests_by_field)[:MAX_FIELDS_CHECKED]
     caveats = [caveat for field in fields for caveat in _caveats(field, tests_by_field[field], query, condition)]
     words = any_of(HasText(test) for tests in tests_by_field.values() for test in tests)
-    superset = canonical_query(all_of([words, Not(query)]))
+    superset = _query_for(all_of([words, Not(query)]), supersets=[words])
     text = f"the range was not fully checked for text lines that contain the value but lack the field; try {superset}"
     unchecked = HintCode.MAYBE_VALUE_IN_TEXT.hint(text, query=superset)
     return Mentions(tuple(caveats), len(fields) == len(tests_by_field), unchecked)
@@ -97,11 +135,24 @@ def _caveats(field: str, tests: Sequence[TextTest], query: Condition, condition:
         shown_lack = Not(HasValue(field, _NOT_EMPTY))
     # Another operand of an OR can put a line into the result, even though it lacks this field.
     unmatched = [] if HasField(field) in preconditions_of(query) else [Not(query)]
-    shared = all_of([any_of(map(HasText, tests)), lacks_field, *unmatched, *parts_without_payload_fields(condition)])
+    in_lines = any_of(HasText(InLines(test)) for test in tests)
+    shared = all_of([in_lines, lacks_field, *unmatched, *parts_without_payload_fields(condition)])
+    words = any_of(map(HasText, tests))
     for place, shown_place in _places(tests):
-        listing = canonical_query(all_of([shown_place, shown_lack, *unmatched, *parts_without_payload_fields(query)]))
+        exact = all_of([shown_place, shown_lack, *unmatched, *parts_without_payload_fields(query)])
+        listing = _query_for(exact, supersets=[all_of([words, shown_lack]), words])
         text = f"some text lines contain the value but lack the field {excerpt(field)!r}; to find them, search for "
         yield Caveat(HintCode.VALUE_IN_TEXT.hint(text + listing, field=field, query=listing), And((shared, place)))
+
+
+def _query_for(condition: Condition, *, supersets: Sequence[Condition]) -> str:
+    """Format the condition or, if the result would exceed the limits on queries, the first superset that does not."""
+    for query in map(canonical_query, [condition, *supersets]):
+        with suppress(BadRequest):
+            if len(query) > _SHORT_QUERY_CHARS:
+                parse_query(query)
+            return query
+    return "*"
 
 
 def any_mention(conditions: Iterable[Condition]) -> Condition:
@@ -117,6 +168,9 @@ def _words_of(leaf: Leaf) -> TextTest | None:
     """If the leaf looks for an exact value in a payload field, return the test that finds this value in text."""
     if not isinstance(leaf, HasValue) or is_builtin_field(leaf.field) or leaf.field in MESSAGE_FIELDS:
         return None
+    # These values are not copied from text, so a word such as "failure" or "0" would be a coincidence.
+    if leaf.field in COMPUTED_FIELDS or leaf.field.startswith("_"):  # journald adds the latter
+        return None
     match leaf.test:
         case Equals(value) | EqualsIgnoringCase(value) | EqualsAddress(value):
             text = value
@@ -130,14 +184,13 @@ def _words_of(leaf: Leaf) -> TextTest | None:
 
 
 def _places(tests: Sequence[TextTest]) -> Iterator[tuple[Condition, Condition]]:
-    """Yield a condition for each place of a line, and an equivalent one with the words that can be shown as a query."""
+    """Yield a condition for each place of a line, and one with the words that can be shown as a query."""
     words = any_of(map(HasText, tests))
-    yield HasValue(FORMAT, _NotJson()), And((words, Not(HasValue(FORMAT, Equals(JSON)))))
+    yield _IS_NOT_JSON, And((words, Not(HasValue(FORMAT, Equals(JSON)))))
     for name in LINE_FIELDS:
         in_message = any_of(HasValue(name, ContainsWords(test)) for test in tests)
         shown = in_message
         if name not in MESSAGE_FIELDS:  # a query cannot search these by their words
-            parts = (Pattern(("", *test.pieces, ""), ignores_case=True) for test in tests)
-            shown = And((words, any_of(HasValue(name, part) for part in parts)))
+            shown = And((words, HasField(name)))
         # A syslog line has a message field too, but it belongs to the first place.
         yield And((in_message, HasValue(FORMAT, Equals(JSON)))), shown

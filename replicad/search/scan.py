@@ -20,7 +20,7 @@ from replicad.query.event import HEADER_PREFIX, TIME, Event, is_builtin_field
 from replicad.query.extract import check_extract
 from replicad.query.facts import facts_of
 from replicad.query.hints import HintCode
-from replicad.query.mentions import MAX_MENTION_HINTS, any_mention
+from replicad.query.mentions import any_mention
 from replicad.query.parser import parse_query, query_regexes
 from replicad.query.preconditions import has_any_value
 from replicad.query.regexes import check_regexes
@@ -174,7 +174,7 @@ class RecordScan:
         parsed = self._parsed
         seen = self.observations
         hints = [*parsed.hints, *(caveat.hint for caveat in parsed.caveats if caveat.condition in seen.met)]
-        hints += [caveat.hint for caveat in self._mention_caveats if caveat.condition in seen.met][:MAX_MENTION_HINTS]
+        hints += [caveat.hint for caveat in self._mention_caveats if caveat.condition in seen.met]
         if parsed.mentions and not parsed.mentions.has_all_fields:
             hints.append(parsed.mentions.unchecked)
         for pattern, probe in self._streams.items():

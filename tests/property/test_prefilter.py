@@ -37,6 +37,7 @@ LINES = [
     "CEF:0|a|b|1|2|c|3|message={}",
     'level=info user="{}" a=b',
     '{{"a":"{}"}}',
+    '{{"log.level":"{}"}}',
     '{{"__CURSOR":"s","MESSAGE":[{}]}}',
 ]
 ENVELOPES = [

@@ -27,7 +27,6 @@ from replicad.query.compiler import condition_of
 from replicad.query.conditions import Condition, HasField, HasText, HasValue
 from replicad.query.event import Event
 from replicad.query.filters import Filter
-from replicad.query.mentions import MAX_MENTION_HINTS
 from replicad.query.text import pattern_test
 from replicad.query.values import Equals
 from replicad.query.words import words_in
@@ -166,7 +165,7 @@ def check_a_query(log: SearchedLog, records: list[KnownRecord], random: Random) 
     archived, explanation = log.scan_like_the_archive(request)
     assert archived == expected, match
     hints = mention_hints(page.explanation for page in log.responses(pb.ListResponse, request, offsets[::step]))
-    assert hints == mention_hints([explanation]) or len(hints) >= MAX_MENTION_HINTS, match
+    assert hints == mention_hints([explanation]), match
     others, _ = log.count(replace(match, query=f"NOT {query.text}"), offsets)
     assert len(expected) + others == len(candidates), match
     log.principal = ANONYMOUS

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from replicad.log.block import Arrival, Block
 from replicad.log.record import encode_headers
-from replicad.query.conditions import Condition, HasText, HasValue
+from replicad.query.conditions import Condition, HasField, HasText, HasValue
 from replicad.query.event import Event
 from replicad.query.text import Contains, Payload, TextTest
 from replicad.query.values import Equals
@@ -45,12 +45,17 @@ def block_of(payload: bytes, headers: Mapping[str, str] | None = None) -> BlockB
 
 
 def check_prefilter(payload: bytes, headers: Mapping[str, str]) -> None:
-    """Assert that the prefilter passes a record for each of its field values, and for each part of its readings."""
+    """Assert that the prefilter passes a record for each of its fields, values and whitespace-separated words."""
     block = block_of(payload, headers)
     [event] = map(Event, block.records([0], commit_size=1))
     values = [HasValue(name, Equals(value)) for name, values in event.fields.items() for value in values]
     parts = {part for reading in event.payload.readings() for part in reading.decode(errors="ignore").split()}
-    conditions: list[Condition] = [*values, *(HasText(Contains(("", part, ""))) for part in parts)]
+    parents = {name.rsplit(".", depth)[0] for name in event.fields for depth in range(3)}
+    conditions: list[Condition] = [
+        *values,
+        *map(HasField, parents),
+        *(HasText(Contains(("", part, ""))) for part in parts),
+    ]
     for condition in conditions:
         if condition.matches(event):
             assert prefilter_of(condition)(block, [0]), (payload, condition)

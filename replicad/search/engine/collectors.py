@@ -12,12 +12,11 @@ from copy import copy
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import reduce
-from typing import Self
+from typing import NamedTuple, Self
 
 from google.protobuf.message import Message
 
 from replicad.errors import BadRequest, ErrorVariant
-from replicad.log.limits import MAX_INT64
 from replicad.log.splice import field_bytes
 from replicad.query.canonical import in_quotes
 from replicad.query.conditions import Condition
@@ -50,6 +49,7 @@ ROW_BYTES = 32  # the encoded size of a count or field row, excluding its string
 SUM_BYTES = 112  # enough for the longest sum
 MAX_BY = 2
 EXAMPLE_CHARS = 64
+MIN_CHARGED_BYTES = 2 << 10  # see ReadBudget; even a small record requires reading a block
 
 
 class Collector(ABC):
@@ -475,20 +475,40 @@ class FieldSummary(Collector):
             response.fields.add(name=name, count=count, example=self._examples[name])
 
 
+class ReadBudget(NamedTuple):
+    """How many bytes of indexed records a search may read.
+
+    Only the index's candidates are charged, which are always in the searched streams. Whether the last few records of
+    the log are indexed depends on their sizes in all streams, so those from ``free_from`` on cost nothing.
+    """
+
+    size_bytes: int
+    free_from: int
+
+
 class FirstMatch(Collector):
     """Stops the search at its first match, and stores which of ``conditions`` that record satisfies.
 
     Attributes:
-        budget: How many more candidates the search may take from the index. It becomes negative, and the search stops,
-            at the first one beyond that. Candidates are always in the searched streams, and that one is the same
-            wherever the splits end, so this reveals nothing about other streams.
+        budget: What is left of it, unless a match was found.
+        is_abandoned: Whether the search has stopped at a record that exceeds the budget.
     """
 
-    def __init__(self, conditions: Sequence[Condition] = (), *, budget: int = MAX_INT64) -> None:
-        self.budget = budget
+    def __init__(self, conditions: Sequence[Condition] = (), budget: ReadBudget | None = None) -> None:
         self._conditions = conditions
         self._is_found = False
         self.met: set[Condition] = set()
+        self.budget = budget
+        self.is_abandoned = False
+
+    def afford(self, offset: int, size_bytes: int) -> bool:
+        """Charge the budget for a record, or return False if it is too small."""
+        if self.budget is None or offset >= self.budget.free_from:
+            return True
+        left_bytes = self.budget.size_bytes - max(size_bytes, MIN_CHARGED_BYTES)
+        if left_bytes >= 0:
+            self.budget = self.budget._replace(size_bytes=left_bytes)
+        return left_bytes >= 0
 
     def add(self, event: Event) -> bool:
         self._is_found = True
@@ -497,7 +517,7 @@ class FirstMatch(Collector):
 
     @property
     def has_enough(self) -> bool:
-        return self._is_found or self.budget < 0
+        return self._is_found or self.is_abandoned
 
 
 class AnyMatch(Tally):

@@ -111,6 +111,7 @@ class SearchState(Generic[CollectorT]):
         self._matcher = Matcher(query.condition, extract=query.extract, event_time=query.settings.event_time)
         self._first_offset = offsets.start
         self._after_candidates = offsets.start  # where to continue once they are evaluated
+        self._are_from_index = False  # the candidates
         self._is_full = False  # the collector accepts no more matches
         self._uncounted: _Uncounted | None = None
         self._count_offsets = MAX_INT64 if query.grouping else 0  # how many the index may count at a time
@@ -152,6 +153,7 @@ class SearchState(Generic[CollectorT]):
     def set_candidates(self, candidates: Sequence[int], *, within: range) -> None:
         """Declare that only these candidates can match in ``within``, which is a prefix of the remaining offsets."""
         self.candidates = candidates
+        self._are_from_index = False
         self._after_candidates = within.stop
         self._skip_to(within.start)
 
@@ -207,21 +209,18 @@ class SearchState(Generic[CollectorT]):
             self.set_candidates((), within=offsets)
             return
         limit = self._limits.lookup_records
-        if isinstance(self.collector, FirstMatch):
-            limit = min(limit, max(1, self.collector.budget))
         with looking_up(split, self.query) as lookup:
             count_offsets = min(self._count_offsets, lookup.count_offsets)
             counts = count_offsets > 0
             if counts:
                 offsets = offsets[:count_offsets]
             candidates = lookup.candidates(offsets, limit=limit, only_undecided=counts, event_times=event_times)
-        if isinstance(self.collector, FirstMatch):
-            self.collector.budget -= len(candidates)
         if len(candidates) == limit:  # there may be more
             offsets = offsets[: offsets.index(candidates[-1]) + 1]
         if counts:
             self._uncounted = _Uncounted(split, offsets.start, cast(Aggregate, self.collector).copy())
         self.set_candidates(candidates, within=offsets)
+        self._are_from_index = True
 
     def _count_sure_matches(self, uncounted: _Uncounted) -> None:
         offsets = range(uncounted.start, self.remaining.start, self.remaining.step)
@@ -305,6 +304,9 @@ class SearchState(Generic[CollectorT]):
         step = self.remaining.step
         after_block = block.end if step > 0 else block.first_offset - 1
         offsets = self.candidates[: self._candidates_before(after_block)]
+        too_expensive = self._first_unaffordable(block, offsets)
+        if too_expensive is not None:
+            offsets = offsets[: offsets.index(too_expensive)]
         records = self._decode(block, offsets[::step], prefilter)[::step]
         is_limited = self.query.streams.is_limited
         offer = self._offer_timed if isinstance(self.collector, AuthorTally) else self._offer
@@ -317,7 +319,21 @@ class SearchState(Generic[CollectorT]):
                 self._move_to(record.offset + step)  # even the next candidate's offset can depend on other streams
                 self._is_full = True
                 return
-        self._skip_to(after_block)
+        if too_expensive is None:
+            self._skip_to(after_block)
+            return
+        cast(FirstMatch, self.collector).is_abandoned = self._is_full = True
+        self._skip_to(too_expensive)
+
+    def _first_unaffordable(self, block: EncodedBlock, offsets: Sequence[int]) -> int | None:
+        """Charge the collector's budget for these candidates, and return the first one that exceeds it, if any."""
+        if isinstance(self.collector, FirstMatch) and self.collector.budget and self._are_from_index:
+            with parsing_block(block.first_offset):
+                sizes = list(block.author_sizes(offset - block.first_offset for offset in offsets))
+            for offset, (_, size_bytes) in zip(offsets, sizes, strict=True):
+                if not self.collector.afford(offset, size_bytes):
+                    return offset
+        return None
 
     def _decode(self, block: EncodedBlock, offsets: Sequence[int], prefilter: Prefilter) -> list[Record]:
         """Return the records at these ascending offsets that pass the prefilter."""

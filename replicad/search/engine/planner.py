@@ -38,6 +38,7 @@ from replicad.query.conditions import (
 )
 from replicad.query.event import ARRAYS, FLAGS, ID, TIME, is_builtin_field, shared_parents
 from replicad.query.extract import group_names
+from replicad.query.mentions import InLines
 from replicad.query.preconditions import has_any_value
 from replicad.query.regexes import escape
 from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
@@ -273,6 +274,8 @@ class Planner:
                 case IpAddress(network=IPv4Network() as network):
                     sure = self._in_network(Kind.ADDRESS, network)
                     return exactly(sure).or_maybe(self._in_network(Kind.POSSIBLE_ADDRESS, network))
+                case InLines(inner):
+                    return Bounds(NONE, self._text(inner).maybe)
                 case Words():
                     return self._phrase(test)
                 case Contains() if not self._query.is_isolated and not test.terms():

@@ -148,7 +148,7 @@ def prefilter_of(condition: Condition) -> Prefilter:
             # Searches ignore the payload of a timestamp record.
             prefilter = partial(_through_any, [_not_json, partial(_in_ids, [TIMESTAMP_PREFIX.encode()])])
         case HasValue(field, test):
-            prefilter = _field_prefilter(field, test.needles())
+            prefilter = _field_prefilter(field, test.needles(), is_line=field in LINE_FIELDS)
         case HasField(field):
             prefilter = _field_prefilter(field, [])
         case During(field, since_ms, until_ms) if field == TIME:
@@ -156,8 +156,11 @@ def prefilter_of(condition: Condition) -> Prefilter:
     return prefilter
 
 
-def _field_prefilter(field: str, in_value: Sequence[str]) -> Prefilter:
-    """Return the prefilter for a field whose value must contain these strings."""
+def _field_prefilter(field: str, in_value: Sequence[str], *, is_line: bool = False) -> Prefilter:
+    """Return the prefilter for a field whose value must contain these strings.
+
+    ``is_line`` means that a value of one of LINE_FIELDS is required, and a field nested under it does not suffice.
+    """
     needles = _encoded(in_value)
     if field in (ID, STREAM):
         return partial(_in_ids, needles)
@@ -167,7 +170,7 @@ def _field_prefilter(field: str, in_value: Sequence[str]) -> Prefilter:
     if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
     prefilters: list[Prefilter] = [BlockBytes.with_text]  # the names of extracted fields need not be in the payload
-    if field not in LINE_FIELDS:  # otherwise the first has already passed the payloads with this key
+    if not is_line:  # otherwise the first has already passed the payloads with this key
         prefilters.append(partial(_in_payloads, needles))
         if any(map(_HAS_SHORT_ESCAPE, needles)):
             prefilters.append(partial(_in_payloads, [b"\\"]))

@@ -75,6 +75,9 @@ def test_near_matches_are_reported(cluster: DevCluster, client: Client) -> None:
     assert preview(cluster, "Jürgen", "--stream", "near") == ([], {"near_match": 2})
     assert preview(cluster, "bob4711", "--stream", "near") == ([], {"in_id": 1})
 
+    client.post("vsftpd[9]: [ines] FAIL LOGIN", id="text:ftp")
+    assert preview(cluster, "user.name:ines", "--stream", "text") == ([], {"unparsed": 1})
+
 
 def test_wrong_times_in_records_file_are_reported(cluster: DevCluster, client: Client, tmp_path: Path) -> None:
     record = client.get(client.post("listed").id)

@@ -17,12 +17,13 @@ from replicad.errors import Unavailable
 from replicad.log.streams import Streams
 from replicad.query.filters import Filter
 from replicad.query.hints import Hint, HintCode
+from replicad.search.engine.collectors import MIN_CHARGED_BYTES
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.splits import IndexLimits
-from replicad.server.services.search.hints import MENTION_BUDGET, CaveatSearch
+from replicad.server.services.search.hints import MENTION_BYTES, CaveatSearch
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
-from tests.support.searching import SearchedLog, mention_hints
+from tests.support.searching import SearchedLog, examined_offsets, mention_hints
 
 HOST = "2025-03-14T09:30:00Z web-1"
 FTP = '[mira] FAIL LOGIN: Client "192.0.2.7"'
@@ -38,6 +39,7 @@ EVENTS = {
     "envelope field": {"MESSAGE": "started", "_CMDLINE": "su mira"},
 }
 NEAR_MISS = EVENTS["envelope field"]
+MENTION_BUDGET = MENTION_BYTES // MIN_CHARGED_BYTES  # in small records
 ANNA = Principal("anna", frozenset({Role.READER}), streams=Streams.of(["a"]))
 
 
@@ -81,6 +83,7 @@ def hints_for(log: SearchedLog, match: Filter, offsets: range | None = None) -> 
         ("user.name:ines", set()),
         ('user.name:"-"', set()),
         ("@author:mira", set()),
+        ("_COMM:mira event.outcome:failed", set()),
     ],
 )
 def test_hints_list_exactly_the_missed_lines(log: SearchedLog, query: str, missed: set[str]) -> None:
@@ -125,7 +128,7 @@ def test_budget_counts_only_the_callers_streams(tmp_path: Path, split_records: i
         log.principal = ANNA
         post(log, *[NEAR_MISS] * (MENTION_BUDGET + 64), stream="b")
         post(log, *[NEAR_MISS] * own)
-        post(log, FTP, NEAR_MISS, stream="b")
+        post(log, *[FTP] * 64, stream="b")
         codes = [hint.code for hint in hints_for(log, Filter(query="user.name:mira"))]
     assert codes == ([HintCode.MAYBE_VALUE_IN_TEXT] if own > MENTION_BUDGET else [])
 
@@ -140,3 +143,49 @@ def test_too_many_fields_or_a_failure_make_the_check_incomplete(log: SearchedLog
     with patch.object(CaveatSearch, "mention_hints", side_effect=Unavailable("a record is corrupt")):
         [hint] = hints_for(log, Filter(query="user.name:mira"))
     assert hint.code == HintCode.MAYBE_VALUE_IN_TEXT
+
+
+def codes_for(log: SearchedLog, query: str = "user.name:mira") -> set[str]:
+    return {hint.code for hint in hints_for(log, Filter(query=query))}
+
+
+@pytest.mark.parametrize("foreign_bytes", [100, 1 << 16])
+def test_budget_does_not_reveal_when_the_last_records_were_indexed(tmp_path: Path, foreign_bytes: int) -> None:
+    with closing(SearchedLog(tmp_path)) as log:
+        log.principal = ANNA
+        post(log, *[NEAR_MISS] * MENTION_BUDGET)
+        post(log, NEAR_MISS)
+        post(log, "x" * foreign_bytes, stream="b")
+        assert (log.index.records == len(log.records)) == (foreign_bytes > 100)
+        assert codes_for(log) == set()
+
+
+def test_large_records_use_up_the_budget_of_all_requests_but_hide_no_plain_line(tmp_path: Path) -> None:
+    with closing(SearchedLog(tmp_path, limits=SearchLimits(call_work=1))) as log:
+        post(log, *[{"message": "ok", "pad": "mira " * 10_000}] * 62, FTP, EVENTS["parsed"])
+        with examined_offsets() as offsets:
+            assert codes_for(log) == {HintCode.MAYBE_VALUE_IN_TEXT, HintCode.VALUE_IN_TEXT}
+    assert len(set(offsets)) < 16
+
+
+@pytest.mark.parametrize("wrapping", [f"{HOST} app[7]: %s", "2025-03-14T09:30:00Z stdout F %s", None])
+def test_wrapped_json_has_text_only_in_its_message(log: SearchedLog, wrapping: str | None) -> None:
+    for key, expected in (("target", set()), ("msg", {HintCode.VALUE_IN_TEXT})):
+        line = json.dumps({key: "mira"})
+        post(log, wrapping % line if wrapping else {"log": line})
+        assert codes_for(log) == expected
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "user.email:mira@example.org",
+        "a:({0}) OR b:({0})".format(" OR ".join(f"192.168.100.{number}" for number in range(100, 200))),
+        "user.name:mira " + " ".join(f"NOT /z{number}+/" for number in range(31)) + " NOT x:/y+/",
+    ],
+    ids=["escaped", "long", "regexes"],
+)
+def test_listing_is_valid_and_omits_no_line(log: SearchedLog, query: str) -> None:
+    post(log, {"msg": "GET /?u=mira%40example.org from 192.168.100.107"})
+    hints = hints_for(log, Filter(query=query))
+    assert {offset for hint in hints for offset in log.search(Filter(query=hint.values["query"]))} == {0}

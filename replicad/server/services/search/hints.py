@@ -13,15 +13,14 @@ from typing import NamedTuple
 
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.limits.quota import Share
+from replicad.log.block import BLOCK_RECORDS
 from replicad.log.limits import MAX_INT64
 from replicad.query.caveats import Caveat
 from replicad.query.conditions import Condition, Or, all_of
 from replicad.query.hints import Hint, HintCode
-from replicad.query.mentions import MAX_MENTION_HINTS, Mentions, any_mention
+from replicad.query.mentions import Mentions, any_mention
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
-from replicad.search.engine.collectors import (
-    FirstMatch,
-)
+from replicad.search.engine.collectors import FirstMatch, ReadBudget
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.explanation import UnmetPreconditions, describe, write_hints
 from replicad.search.index.catalog import SearchIndex
@@ -35,13 +34,14 @@ from replicad.wire.pages import Page
 Response = Page | pb.CountResponse | pb.FieldsResponse
 MAX_CAVEAT_HINTS = 4  # each one takes a search
 MAX_CACHED_QUERIES = 64
-#: How many indexed records a search for mentions may read in vain, such as journal entries with the value in a field.
-MENTION_BUDGET = 256
+#: How much a search for mentions may read in vain, such as journal entries that have the value in another field.
+MENTION_BYTES = 512 << 10
 
 
 class _SearchState(NamedTuple):
     searched: range
     found_at: Mapping[Hint, int]  # the offset of a record to which each hint applies
+    left_bytes: int | None  # of the budget, if there is one
     abandoned_at: int | None = None  # the offset at which the budget ran out
 
     def can_continue_in(self, offsets: range) -> bool:
@@ -57,8 +57,9 @@ class CaveatSearch:
     continues from there instead of searching the same offsets again.
     """
 
-    def __init__(self, runner: SearchRunner) -> None:
+    def __init__(self, runner: SearchRunner, index: SearchIndex) -> None:
         self._runner = runner
+        self._index = index
         self._progress: dict[object, _SearchState] = {}  # least recently used first
 
     async def hints(self, parsed: ParsedRequest, offsets: range, share: Share) -> list[Hint]:
@@ -73,16 +74,21 @@ class CaveatSearch:
 
         Raises ServiceError.
         """
-        caveats = mentions.caveats
-        progress = await self._advance(
-            caveats, parsed, offsets, share, combine=any_mention, max_hints=MAX_MENTION_HINTS, budget=MENTION_BUDGET
-        )
-        hints = [caveat.hint for caveat in caveats if caveat.hint in progress.found_at][:MAX_MENTION_HINTS]
-        is_abandoned = progress.abandoned_at is not None
-        is_finished = is_abandoned or len(hints) == MAX_MENTION_HINTS or progress.searched.stop not in offsets
-        if is_abandoned or not mentions.has_all_fields:
-            hints.append(mentions.unchecked)
-        return hints, offsets if is_finished else range(offsets.start, progress.searched.stop, offsets.step)
+        hints: list[Hint] = []
+        is_complete = mentions.has_all_fields
+        # Envelopes that use up the budget must not hide a plain line, so these get a second one.
+        for caveats in (mentions.caveats, mentions.outside_json):
+            progress = await self._advance(
+                caveats, parsed, offsets, share, combine=any_mention, max_bytes=MENTION_BYTES
+            )
+            hints += [caveat.hint for caveat in caveats if caveat.hint in progress.found_at]
+            if progress.abandoned_at is None:
+                has_found_all = all(caveat.hint in progress.found_at for caveat in caveats)
+                if not has_found_all and progress.searched.stop in offsets:
+                    offsets = range(offsets.start, progress.searched.stop, offsets.step)
+                break
+            is_complete = False
+        return list(dict.fromkeys(hints if is_complete else [*hints, mentions.unchecked])), offsets
 
     async def _advance(
         self,
@@ -92,32 +98,37 @@ class CaveatSearch:
         share: Share,
         *,
         combine: Callable[[tuple[Condition, ...]], Condition],
-        max_hints: int,
-        budget: int = MAX_INT64,
+        max_hints: int = MAX_INT64,
+        max_bytes: int | None = None,
     ) -> _SearchState:
         key = (share.principal, parsed.streams, caveats, offsets.step)
+        indexed_to = max((split.offsets.stop for split in self._index.splits[-1:]), default=0)
+        free_from = indexed_to - indexed_to % BLOCK_RECORDS
         progress = self._progress.pop(key, None)
         if progress is None or not progress.can_continue_in(offsets):
-            progress = _SearchState(offsets[:0], {})
-        found_at = dict(progress.found_at)
-        abandoned_at = progress.abandoned_at
-        remaining = range(progress.searched.stop, offsets.stop, offsets.step)
-        while remaining and len(found_at) < min(len(caveats), max_hints) and abandoned_at is None:
+            progress = _SearchState(offsets[:0], {}, max_bytes)
+        searched, found_at, left_bytes, abandoned_at = progress
+        remaining = range(searched.stop, offsets.stop, offsets.step)
+        while remaining and len(found_at) < max_hints and abandoned_at is None:
             conditions = tuple(caveat.condition for caveat in caveats if caveat.hint not in found_at)
+            if not conditions:
+                break
             first, remaining = await self._runner.collect(
-                FirstMatch(conditions, budget=budget),
+                FirstMatch(conditions, None if left_bytes is None else ReadBudget(left_bytes, free_from)),
                 combine(conditions),
                 remaining,
                 share,
                 streams=parsed.streams,
                 may_read_all=parsed.may_read_all,
             )
-            if first.budget < 0:
-                abandoned_at = remaining.start
-            elif not first.has_enough:
+            if not first.met:
+                left_bytes = first.budget.size_bytes if first.budget else None
+                abandoned_at = remaining.start if first.is_abandoned else None
                 break
-            found_at |= {caveat.hint: remaining.start for caveat in caveats if caveat.condition in first.met}
-        progress = _SearchState(range(progress.searched.start, remaining.start, offsets.step), found_at, abandoned_at)
+            left_bytes = max_bytes
+            found_at = {**found_at, **{hint: remaining.start for hint, condition in caveats if condition in first.met}}
+        searched = range(searched.start, remaining.start, offsets.step)
+        progress = _SearchState(searched, found_at, left_bytes, abandoned_at)
         self._progress[key] = progress
         if len(self._progress) > MAX_CACHED_QUERIES:
             del self._progress[next(iter(self._progress))]
@@ -173,12 +184,12 @@ class HintFinder:
         # A small stream's records can be far back in the log, and one request may need a dozen of these searches.
         far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
         self._recent_fields = RecentFields(runtime, self._runner.with_limits(far))
-        self._caveat_search = CaveatSearch(self._runner)
+        self._caveat_search = CaveatSearch(self._runner, self._index)
 
     def clear_caches(self) -> None:
         """Forget the field names and hints found in records."""
         self._recent_fields.clear()
-        self._caveat_search = CaveatSearch(self._runner)
+        self._caveat_search = CaveatSearch(self._runner, self._index)
 
     async def explain(self, response: Response, parsed: ParsedRequest, offsets: range, share: Share) -> Explained:
         """Fill the response's explanation. Raises ServiceError."""
