@@ -13,7 +13,8 @@ Each request performs a bounded amount of work and reports where to continue. Ho
 records, as do the boundaries of reads, blocks and splits. A stream-limited search must not reveal any of these, so it
 ignores work: it ends right after the match that fills its collector, or after a fixed number of offsets. To avoid
 client timeouts, a slow request ends earlier, but only after one of its own records or at a multiple of BLOCK_RECORDS,
-which reveals no more than the response time does. If the caller may read all streams anyway, work applies as usual.
+which reveals no more than the response time does. A caller that may read all streams anyway continues beyond that
+number of offsets while it has work left.
 """
 
 from __future__ import annotations
@@ -136,7 +137,8 @@ class SearchState(Generic[CollectorT]):
 
     @property
     def _must_end(self) -> bool:
-        has_advanced = self.remaining.start != self._first_offset
+        min_offsets = self._limits.limited_offsets if self.query.streams.is_limited else 1
+        has_advanced = abs(self.remaining.start - self._first_offset) >= min_offsets
         if self.work >= self._limits.call_work and has_advanced and not self.query.is_isolated:
             return True
         return self._is_full or not self.remaining or self.collector.has_enough

@@ -58,6 +58,13 @@ CLOUDTRAIL_ANSWERS = {
 }
 ANSWERS = JOURNAL_ANSWERS | KUBERNETES_ANSWERS | CLOUDTRAIL_ANSWERS
 
+#: The log mixes all sources, and some journal messages contain a value that these look for in another source's field.
+VALUE_IS_IN_THE_JOURNAL = (
+    "What would journalctl -u ssh.service show?",
+    "What did mira do, apart from reading?",
+    "Who signed in to the console without a second factor?",
+)
+
 
 def cookbook() -> dict[str, str]:
     """Return the arguments of replicad-cli by their question."""
@@ -82,7 +89,10 @@ class Log(NamedTuple):
         if question == "Which calls came from the internal network?":  # AWS services appear by name
             assert "'sourceIPAddress' are not a valid address" in ran.err
         else:  # the sshd messages of the container and the forger are unparsed
-            assert [note for note in ran.err.splitlines() if "@unparsed:true" not in note] == []
+            notes = [note for note in ran.err.splitlines() if "@unparsed:true" not in note]
+            if question in VALUE_IS_IN_THE_JOURNAL:
+                notes = [note for note in notes if "search for MESSAGE:" not in note]
+            assert notes == []
         if prints_rows:
             return ran.out.replace("\t", " ").splitlines()
         return [name_of(record["text"]) for record in ran.objects]
