@@ -91,8 +91,10 @@ class Log(NamedTuple):
         else:  # the sshd messages of the container and the forger are unparsed
             notes = [note for note in ran.err.splitlines() if "@unparsed:true" not in note]
             if question in VALUE_IS_IN_THE_JOURNAL:
-                notes = [note for note in notes if "search for MESSAGE:" not in note]
-            assert notes == []
+                assert notes or options  # which may exclude the journal
+                assert all("but lack the field" in note and "search for MESSAGE:" in note for note in notes)
+            else:
+                assert notes == []
         if prints_rows:
             return ran.out.replace("\t", " ").splitlines()
         return [name_of(record["text"]) for record in ran.objects]
