@@ -10,5 +10,10 @@ for target; do
     step make "$target"
 done
 print_table
-echo "tested commit $commit"
-finish
+# The last line covers all suites. A pytest summary would not, because Molecule and the fuzzer print none.
+if [ "$status" -eq 0 ]; then
+    echo "commit $commit passed"
+else
+    echo "commit $commit FAILED"
+fi
+exit "$status"

@@ -62,3 +62,4 @@ def test_suites_continue_after_a_failure_and_end_with_one_table() -> None:
         ("FAILED", "no-such-suite"),
         ("ok", "help"),
     ]
+    assert result.stdout.endswith(" FAILED\n")
