@@ -45,7 +45,7 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help run check format format-check lint lint-ansible lint-scripts types proto check-proto man docs deb dist release ansible molecule
-.PHONY: test test-extended coverage test-portability test-cluster test-deb test-programs test-release test-all $(GATE) $(ALL_SUITES) bench sim faults fuzz audit lock clean
+.PHONY: test test-extended coverage test-portability test-cluster test-deb test-programs previous-release test-release test-all $(GATE) $(ALL_SUITES) bench sim faults fuzz audit lock clean
 
 # `make help` lists these first, followed by every other target that has a `##` description.
 EVERYDAY := run test check format test-cluster docs
@@ -126,7 +126,11 @@ test-programs:  ## install the external programs that optional tests require; ne
 	scripts/unpack_rsyslog.sh
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run the gate-* targets, which a release needs besides .ci/run; needs root and micromamba
+# The upgrade tests are skipped in a clone without the previous release, so the gate would pass without them.
+previous-release:
+	@packaging/previous-release.sh >/dev/null
+
+test-release: previous-release test-programs  ## run the gate-* targets, which a release needs besides .ci/run; needs root and micromamba
 	@scripts/run_suites.sh $(GATE)
 
 # Without atheris, whose instrumentation takes a quarter of a minute for each parser.
@@ -139,15 +143,15 @@ gate-sign-in:  ## sign in by group through oauth2-proxy
 gate-archive:  ## restore a cluster from an archive in MinIO
 	$(MAKE) test-archive ARGS="-k 'test_bucket.py and restore'"
 
-gate-faults: test-faults  ## run real clusters under network, disk and clock faults
+gate-faults: previous-release test-faults  ## run real clusters under network, disk and clock faults
 
 gate-containers:  ## test the container image
 	$(MAKE) test-containers ARGS="-k 'not container_build and not podman'"
 
-gate-packages:  ## test the packages on the oldest and the newest Debian
+gate-packages: previous-release  ## test the packages on the oldest and the newest Debian
 	$(MAKE) test-hosts ARGS="-k '$(firstword $(RELEASES)) or $(lastword $(RELEASES))'"
 
-gate-molecule:  ## upgrade, recover and import on a schedule with Ansible
+gate-molecule: previous-release  ## upgrade, recover and import on a schedule with Ansible
 	$(MAKE) test-molecule ARGS="imports recovery upgrade"
 
 test-all: test-programs  ## run test-portability, test-cluster and the next eleven targets, for several hours; needs root

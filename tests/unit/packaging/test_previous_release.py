@@ -72,3 +72,13 @@ def test_a_history_without_the_commit_has_no_previous_release(history: Path) -> 
     refused = previous(history)
     assert (refused.returncode, refused.stdout) == (1, "")
     assert "is not in this history" in refused.stderr
+
+
+@pytest.mark.parametrize("target", ["test-release", "gate-faults", "gate-packages", "gate-molecule"])
+def test_the_release_gate_requires_the_previous_release(history: Path, target: str) -> None:
+    start_release(history, "1" * 40)
+    (history / SCRIPT).chmod(0o755)
+    command = ["make", "--file", str(ROOT / "Makefile"), "--directory", str(history), target]
+    refused = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    assert refused.returncode != 0
+    assert "is not in this history" in refused.stderr
