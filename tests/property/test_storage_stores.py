@@ -33,7 +33,9 @@ from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, d
 
 COUNTS = st.lists(st.sampled_from([1, 2, 3, 63, 64, 100, 255, 256, 257, 600]), min_size=1, max_size=4)
 MANY = st.integers(33, 70).map(lambda batches: [1] * batches)  # more than one statement's worth
-CHOSEN_IDS = ["a", "zz", 'q"', "replicad:epoch:0", "id-000000001", "a~" + "0" * 24, "a~" + "1" * 24 + ".1"]
+# "id-000000000" is also LogMaker's ID for offset 0. Its ID for a later offset could be posted first and then generated
+# again, but a master never appends a duplicate.
+CHOSEN_IDS = ["a", "zz", 'q"', "replicad:epoch:0", "id-000000000", "a~" + "0" * 24, "a~" + "1" * 24 + ".1"]
 
 
 @pytest.fixture(autouse=True)
