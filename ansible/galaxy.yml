@@ -2,7 +2,7 @@
 # packaging/build-collection.sh builds the archive. tests/unit/packaging/test_packaging.py checks the version.
 namespace: replicad
 name: cluster
-version: 0.9.0
+version: 0.10.0
 description: Deploy and operate replicad, a tamper-evident audit log, replicated from a master to its workers over gRPC
 authors:
   - replicad maintainers

@@ -5,8 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Release 0.8.0. Change this when you start a new release.
-commit=eb4e47e4bb0ed819a07ccbb18b8b8dd19f2e545f
+# Release 0.9.0. Change this when you start a new release.
+commit=c986ccb407a38c13d8136b9de1c70f3bf97f8f8f
 
 has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
 

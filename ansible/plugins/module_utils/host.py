@@ -21,7 +21,7 @@ PACKAGES = (RUNTIME, "replicad", "replicad-cli", "replicad-gateway", "replicad-a
 BUNDLED_PYTHON = "/usr/lib/replicad/bin/python3"
 USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"}  # RFC 5280, section 4.2.1.12
 OLDEST_RELEASE = "0.6"  # the oldest release that can be upgraded with all nodes stopped
-PREVIOUS_RELEASE = "0.8"  # the oldest release that can run alongside this one
+PREVIOUS_RELEASE = "0.9"  # the oldest release that can run alongside this one
 RUNNING = ("active", "reloading")
 _PROPERTIES = (
     "LoadState,ActiveState,SubState,InvocationID,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"

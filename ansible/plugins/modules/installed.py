@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import re
-
-from ..module_utils.host import PREVIOUS_RELEASE, RUNNING, RUNTIME, TOKENS, Host, ModuleError, is_supported, run_module
+from ..module_utils.host import PREVIOUS_RELEASE, RUNNING, RUNTIME, Host, ModuleError, is_supported, run_module
 from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
@@ -24,7 +22,7 @@ EXAMPLES = r"""
 - name: Read the state of the packages
   replicad.cluster.installed:
     packages: [replicad, replicad-cli]
-    wanted: 0.9.0-1
+    wanted: 0.10.0-1
   register: here
 """
 RETURN = r"""
@@ -39,7 +37,6 @@ OPTIONS = {
     "downgrade": {"type": "bool", "default": False},
 }
 LISTS = "/var/lib/dpkg/info"  # dpkg writes a package's file list after unpacking it
-_NEW_TOKEN_KEYS = re.compile(r"(?m)^ +(jwt|intermittent):")  # since release 0.9
 
 
 def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) -> Json:
@@ -55,11 +52,6 @@ def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) 
             )
     if wanted and not is_supported(wanted):
         raise ModuleError(f"replicad {wanted} is not supported. Provide the packages of {PREVIOUS_RELEASE} or later")
-    if wanted and not is_supported(wanted, since="0.9") and (keys := _NEW_TOKEN_KEYS.findall(host.text(TOKENS))):
-        raise ModuleError(
-            f"replicad {wanted} would not start, because it rejects {' and '.join(sorted(set(keys)))} in {TOKENS}."
-            " Remove those settings from the inventory and run replicad.cluster.tokens first"
-        )
     configured = [name for name, (status, _) in found.items() if status == "installed"]
     complete = len(versions) == 1 and len(configured) == len(packages) and not host.is_dpkg_interrupted
     unit = host.unit()

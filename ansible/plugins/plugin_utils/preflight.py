@@ -38,7 +38,7 @@ from .tls_keys import keys_in_use
 
 Rule = Callable[[Site], Iterable[str]]
 
-_TOKENS = (rules.stale_tokens, rules.revoked_tokens, rules.early_issuers)
+_TOKENS = (rules.stale_tokens, rules.revoked_tokens)
 _FLEET = (rules.stale_ca, rules.stale_signing_keys)
 _CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _VARIABLES = (rules.misspelled_variables, rules.misspelled_groups, rules.renamed_nodes, rules.unusable_directories)
@@ -123,7 +123,7 @@ POLICIES = {
         writes_config=True,
     ),
     "upgrade": Policy(
-        (*(rule for rule in _ROLLING if rule not in (rules.old_releases, rules.early_issuers)), rules.skipped_release),
+        (*(rule for rule in _ROLLING if rule is not rules.old_releases), rules.skipped_release),
         warns=(rules.unsigned_orders,),
     ),
     "rotate_keys": Policy((*_ROLLING, rules.changed_nodes), writes_config=True),

@@ -530,13 +530,6 @@ def old_releases(site: Site) -> Iterator[str]:
         yield f"{host} runs replicad {version}. Upgrade it first; see docs/operate/upgrade.md"
 
 
-def early_issuers(site: Site) -> Iterator[str]:
-    """A node of release 0.8 would reject the whole tokens file, and a gateway would reject signed tokens."""
-    names = [entry["name"] for entry in site.settings.tokens if "jwt" in entry]
-    if names and (old := _older_than(site, "0.9")):
-        yield f"Signed tokens require replicad 0.9 on {listed(old)}. Upgrade first, then add {listed(names)}"
-
-
 def skipped_release(site: Site) -> Iterator[str]:
     """An upgrade can skip a release only if the nodes are stopped, except for those that it has already upgraded."""
     if too_old := _older_than(site, OLDEST_RELEASE):

@@ -151,20 +151,6 @@ def test_service_restarts_only_for_its_settings_and_hides_secrets(
     assert (result["files"], commands) == (["/etc/a/ca"], ["reload"])
 
 
-def test_a_downgrade_stops_if_the_old_release_would_reject_the_tokens_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    host = Played(tmp_path)
-    monkeypatch.setattr(host, "packages", lambda: {"replicad": ("installed", "0.9.0-1")})
-    tokens = host.path(hosts.TOKENS)
-    tokens.parent.mkdir(parents=True)
-    tokens.write_text('principals:\n  - name: "staff"\n    jwt: {}\n')
-    installed = plugin("modules.installed").installed
-    assert installed(host, packages=["replicad"], wanted="0.9.0-1", downgrade=True)["wanted"] == "0.9.0-1"
-    with pytest.raises(ModuleError, match="rejects jwt"):
-        installed(host, packages=["replicad"], wanted="0.8.0-1", downgrade=True)
-
-
 def test_the_first_node_of_a_cluster_does_not_wait_for_a_master(tmp_path: Path) -> None:
     result = node(host := Played(tmp_path, [row(2, in_sync=False)], state="inactive"), "n2")
     assert (result["master"], host.changes) == ("", ["start"])

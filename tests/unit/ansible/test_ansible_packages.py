@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.ansible.collection import plugin
 
-NODE = dict.fromkeys(("replicad-runtime", "replicad", "replicad-cli"), "0.8.0-1")
+NODE = dict.fromkeys(("replicad-runtime", "replicad", "replicad-cli"), "0.9.0-1")
 DEB = b"!<arch>\n" + b"%-48s%-10d`\nodd\n" % (b"member", 3) * 3
 WITH_ARCHIVER = ["replicad", "replicad_archivers"]
 
@@ -17,9 +17,9 @@ WITH_ARCHIVER = ["replicad", "replicad_archivers"]
 @pytest.fixture
 def debs(tmp_path: Path) -> Path:
     for name in ("replicad", "replicad-cli", "replicad-gateway"):
-        (tmp_path / f"{name}_0.8.0-2_all.deb").write_bytes(DEB)
+        (tmp_path / f"{name}_0.9.0-2_all.deb").write_bytes(DEB)
     for name in ("replicad-runtime", "replicad-archive"):
-        (tmp_path / f"{name}_0.8.0-2_amd64.deb").write_bytes(DEB)
+        (tmp_path / f"{name}_0.9.0-2_amd64.deb").write_bytes(DEB)
     return tmp_path
 
 
@@ -44,7 +44,7 @@ def copied(result: dict[str, Any]) -> set[str]:
 
 def test_each_host_gets_its_own_architecture(debs: Path) -> None:
     assert "make deb ARCHS=arm64" in plan(debs, {}, architecture="arm64")["problem"]
-    (debs / "replicad-runtime_0.8.0-2_arm64.deb").write_bytes(DEB)
+    (debs / "replicad-runtime_0.9.0-2_arm64.deb").write_bytes(DEB)
     for architecture in ("amd64", "arm64"):
         result = plan(debs, {}, architecture=architecture)
         assert copied(result) == set(NODE)
@@ -53,7 +53,7 @@ def test_each_host_gets_its_own_architecture(debs: Path) -> None:
 
 def test_truncated_files_are_rejected(debs: Path) -> None:
     for size in range(len(DEB) - 1):
-        (debs / "replicad_0.8.0-2_all.deb").write_bytes(DEB[:size])
+        (debs / "replicad_0.9.0-2_all.deb").write_bytes(DEB[:size])
         assert "is incomplete" in plan(debs, {})["problem"]
 
 
@@ -64,7 +64,7 @@ def test_held_packages_block_only_an_upgrade(debs: Path) -> None:
 
 def test_mixed_versions_in_the_directory_are_rejected(debs: Path) -> None:
     (debs / "replicad_0.6.0_all.deb").write_bytes(DEB)
-    assert "contains versions 0.6.0, 0.8.0-2" in plan(debs, {})["problem"]
+    assert "contains versions 0.6.0, 0.9.0-2" in plan(debs, {})["problem"]
 
 
 def test_deploy_never_upgrades_a_node(debs: Path) -> None:
@@ -73,16 +73,16 @@ def test_deploy_never_upgrades_a_node(debs: Path) -> None:
 
 
 def test_an_added_package_gets_the_installed_version(debs: Path) -> None:
-    assert "replicad-archive=0.8.0-1" in plan("", NODE, groups=WITH_ARCHIVER, version="0.8.0-2")["names"]
-    assert copied(plan(debs, dict.fromkeys(NODE, "0.8.0-2"), groups=WITH_ARCHIVER)) == {"replicad-archive"}
+    assert "replicad-archive=0.9.0-1" in plan("", NODE, groups=WITH_ARCHIVER, version="0.9.0-2")["names"]
+    assert copied(plan(debs, dict.fromkeys(NODE, "0.9.0-2"), groups=WITH_ARCHIVER)) == {"replicad-archive"}
 
 
 def test_upgrade_includes_packages_that_were_installed_by_hand(debs: Path) -> None:
-    versions = NODE | {"replicad-gateway": "0.8.0-1"}
+    versions = NODE | {"replicad-gateway": "0.9.0-1"}
     assert copied(plan(debs, versions, state="latest")) == set(versions)
 
 
-@pytest.mark.parametrize(("version", "problem"), [("0.6.0", "only 0.8 or later"), ("0.8.0", "as in 0.8.0-1")])
+@pytest.mark.parametrize(("version", "problem"), [("0.6.0", "only 0.9 or later"), ("0.9.0", "as in 0.9.0-1")])
 def test_unusable_versions_are_rejected(version: str, problem: str) -> None:
     assert problem in plan("", NODE, state="latest", version=version)["problem"]
 

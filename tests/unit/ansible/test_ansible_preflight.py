@@ -510,12 +510,12 @@ def test_users_can_have_variables_of_their_own(cluster: Cluster) -> None:
 
 def test_only_stopped_nodes_can_skip_a_release(cluster: Cluster) -> None:
     site = cluster.site(limit=["n1"])
-    site.reached["n1"].update(versions={"replicad": "0.8.0-1"}, unit="active")
+    site.reached["n1"].update(versions={"replicad": "0.9.0-1"}, unit="active")
     site.reached["n2"].update(versions={"replicad": "0.6.0-1"}, unit="active")
-    with pytest.raises(ValueError, match=r"requires replicad 0\.8 on n2.* stop n1, n2"):
+    with pytest.raises(ValueError, match=r"requires replicad 0\.9 on n2.* stop n1, n2"):
         preflight.preflight(site, "upgrade")
 
-    site.reached["n1"]["versions"] = {"replicad": "0.9.0-1"}  # from an interrupted run
+    site.reached["n1"]["versions"] = {"replicad": "0.10.0-1"}  # from an interrupted run
     site.reached["n2"]["unit"] = "inactive"
     preflight.preflight(site, "upgrade")
     with pytest.raises(ValueError, match=r"^n2 runs replicad 0\.6"):
@@ -699,14 +699,6 @@ def test_turning_off_timestamps_is_reported(cluster: Cluster) -> None:
     config.write_text(config.read_text() + "timestamps: {urls: [http://tsa]}\n")
     assert "turns off outside timestamps" in cluster.check("deploy").warnings[0]
     assert cluster.check("deploy", timestamp_urls=["http://tsa"]).warnings == []
-
-
-def test_an_issuer_requires_upgraded_nodes(cluster: Cluster) -> None:
-    site = cluster.site(tokens=[SigningIssuer().fields("tenant.*")])
-    site.reached["n2"]["versions"] = {"replicad": "0.8.0-1"}
-    with pytest.raises(ValueError, match=r"require replicad 0\.9 on n2"):
-        preflight.preflight(site, "tokens")
-    preflight.preflight(site, "upgrade")
 
 
 @pytest.mark.parametrize("as_json", [False, True])

@@ -1,4 +1,4 @@
-"""Test that every Debian package rejects upgrades from releases before 0.6, and of a running node before 0.8."""
+"""Test that every Debian package rejects upgrades from releases before 0.6, and of a running node before 0.9."""
 
 import os
 import re
@@ -42,7 +42,7 @@ def test_preinst(tmp_path: Path, arguments: str, other_package: str, is_rejected
 @pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
 @pytest.mark.parametrize(
     ("version", "running_unit", "is_rejected"),
-    [("0.7.0-1", "replicad.service", True), ("0.6.0-1", "", False), ("0.8.0-1", "replicad.service", False)],
+    [("0.8.0-1", "replicad.service", True), ("0.6.0-1", "", False), ("0.9.0-1", "replicad.service", False)],
 )
 def test_only_a_stopped_node_can_skip_a_release(
     tmp_path: Path, version: str, running_unit: str, is_rejected: bool
