@@ -22,7 +22,7 @@ from replicad.config.model import MAX_NODES
 from replicad.dev import layout, process
 from replicad.dev.archive import running_archiver
 from replicad.dev.cluster import DevCluster
-from replicad.dev.gateway import running_gateway
+from replicad.dev.gateway import DEFAULT_GATEWAY_PORT, running_gateway
 from replicad.errors import ExitCode, OperatorError, ReplicadError
 from replicad.files import has_dev_cluster
 from replicad.net.listening import bind_error
@@ -128,8 +128,9 @@ _dir_option = click.option(
     "--base-port",
     type=click.IntRange(1, MAX_PORT),
     metavar="PORT",
-    help="Port for node-1. Further ports are assigned consecutively, up to three per node.  [default: "
-    f"{DEFAULT_BASE_PORT}, with metrics starting at {DEFAULT_METRICS_PORT}, or free ports if any of these is in use]",
+    help="Port for node-1. Further ports are assigned consecutively: up to three per node, then the gateway's.  "
+    f"[default: {DEFAULT_BASE_PORT}, with metrics starting at {DEFAULT_METRICS_PORT} and the gateway on "
+    f"{DEFAULT_GATEWAY_PORT}, or free ports if any of these is in use]",
 )
 @click.option(
     "--tls/--no-tls",
@@ -144,8 +145,8 @@ _dir_option = click.option(
 def dev(launch: Launch, /, *, no_gateway: bool, **options: Any) -> int:
     """Run a local cluster for development and testing.
 
-    The nodes (node-1, node-2, ...) listen on consecutive ports on 127.0.0.1. The HTTP gateway and web UI use port 8080,
-    or a free port if 8080 is taken. Press Ctrl-C to stop all nodes.
+    The nodes (node-1, node-2, ...) listen on consecutive ports on 127.0.0.1. The HTTP gateway and web UI use port 8080
+    unless you pass --base-port. Press Ctrl-C to stop all nodes.
 
     The first run creates keys, certificates, configs and a token in DIR. If DIR/tokens.yaml exists at that point, it
     becomes the nodes' tokens file. Later runs reuse the data in DIR.
@@ -211,11 +212,21 @@ def run(
             _require_stopped(cluster)
             files.env_file.unlink(missing_ok=True)  # recreated once all nodes are ready
             try:
-                _serve(cluster, stop_fd, gateway=gateway, archive=archive, then=then)
+                gateway_port = _gateway_port(files, launch) if gateway else None
+                _serve(cluster, stop_fd, gateway_port=gateway_port, archive=archive, then=then)
             finally:
                 cluster.stop(say=_say)
             _say(f"stopped; to continue with the same data: replicad dev --dir {_shell_path(cluster)}")
     return ExitCode.OK
+
+
+def _gateway_port(files: layout.Layout, launch: Launch) -> int:
+    """Return the default port, or the one after the nodes' ports if those have been moved."""
+    _, _, first_port = files.nodes[0].address.rpartition(":")
+    _, _, last_port = files.nodes[-1].metrics_address.rpartition(":")
+    if not last_port or int(first_port) == launch.base_port:
+        return DEFAULT_GATEWAY_PORT
+    return int(last_port) + 1
 
 
 def _require_stopped(cluster: DevCluster) -> None:
@@ -229,7 +240,12 @@ def _require_stopped(cluster: DevCluster) -> None:
 
 
 def _serve(
-    cluster: DevCluster, stop_fd: int, *, gateway: bool, archive: Path | None, then: Callable[[DevCluster], bool] | None
+    cluster: DevCluster,
+    stop_fd: int,
+    *,
+    gateway_port: int | None,
+    archive: Path | None,
+    then: Callable[[DevCluster], bool] | None,
 ) -> None:
     """Run the nodes, gateway and archiver until a stop signal arrives.
 
@@ -237,8 +253,8 @@ def _serve(
     """
     _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
     with contextlib.ExitStack() as helpers:
-        if gateway:  # Start the gateway first: launching it forks, which is unsafe once gRPC has started its threads.
-            url = helpers.enter_context(running_gateway(cluster.layout, say=_say))
+        if gateway_port:  # first, because launching it forks, which is unsafe once gRPC has started its threads
+            url = helpers.enter_context(running_gateway(cluster.layout, say=_say, port=gateway_port))
             cluster.layout = replace(cluster.layout, http=url)
         is_ready = cluster.start(interrupt_fd=stop_fd, say=_say)
         if is_ready:
@@ -285,7 +301,7 @@ def _choose_ports(base_port: int | None, nodes: int, launch: Launch, *, tls: boo
     taken = [port for port in ports.all() if bind_error("127.0.0.1", port)]
     if not taken:
         return ports
-    first = layout.free_base_port(len(ports.all()))
+    first = layout.free_base_port(len(ports.all()) + 1)
     _say(f"port {taken[0]} is in use, so the nodes will use ports starting at {first}")
     return _ports_from(first, nodes, launch, tls=tls)
 
@@ -298,7 +314,7 @@ def _ports_from(first: int, nodes: int, launch: Launch, *, tls: bool) -> _Ports:
     # A non-default base port suggests a second cluster on this machine, which also needs its own metrics ports.
     first_metrics = launch.metrics_port if first == launch.base_port else mutual.stop
     ports = _Ports(clients, mutual, metrics=range(first_metrics, first_metrics + nodes))
-    needed = len(ports.all())
+    needed = len(ports.all()) + 1  # including the gateway's
     if first + needed - 1 > MAX_PORT:
         raise OperatorError(
             f"{needed} ports starting at {first} would exceed the highest port, {MAX_PORT}; choose a lower --base-port"

@@ -16,12 +16,12 @@ from replicad.dev.layout import DevNode, Layout, free_ports
 from replicad.errors import ExitCode, OperatorError
 from replicad.process.libraries import missing_extra
 
-DEFAULT_PORT = 8080
+DEFAULT_GATEWAY_PORT = 8080
 
 
 @contextlib.contextmanager
 def running_gateway(
-    layout: Layout, *, say: Callable[[str], None], port: int = DEFAULT_PORT, ends_with_parent: bool = True
+    layout: Layout, *, say: Callable[[str], None], port: int = DEFAULT_GATEWAY_PORT, ends_with_parent: bool = True
 ) -> Iterator[str]:
     """Run the gateway over plain HTTP on loopback and yield its URL, or "" if its dependencies are missing.
 

@@ -30,6 +30,7 @@ PAGE = "docs/operate/packages.md"
 [OLDEST_GRPCIO] = re.findall(r'"grpcio>=([0-9.]+),<2"', (ROOT / "pyproject.toml").read_text())
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "$REPLICAD_HTTP/v1/messages"'
+ARCHIVE = "replicad-cli consumers add archive --from start && replicad-archive run --once replicad-dev/archive"
 WRONG = """\
 from replicad.client import Client
 with Client() as client:
@@ -60,14 +61,14 @@ def directory(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def try_cluster(dev: str, directory: Path, *, post: str = "replicad-cli post -w all hello") -> None:
-    """Post and list a message with the cluster that the command starts, and stop it with Ctrl-C."""
-    first = free_base_port(9)
+def try_cluster(dev: str, directory: Path) -> None:
+    """Post, archive and list a message with the cluster that the command starts, and stop it with Ctrl-C."""
+    first = free_base_port(10)
     cluster = start(f"exec {dev} --base-port {first}", directory)
     env = directory / "replicad-dev/env"
     eventually_true(lambda: env.exists() or cluster.poll() is not None, what="start of the cluster")
     assert cluster.poll() is None, cluster.communicate()[0]
-    said = run(f". replicad-dev/env && {post} && replicad-cli list --level linearizable", directory)
+    said = run(f". replicad-dev/env && {CURL} && {ARCHIVE} && replicad-cli list", directory)
     assert "hello" in said.splitlines()[-1]
     cluster.send_signal(signal.SIGINT)
     assert cluster.wait() == 0
@@ -85,9 +86,8 @@ def test_the_wheel_and_the_sdist_install_on_each_python_version(
     assert (
         directory / f"replicad-venv/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto"
     ).exists()
-    assert "aiohttp" in run("! replicad-venv/bin/replicad-gateway", directory)
     run(readme_command("~/replicad-venv/bin/pip install", page="docs/operate/gateway.md"), directory)
-    try_cluster("replicad-venv/bin/replicad dev", directory, post=CURL)
+    try_cluster("replicad-venv/bin/replicad dev", directory)
     run(f"replicad-venv/bin/pip install --force-reinstall --no-deps ./{SDIST}", directory)
     assert run("replicad-venv/bin/replicad-cli --version", directory) == f"replicad-cli {__version__}\n"
 

@@ -91,7 +91,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     env = {"SHOP_PORT": str(port), "REPLICAD_GATEWAY_FRAME_ORIGIN": f"http://localhost:{port}", "no_proxy": "*"}
     shop = Shop(tmp_path_factory.mktemp("shop"), node_env(os.environ | env, token=""))
     shop.run("issuer.py")
-    with shop.running("-m", "replicad", "dev", "--nodes=1", f"--base-port={free_base_port(3)}", ready="Ctrl-C"):
+    with shop.running("-m", "replicad", "dev", "--nodes=1", f"--base-port={free_base_port(4)}", ready="Ctrl-C"):
         script = ". replicad-dev/env && env -0"
         variables = subprocess.check_output(["sh", "-c", script], cwd=shop.directory, env=shop.env, text=True)
         shop = replace(shop, env=dict(line.split("=", 1) for line in variables.split("\0") if line))

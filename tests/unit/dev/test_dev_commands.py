@@ -92,6 +92,17 @@ def test_the_first_run_creates_the_requested_nodes_from_the_base_port(dev: Calla
     assert f"REPLICAD_METRICS=127.0.0.1:{base_port + 2}\n" in (tmp_path / "env").read_text()
 
 
+@pytest.mark.extended
+def test_the_base_port_moves_the_gateway_on_every_run(tmp_path: Path) -> None:
+    base_port = free_base_port(4)
+    for options in (["--nodes=1", f"--base-port={base_port}"], []):
+        command = [sys.executable, "-c", RUN_DEV, *STAND_IN, f"--dir={tmp_path}", *options]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            output = read_until(process.stdout, "Ctrl-C stops all nodes.")
+            process.terminate()
+        assert f"Open the web UI: http://127.0.0.1:{base_port + 3}/" in output
+
+
 @pytest.mark.parametrize("held", [0, 1, 2, 3], ids=["clients", "nodes", "metrics", "unrelated"])
 def test_a_new_cluster_takes_free_ports_if_a_default_one_is_in_use(
     held: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
