@@ -213,9 +213,8 @@ metrics:
 #retention:
   # Minimum time for which this node retains a record, from 1d to 30y, measured by its own clock.
   #keep: 400d
-  # Consumers, such as archive, that must approve a record's deletion before this node deletes it. If this is omitted
-  # while an archiver exists, the status shows a warning; set [] to confirm that retention should not wait.
-  # Default: none.
+  # Consumers, such as archive, that must approve a record's deletion before this node deletes it. Default: none.
+  # Without a list, the node waits for all archivers. With [], it waits for no consumer.
   #wait_for: [archive]
   # Consumers that act as legal holds. Retention waits for them too, but neither their lag nor the records that they
   # hold cause a warning. Default: [].

@@ -22,7 +22,7 @@ T = TypeVar("T")
 _FIELDS = """\
 JSON fields: name, position, lag, lag_ms, warn_after_ms, owner, note,
   version, action, origin, commit_size, released, release_age_ms, fault,
-  plain, given_up, begin, expired, limited, erasures_finished."""
+  plain, given_up, begin, expired, limited, erasures_finished, archiver."""
 _PLACE = "start|end|OFFSET|TIME"
 
 
@@ -79,6 +79,12 @@ def _options(function: Callable[..., None]) -> Callable[..., None]:
 
 def _settings(function: Callable[..., None]) -> Callable[..., None]:
     """Add the consumer settings shared by ``add`` and ``reset``."""
+    function = click.option(
+        "--archiver",
+        is_flag=True,
+        help="Declare that replicad-archive will use the consumer, so that retention waits for it by default. The name "
+        "`archive` implies this.",
+    )(function)
     function = click.option(
         "--plain/--no-plain",
         default=None,
@@ -156,6 +162,9 @@ Examples:
   # For a program that reads the entire log with the "siem" token
   replicad-cli consumers add siem --from start --owner siem
 
+  # For a second archiver
+  replicad-cli consumers add offsite --from start --owner archiver --archiver
+
   # For a nightly job that needs only new records
   replicad-cli consumers add report --from end --warn-after 26h""",
     )
@@ -207,5 +216,8 @@ def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -
 @click.argument("name")
 @_options
 def remove(session: Session, name: str, timeout_s: float) -> None:
-    """Remove a consumer."""
+    """Remove a consumer.
+
+    Unless retention.wait_for lists it, retention no longer waits for the consumer.
+    """
     _show(session, "removed", _request(session, timeout_s, lambda client: client.remove_consumer(name)))

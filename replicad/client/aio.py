@@ -82,7 +82,7 @@ from replicad.log.record import decode_headers
 from replicad.log.streams import id_in_stream
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
-from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
+from replicad.wire.consumers import Consumer, Place, Request, check_declared, checked_name, place_of
 from replicad.wire.public import PAGE_RECORDS
 from replicad.wire.timeline import ORDERS
 
@@ -1013,7 +1013,14 @@ class AsyncClient:
         return await self._request_consumer(pb.ListConsumersRequest(name=checked_name(name)))
 
     async def add_consumer(
-        self, name: str, place: Place, *, owner: str = "", warn_after_s: float | None = None, plain: bool = False
+        self,
+        name: str,
+        place: Place,
+        *,
+        owner: str = "",
+        warn_after_s: float | None = None,
+        plain: bool = False,
+        archiver: bool = False,
     ) -> Consumer:
         """Create a consumer. Requires the ``admin`` role.
 
@@ -1026,6 +1033,8 @@ class AsyncClient:
                 seconds. Default: three hours.
             plain: Declare that the consumer is not an archiver. If such a consumer is listed in ``retention.wait_for``,
                 retention waits only for its position to pass the records, not for a deletion approval.
+            archiver: Declare that an archiver will use the consumer, so that retention waits for it by default. The
+                name ``archive`` implies this.
 
         Returns:
             The new consumer.
@@ -1045,6 +1054,7 @@ class AsyncClient:
             owner=owner,
             warn_after_ms=consumers.checked_ms(warn_after_s),
             plain=plain,
+            archiver=archiver,
         )
         return await self._request_consumer(request)
 
@@ -1057,6 +1067,7 @@ class AsyncClient:
         warn_after_s: float | None = None,
         plain: bool | None = None,
         give_up_below: int | None = None,
+        archiver: bool = False,
     ) -> Consumer:
         """Update a consumer. Settings passed as None are left unchanged. Requires the ``admin`` role.
 
@@ -1067,6 +1078,7 @@ class AsyncClient:
             warn_after_s: See :meth:`add_consumer`.
             plain: See :meth:`add_consumer`.
             give_up_below: Allow retention to delete records below this offset even if they are not archived.
+            archiver: See :meth:`add_consumer`. False leaves the setting unchanged.
 
         Returns:
             The updated consumer.
@@ -1085,6 +1097,7 @@ class AsyncClient:
             owner=owner,
             warn_after_ms=consumers.checked_ms(warn_after_s),
             give_up_below=checked_number("give_up_below", give_up_below),
+            archiver=archiver,
         )
         if plain is not None:
             request.plain = plain
@@ -1134,6 +1147,7 @@ class AsyncClient:
 
     async def _request_consumer(self, request: Request) -> Consumer:
         [consumer] = await consumers.send_request(self._nodes, request)
+        check_declared(request, consumer)
         return consumer
 
     # --- prove ------------------------------------------------------------------------------------------------------

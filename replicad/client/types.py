@@ -228,7 +228,7 @@ class Status(NamedTuple):
     consumers: tuple[Consumer, ...] = ()  # master only
     begin: int = 0  # the start offset
     keep_ms: int = 0  # retention.keep; 0 if retention is disabled
-    wait_for: tuple[str, ...] = ()  # retention.wait_for
+    wait_for: tuple[str, ...] = ()  # the consumers that retention waits for
     expired_size: int = 0  # records below this offset can be deleted, given the config, clock and ``wait_for``
     overdue: int = 0  # records that expired more than a day ago but have not been deleted
     retention_waits: str = ""  # human-readable description of what retention is waiting for

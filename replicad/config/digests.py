@@ -67,6 +67,8 @@ def digests_of(config: Config) -> tuple[str, ...]:
     if config.this_node.voter:  # a non-voter may retain the entire log
         retention = config.retention
         groups["retention"] = None if retention is None else [retention.keep_s, retention.consumers]
+        if retention and not retention.wait_for:  # the digest above is the same for [] and for an omitted list
+            groups["retention.wait_for"] = retention.wait_for
     return tuple(f"{name}={_digest(value)}" for name, value in groups.items())
 
 

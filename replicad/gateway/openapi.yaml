@@ -592,6 +592,7 @@ paths:
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/warn_after_ms"
         - {name: plain, in: query, description: See the Consumer schema., schema: {type: boolean}}
+        - {name: archiver, in: query, description: Declare that an archiver will use the consumer., schema: {type: boolean}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         default: {$ref: "#/components/responses/Problem"}
@@ -607,6 +608,7 @@ paths:
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/warn_after_ms"
         - {name: plain, in: query, description: See the Consumer schema., schema: {type: boolean}}
+        - {name: archiver, in: query, description: Declare that an archiver will use the consumer., schema: {type: boolean}}
         - {name: give_up_below, in: query, description: Sets `given_up`. Records below this offset may be lost permanently., schema: {$ref: "#/components/schemas/Offset"}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
@@ -1019,6 +1021,7 @@ components:
         fault: {type: string, description: An archive fault that the archiver cannot repair.}
         plain: {type: boolean, description: "True if the consumer is not an archiver, so retention follows its position without deletion approval."}
         erasures_finished: {type: integer, description: The number of erasure orders that the archiver has applied.}
+        archiver: {type: boolean, description: "True if an archiver has used the consumer, or an admin has added it for one. By default, retention waits for these consumers."}
         given_up: {type: integer, description: Retention may delete records below this offset without waiting for this consumer.}
         limited: {type: boolean, description: True if a stream-limited token has committed. Retention does not follow the position until an admin resets it.}
         begin: {type: integer, description: The oldest offset that all nodes retain.}

@@ -55,8 +55,8 @@ MAX_COLUMNS = 64  # each CSV column adds work for every record
 MAX_SERIES = 1000  # limit on top= for Prometheus, which stores a time series for each group
 #: The query parameters accepted by each consumer action.
 CONSUMER_ACTIONS = {
-    "add": ("from", "owner", "warn_after_ms", "plain"),
-    "reset": ("to", "owner", "warn_after_ms", "plain", "give_up_below"),
+    "add": ("from", "owner", "warn_after_ms", "plain", "archiver"),
+    "reset": ("to", "owner", "warn_after_ms", "plain", "give_up_below", "archiver"),
     "remove": (),
     "commit": ("position", "version", "note"),
 }
@@ -468,15 +468,21 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str) ->
     # For a plain consumer, unlike an archiver, the position alone allows retention to delete records. None leaves the
     # setting unchanged.
     plain = _flag(options, "plain") if "plain" in options else None
+    archiver = _flag(options, "archiver")
     if action == "add":
         return pb.AddConsumerRequest(
-            name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, plain=bool(plain)
+            name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, plain=bool(plain), archiver=archiver
         )
     if action == "reset":
         # Allows retention to delete records below this offset even if they have not been archived.
         give_up_below = _number(options, "give_up_below")
         reset = pb.ResetConsumerRequest(
-            name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, give_up_below=give_up_below
+            name=name,
+            place=place,
+            owner=owner,
+            warn_after_ms=warn_after_ms,
+            give_up_below=give_up_below,
+            archiver=archiver,
         )
         if plain is not None:
             reset.plain = plain

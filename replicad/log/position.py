@@ -16,6 +16,7 @@ from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, TYPE
 POSITION_PREFIX = f"{RESERVED_ID_PREFIX}consumer:"
 CONSUMER_HEADER = f"{RESERVED_HEADER_PREFIX}consumer"
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")
+DEFAULT_ARCHIVER = "archive"  # the consumer that replicad-archive uses by default
 NOTE_CHARS = 512  # maximum length of the `note` and `fault` fields
 
 # Actions that produce a new state.
@@ -35,6 +36,7 @@ _OPTIONAL = {
     "given_up": int,
     "limited": bool,
     "erasures_finished": int,
+    "archiver": bool,
 }
 
 
@@ -49,13 +51,19 @@ class Position(NamedTuple):
     owner: str  # the principal that may commit
     warn_after_ms: int  # lag threshold for warnings
     note: str = ""
-    released: int | None = None  # deletion is approved below this offset; None if the consumer is not an archiver
+    released: int | None = None  # deletion is approved below this offset; None until an archiver has reported
     released_ms: int = 0  # time of the approval, by the master's clock
     fault: str = ""  # an archive fault that the archiver cannot repair
     plain: bool = False  # not an archiver, so retention follows `position` without deletion approval
     given_up: int = 0  # retention may delete records below this offset without waiting for the consumer
     limited: bool = False  # a stream-limited token advanced `position` past records that it cannot read
     erasures_finished: int = 0  # the number of erasure orders that the archiver has applied
+    archiver: bool = False  # an admin has declared that the consumer is an archiver's; see `is_archiver`
+
+    @property
+    def is_archiver(self) -> bool:
+        """Whether an archiver uses this consumer, or an admin has added it for one."""
+        return self.released is not None or self.archiver or (self.name == DEFAULT_ARCHIVER and not self.plain)
 
     def moved(self, action: str, position: int, *, origin: str, note: str = "") -> Position:
         """Return a copy of the consumer's state with a new position.

@@ -565,7 +565,7 @@ class PolicyResponse(_message.Message):
     def __init__(self, policy: _Optional[str] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("name", "position", "owner", "note", "version", "lag", "lag_ms", "warn_after_ms", "action", "origin", "commit_size", "released", "release_age_ms", "fault", "plain", "given_up", "begin", "expired", "limited", "erasures_finished")
+    __slots__ = ("name", "position", "owner", "note", "version", "lag", "lag_ms", "warn_after_ms", "action", "origin", "commit_size", "released", "release_age_ms", "fault", "plain", "given_up", "begin", "expired", "limited", "erasures_finished", "archiver")
     NAME_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -586,6 +586,7 @@ class Consumer(_message.Message):
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
     LIMITED_FIELD_NUMBER: _ClassVar[int]
     ERASURES_FINISHED_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVER_FIELD_NUMBER: _ClassVar[int]
     name: str
     position: int
     owner: str
@@ -606,7 +607,8 @@ class Consumer(_message.Message):
     expired: int
     limited: bool
     erasures_finished: int
-    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: bool = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ..., limited: bool = ..., erasures_finished: _Optional[int] = ...) -> None: ...
+    archiver: bool
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: bool = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ..., limited: bool = ..., erasures_finished: _Optional[int] = ..., archiver: bool = ...) -> None: ...
 
 class Place(_message.Message):
     __slots__ = ("start", "end", "offset", "time")
@@ -635,18 +637,20 @@ class ListConsumersResponse(_message.Message):
     def __init__(self, consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., streams: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AddConsumerRequest(_message.Message):
-    __slots__ = ("name", "place", "owner", "warn_after_ms", "plain")
+    __slots__ = ("name", "place", "owner", "warn_after_ms", "plain", "archiver")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     PLAIN_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVER_FIELD_NUMBER: _ClassVar[int]
     name: str
     place: Place
     owner: str
     warn_after_ms: int
     plain: bool
-    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ...) -> None: ...
+    archiver: bool
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ..., archiver: bool = ...) -> None: ...
 
 class AddConsumerResponse(_message.Message):
     __slots__ = ("consumer",)
@@ -655,20 +659,22 @@ class AddConsumerResponse(_message.Message):
     def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
 
 class ResetConsumerRequest(_message.Message):
-    __slots__ = ("name", "place", "owner", "warn_after_ms", "plain", "give_up_below")
+    __slots__ = ("name", "place", "owner", "warn_after_ms", "plain", "give_up_below", "archiver")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     PLAIN_FIELD_NUMBER: _ClassVar[int]
     GIVE_UP_BELOW_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVER_FIELD_NUMBER: _ClassVar[int]
     name: str
     place: Place
     owner: str
     warn_after_ms: int
     plain: bool
     give_up_below: int
-    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ..., give_up_below: _Optional[int] = ...) -> None: ...
+    archiver: bool
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ..., give_up_below: _Optional[int] = ..., archiver: bool = ...) -> None: ...
 
 class ResetConsumerResponse(_message.Message):
     __slots__ = ("consumer",)

@@ -49,6 +49,8 @@ class Consumer(NamedTuple):
         limited: Whether a position was committed with a stream-limited token. If so, the position does not allow
             retention to delete records until an admin resets the consumer.
         erasures_finished: The number of erasure orders that the archiver has applied to all current archive files.
+        archiver: Whether an archiver has used this consumer, or an admin has added it for one. By default, retention
+            waits for these consumers.
     """
 
     name: str
@@ -71,6 +73,7 @@ class Consumer(NamedTuple):
     expired: int = 0
     limited: bool = False
     erasures_finished: int = 0
+    archiver: bool = False
 
     @property
     def is_late(self) -> bool:
@@ -84,6 +87,16 @@ def consumer_of(message: pb.Consumer) -> Consumer:
     if not message.HasField("released"):
         fields["released"] = None
     return Consumer(**fields)
+
+
+def check_declared(request: Request, consumer: Consumer) -> None:
+    """Raise BadRequest if the master has ignored the request's ``archiver`` field, as release 0.9 does."""
+    is_declared = isinstance(request, pb.AddConsumerRequest | pb.ResetConsumerRequest) and request.archiver
+    if is_declared and not consumer.archiver and consumer.released is None:
+        raise BadRequest(
+            f"consumer {consumer.name} exists, but the master's release cannot mark it as an archiver; after the "
+            f"upgrade, run: replicad-cli consumers reset {consumer.name} --archiver"
+        )
 
 
 def checked_name(name: str) -> str:

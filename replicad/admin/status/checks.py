@@ -372,10 +372,9 @@ _CHECKS = (
     _no_failover,
     _mixed_versions,
     retention.archive_broken,
-    silence.archiver_down,
+    retention.archiver_down,
     retention.archive_erasure_pending,
     retention.consumer_expired,
-    retention.archive_not_awaited,
     retention.consumer_late,
     retention.retention_waits,
 )

@@ -1,13 +1,14 @@
 """Status checks for consumers, the archive and retention. Each check returns a warning or None.
 
-Retention does not delete expired records until every consumer listed in retention.wait_for is done with them. An
-ordinary consumer only needs to have read the records, whereas an archiver must explicitly approve their deletion. The
-checks take consumer information from the master's status, because workers do not report it.
+Retention does not delete expired records until every consumer listed in retention.wait_for, or by default every
+archiver, is done with them. An ordinary consumer only needs to have read the records, whereas an archiver must
+explicitly approve their deletion. The checks take consumer information from the master's status, because workers do not
+report it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from replicad.admin.status.rows import Condition, Row, newest_master, statuses_of
 from replicad.admin.status.verdict import Verdict, warning_of
@@ -51,18 +52,26 @@ def archive_erasure_pending(master: Status, _: Sequence[Row]) -> Verdict | None:
     return Verdict(Condition.WARNING, Reason.ERASURE_PENDING.value, summary, remedy)
 
 
-def archive_not_awaited(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Warn if the cluster has an archiver but retention.wait_for is unset on any node.
+def archiver_down(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    """Warn if an archiver has been failing or absent for too long."""
+    for row in rows:
+        for problem in row.problems:
+            if problem.reason == Reason.ARCHIVER_DOWN:
+                remedy = problem.remedy + _how_to_release(master, [str(problem.value("consumer"))])
+                return warning_of(problem._replace(remedy=remedy))
+    return None
 
-    Such a node could delete records before they are archived.
-    """
-    archives = ", ".join(consumer.name for consumer in master.consumers if consumer.released is not None)
-    nodes = ", ".join(row.name for row in rows if row.status and row.status.wait_for_unset)
-    if not (archives and nodes):
-        return None
-    summary = f"Retention does not wait for the archive: {nodes} can delete records before they are archived"
-    remedy = f"set retention.wait_for to [{archives}], or to [] if that is intended"
-    return Verdict(Condition.WARNING, "archive_not_awaited", summary, remedy)
+
+def _how_to_release(master: Status, names: Iterable[str]) -> str:
+    """Return a clause on how to stop retention from waiting for these consumers, or "" if it waits for none."""
+    name = next((name for name in names if name in master.wait_for), None)
+    if name is None:
+        return ""
+    unlist = "" if master.wait_for_unset else "delete it from retention.wait_for and "
+    return (
+        f"; the disks fill up while retention waits for {name}, so if it is gone for good, {unlist}run: "
+        f"replicad-cli consumers remove {name}"
+    )
 
 
 def consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
@@ -74,6 +83,7 @@ def consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
     age = period_text(max(consumer.lag_ms for consumer in late) / 1000)
     summary = f"The consumer {names} is late" if len(late) == 1 else f"The consumers {names} are late"
     remedy = "check the consuming program and its log, or remove the consumer if it is no longer used"
+    remedy += _how_to_release(master, [consumer.name for consumer in late])
     return Verdict(Condition.WARNING, "consumer_late", f"{summary}: records have waited for {age}", remedy)
 
 
@@ -108,7 +118,7 @@ def retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
         if consumer.name in master.wait_for and consumer.limited:
             summary = f"Retention is blocked: the consumer {consumer.name} has read only some streams"
             remedy = (
-                "remove it from retention.wait_for, or switch it to a token for all streams and run: "
+                "leave it out of retention.wait_for, or switch it to a token for all streams and run: "
                 f"replicad-cli consumers reset {consumer.name} --to start"
             )
             return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
@@ -119,7 +129,7 @@ def retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
             summary = f"Retention is blocked: no archiver has approved deletion for the consumer {consumer.name}"
             remedy = (
                 "start or upgrade the archiver; if this consumer is not an archiver: "
-                f"replicad-cli consumers reset {consumer.name} --plain"
+                f"replicad-cli consumers reset {consumer.name} --plain{_how_to_release(master, [consumer.name])}"
             )
             return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
 
@@ -148,4 +158,6 @@ def retention_text(rows: Sequence[Row]) -> str:
         text += f"; older records may be in {', '.join(shown.wait_for)}"
     if shown.retention_waits:
         text += f"; waiting for {shown.retention_waits}"
+    # A more serious verdict, such as one about a full disk, would hide this remedy.
+    text += _how_to_release(shown, [consumer.name for consumer in shown.consumers if consumer.is_late])
     return text

@@ -1,4 +1,4 @@
-"""Summarize what the master reports about silent senders and archivers."""
+"""Summarize what the master reports about silent senders."""
 
 from __future__ import annotations
 
@@ -17,11 +17,6 @@ class Senders(StrEnum):
     INCLUDE = "include"
     SKIP = "skip"
     ONLY = "only"
-
-
-def archiver_down(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Warn if an archiver has been failing or absent for too long."""
-    return _reported(rows, Reason.ARCHIVER_DOWN)
 
 
 def sender_silent(rows: Sequence[Row]) -> Verdict | None:

@@ -159,8 +159,8 @@ def run(
     Missing or corrupt files are rebuilt as long as the log still contains their records. Retention deletes records only
     after this command has rechecked the archive files that contain them.
 
-    The token must belong to the consumer's owner and have the reader role, and it must not be stream-limited. It is
-    safe to kill the command or run several instances.
+    The token must belong to the consumer's owner and have the reader role, and it must not be stream-limited. Unless
+    the consumer is named `archive`, add it with --archiver. It is safe to kill the command or run several instances.
     """
     target = open_target(url, timeout_s, lock_s)
     from replicad.archive.service import ArchiveService

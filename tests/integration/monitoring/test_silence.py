@@ -163,6 +163,28 @@ def test_restored_cluster_expects_the_senders_in_its_log(tmp_path: Path) -> None
         assert silences_s(cluster.master, "sender").keys() == {"web-1"}
 
 
+def test_only_an_admin_can_make_a_consumer_an_archiver(tmp_path: Path) -> None:
+    file = tmp_path / "tokens.yaml"
+    token = add_token(file, "reader", Role.READER)
+    with (
+        running_cluster(tmp_path / "cluster", nodes=1, settings={"tokens_file": str(file)}) as cluster,
+        client_of(cluster) as admin,
+        client_with(cluster, token) as reader,
+    ):
+        admin.add_consumer("offsite", "start", owner="reader")
+        with pytest.raises(Forbidden):
+            archiving.report_archiver(reader, "offsite", error="")
+        with pytest.raises(Forbidden):
+            reader.reset_consumer("offsite", archiver=True)
+        program = archive_program(cluster, tmp_path, {"AUTH_TOKEN": token})
+        run = ("run", "--once", "--consumer=offsite", "archive")
+        assert "replicad-cli consumers reset offsite --archiver" in program.run(*run).err
+        assert not admin.consumer("offsite").archiver
+
+        CommandLine.of(cluster).succeeds("consumers", "reset", "offsite", "--archiver")
+        program.succeeds(*run)
+
+
 def test_archiver_is_reported_while_absent_or_failing(tmp_path: Path) -> None:
     file = tmp_path / "tokens.yaml"
     token = add_token(file, "archiver", Role.READER)

@@ -31,6 +31,30 @@ from tests.support.waiting import eventually_true
 pytestmark = pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
 
 
+def test_by_default_retention_waits_for_every_archiver_that_an_admin_added(tmp_path: Path) -> None:
+    settings = {"retention": {"keep": "1d"}}
+    with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
+        client.add_consumer("archive", "start")
+        client.add_consumer("offsite", "start", archiver=True)
+        client.add_consumer("siem", "start")
+        all_posted(client.post_many(["old"] * 300))
+        begin = clocks.advance(1)
+        client.post("new")
+        clocks.advance(2.1)
+        eventually_true(lambda: client.status().overdue == begin, what="the records are overdue")
+        assert client.status().wait_for == ("archive", "offsite")
+
+        archive_program(clocks.cluster, tmp_path).succeeds("run", "--once", "archive")
+        eventually_true(lambda: "offsite" in client.status().retention_waits, what="it waits for the other archiver")
+        assert client.status().begin == 0
+        cli = CommandLine(clocks.cluster.client_env(), cwd=tmp_path)
+        assert "replicad-cli consumers remove offsite" in cli.succeeds("status").out
+
+        cli.succeeds("consumers", "remove", "offsite")
+        archive_program(clocks.cluster, tmp_path).succeeds("run", "--once", "archive")
+        clocks.wait_for_start_offset(begin)
+
+
 def test_records_are_not_deleted_until_archived(tmp_path: Path) -> None:
     """apache/pulsar#13219."""
     settings = {"retention": {"keep": "1d", "wait_for": ["archive"]}}

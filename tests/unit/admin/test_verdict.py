@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from replicad.admin.status import StatusResult, failover_text, fault_tolerance_of, rows_of, verdict_of
+from replicad.admin.status.retention import retention_text
 from replicad.client import Consumer, Problem, Status
 from replicad.client.types import NodeKey
 from replicad.errors import Unavailable
@@ -111,14 +112,18 @@ def test_the_lag_of_a_node_that_the_master_has_never_reached_is_unknown() -> Non
     assert lag(80, Unavailable("stopped")) == 10
 
 
-def test_retention_without_wait_for_is_a_warning_only_beside_an_archiver() -> None:
-    reader = Consumer("archive", 0, 0, 0, 1, "", "", "", "commit", "", 0)
-    archiver = reader._replace(released=0)
-    assert judged(whole(n1=master(consumers=(archiver,), wait_for_unset=True))).startswith(
-        "warning archive_not_awaited"
-    )
-    assert judged(whole(n1=master(consumers=(archiver,)))).startswith("ok")
-    assert judged(whole(n1=master(consumers=(reader,), wait_for_unset=True))).startswith("ok")
+def test_the_status_says_how_to_release_retention_from_an_archiver_that_is_gone() -> None:
+    archiver = Consumer("archive", 0, 0, 0, 1, "", "", "", "commit", "", 0, released=0, archiver=True)
+    waiting = master(consumers=(archiver,), keep_ms=86_400_000, wait_for=("archive",), wait_for_unset=True)
+    assert judged(whole(n1=waiting)).startswith("ok")
+    down = Problem("archiver_down", "absent", "check it").with_values(consumer="archive")
+    late = waiting._replace(consumers=(archiver._replace(lag_ms=2),))
+    unused = waiting._replace(consumers=(archiver._replace(released=None),))
+    for status in (waiting._replace(problems=(down,)), late, unused):
+        assert "gone for good, run: replicad-cli consumers remove archive" in judged(whole(n1=status))
+        assert "delete it from retention.wait_for" in judged(whole(n1=status._replace(wait_for_unset=False)))
+        assert "gone for good" not in judged(whole(n1=status._replace(wait_for=())))
+    assert "consumers remove archive" in retention_text(rows_of(whole(n1=late)))
 
 
 def test_a_node_decides_itself_when_its_certificate_is_a_problem() -> None:

@@ -245,7 +245,7 @@ argument_specs:
         default: {}
       replicad_retention:
         description: >-
-          The retention section of replicad.yaml(5), for example {keep: 400d, wait_for: [archive]}. By default, records are
+          The retention section of replicad.yaml(5), for example {keep: 400d}. By default, records are
           never deleted.
         type: dict
         default: {}

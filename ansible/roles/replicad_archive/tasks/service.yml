@@ -36,6 +36,18 @@
     success_codes: [0, 6]
   delegate_to: "{{ _replicad_archive_admin_host }}"
   changed_when: _replicad_archive_dir ~ '/environment' in _replicad_archive_written.files
+  register: _replicad_archive_added
+
+# The default name implies this. Exit code 2 means release 0.9, which needs no declaration.
+- name: Declare that the consumer is an archiver's
+  replicad.cluster.cli:
+    arguments: [consumers, reset, "{{ replicad_archive_consumer }}", --archiver]
+    addresses: "{{ _replicad_addresses }}"
+    token: "{{ replicad_operator_token }}"
+    success_codes: [0, 2]
+  delegate_to: "{{ _replicad_archive_admin_host }}"
+  changed_when: _replicad_archive_added is changed
+  when: replicad_archive_consumer != 'archive' and _replicad_archive_added.rc == 0
 
 - name: Let the archiver continue after a loss
   ansible.builtin.include_tasks: resume.yml

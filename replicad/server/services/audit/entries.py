@@ -77,6 +77,8 @@ def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
                 entries |= {_fingerprint(part): part for part in _issuer_parts(principal.name, principal.jwt)}
     elif kind == "retention" and config.retention:
         entry = {"keep_s": round(config.retention.keep_s), "wait_for": config.retention.consumers}
+        if config.retention.wait_for is None:
+            entry["wait_for_archivers"] = True
         entries[_fingerprint(entry)] = entry
     elif kind == "timestamps" and config.timestamps:
         for url in config.timestamps.urls:

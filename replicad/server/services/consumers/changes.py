@@ -8,6 +8,7 @@ Because retention can wait for a consumer, these rules also determine what may b
 
 - A *plain* consumer allows the records below its position to be deleted.
 - An archiver must approve deletion (``released``) after verifying that the expired records are intact in the archive.
+- Only an admin can make a consumer an archiver's, because retention waits for all archivers by default.
 - An admin can *give up* records, allowing their deletion even though the consumer may not have received them.
 - A position committed with a stream-limited token does not allow any deletion, because the consumer has not seen the
   other streams.
@@ -21,6 +22,7 @@ import time
 from functools import partial
 from typing import Protocol
 
+from replicad.config.model import Retention
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.errors import (
@@ -79,6 +81,8 @@ class Changes:
 
         ``newest`` is the consumer's current state, or None if it has none.
         """
+        if isinstance(request, pb.AddConsumerRequest | pb.ResetConsumerRequest) and request.plain and request.archiver:
+            raise BadRequest("a consumer cannot be both `plain` and an `archiver`; specify only one")
         if isinstance(request, pb.AddConsumerRequest):
             return await self._add(request, newest, size, call)
         state = existing(request.name, newest, call.principal)
@@ -99,7 +103,7 @@ class Changes:
         """Return whether the consumer is a legal hold. An archiver's never is, because it must keep advancing."""
         retention = self._node.config.retention
         is_listed = retention is not None and state.name in retention.holds
-        return is_listed and state.released is None and state.action != REMOVE
+        return is_listed and state.released is None and not state.archiver and state.action != REMOVE
 
     async def _add(self, request: pb.AddConsumerRequest, newest: Position | None, size: int, call: Call) -> Position:
         """Create a consumer.
@@ -116,6 +120,7 @@ class Changes:
             owner=self._checked_owner(request.owner),
             warn_after_ms=_checked_warn_after(request.warn_after_ms) or DEFAULT_WARN_AFTER_MS,
             plain=request.plain,
+            archiver=request.archiver,
         )
         if newest and newest.action != REMOVE:
             is_repeated = state._replace(number=newest.number) == newest
@@ -149,7 +154,9 @@ class Changes:
                     "retention delete records even if they have not been archived, run: replicad-cli consumers reset "
                     f"{state.name} --give-up-below OFFSET"
                 )
-            state = state._replace(plain=request.plain)
+            state = state._replace(plain=request.plain, archiver=state.archiver and not request.plain)
+        if request.archiver:
+            state = state._replace(plain=False, archiver=True)
         if request.HasField("place"):
             position = await self._offset_of(request.place, size, call)
             state = state.moved(RESET, position, origin=origin_at(self._runtime.machine))._replace(limited=False)
@@ -176,6 +183,7 @@ class Changes:
                 raise outside_of_streams(call.principal, why)
             committed = committed._replace(limited=True)
         if is_from_archiver:
+            check_archiver(state, call, self._node.config.retention)
             committed = _with_report(committed, request.archive, expired_size=self._retention.expired_size)
 
         is_repeated = request.version == version_of(state.number - 1, origin) and committed == state
@@ -195,9 +203,13 @@ class Changes:
         return committed._replace(number=state.number + 1)
 
     def _needs_all_records(self, state: Position) -> bool:
-        """Return whether the consumer belongs to an archiver or is listed in ``retention.wait_for``."""
+        """Return whether the consumer belongs to an archiver, or retention waits for it."""
+        if state.released is not None or state.archiver:
+            return True
         retention = self._node.config.retention
-        return state.released is not None or (retention is not None and state.name in retention.consumers)
+        if retention is None:
+            return False
+        return state.name in retention.holds or retention.waits_for(state.name, is_archiver=state.is_archiver)
 
     async def _is_progress(self, state: Position, position: int, size: int, call: Call) -> bool:
         """Return whether committing this position warrants a new position record.
@@ -323,6 +335,17 @@ def check_owner(state: Position, call: Call) -> None:
         raise Forbidden(
             f"{caller} is not the owner of consumer {state.name}; an admin can transfer ownership with: "
             f"replicad-cli consumers reset {state.name} --owner {caller}",
+            variant=ErrorVariant.NOT_OWNER,
+        )
+
+
+def check_archiver(state: Position, call: Call, retention: Retention | None) -> None:
+    """Raise Forbidden unless an admin has meant this consumer for an archiver, or the caller is an admin."""
+    is_listed = retention is not None and state.name in (retention.wait_for or ()) and not state.plain
+    if not (state.is_archiver or is_listed or call.has_role(Role.ADMIN)):
+        raise Forbidden(
+            f"consumer {state.name} was not added for an archiver, and only an admin can change that, because "
+            f"retention waits for archivers; as an admin, run: replicad-cli consumers reset {state.name} --archiver",
             variant=ErrorVariant.NOT_OWNER,
         )
 

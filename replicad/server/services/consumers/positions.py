@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
+from replicad.config.model import Retention
 from replicad.errors import CorruptionError
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import CHANGE, POSITION_PREFIX, REMOVE, Position, parse_position, position_id
@@ -65,6 +66,13 @@ class Positions:
         """Return the consumer's latest state, even if the consumer has been removed."""
         last = self._store.last_id(position_id(name, 0), position_id(name, MAX_INT64), size=size)
         return self._state_at(*last) if last else None
+
+    def awaited(self, settings: Retention, size: int) -> tuple[str, ...]:
+        """Return the sorted names of the consumers that retention waits for. Listed ones need not exist."""
+        if settings.wait_for is not None:
+            return settings.consumers
+        archivers = [state.name for state in self.all(size) if state.is_archiver]
+        return tuple(sorted({*archivers, *settings.consumers}))
 
     def renewed(self, begin: int, size: int) -> list[Position]:
         """Return the consumer states that must be rewritten before retention deletes the records below ``begin``.

@@ -191,7 +191,7 @@ class ConsumerService(Service):
             raise error
         self._rate_limits.charge(author, message)
         retention = self._node.config.retention
-        may_free_space = retention is not None and state.name in (retention.wait_for or ())
+        may_free_space = retention is not None and retention.waits_for(state.name, is_archiver=state.is_archiver)
         try:
             await self._node.append_committed(message, author, uses_reserve=may_free_space)
         except IdConflict as exc:
@@ -204,15 +204,21 @@ class ConsumerService(Service):
         origin = origin_at(self._runtime.machine)
 
         def describe_all() -> list[pb.Consumer]:
-            return [self._describe(state, size, origin) for state in self._positions.all(size)]
+            awaited = self._awaited(size)
+            return [self._describe(state, size, origin, awaited) for state in self._positions.all(size)]
 
         consumers = await self._runtime.read(describe_all, principal)
         if size >= self._snapshot.commit_size:  # a slow read must not replace the result of a later one
             self._snapshot = _Snapshot(size, consumers)
         return consumers
 
-    def _describe(self, state: Position, size: int, origin: str) -> pb.Consumer:
-        """Return the consumer's state and lag as of this commit size. Reads from disk."""
+    def _describe(self, state: Position, size: int, origin: str, awaited: Sequence[str] | None = None) -> pb.Consumer:
+        """Return the consumer's state and lag as of this commit size. Reads from disk.
+
+        A caller that describes many consumers can pass the result of :meth:`_awaited`.
+        """
+        if awaited is None:
+            awaited = self._awaited(size)
         waiting = self._positions.first_waiting(state, size, now_ms=now_ms())
         return pb.Consumer(
             name=state.name,
@@ -232,23 +238,27 @@ class ConsumerService(Service):
             fault=state.fault,
             erasures_finished=state.erasures_finished,
             plain=state.plain,
+            archiver=state.is_archiver,
             given_up=state.given_up,
             limited=state.limited,
             begin=self._retention.common_begin(size),
-            expired=self._size_to_release(state.name, size),
+            expired=self._size_to_release(state.name, size, awaited),
         )
 
-    def _size_to_release(self, archiver: str, size: int) -> int:
+    def _awaited(self, size: int) -> Sequence[str]:
+        settings = self._node.config.retention
+        return self._positions.awaited(settings, size) if settings else ()
+
+    def _size_to_release(self, archiver: str, size: int, awaited: Sequence[str]) -> int:
         """Return the offset up to which an archiver should verify its archive and approve deletion.
 
         Records that retention must keep for another consumer are excluded, because the approval could expire before
         they can be deleted.
         """
-        settings = self._node.config.retention
-        if settings is None:
+        if self._node.config.retention is None:
             return 0
         releasable = self._retention.expired_size
-        for name in settings.consumers:
+        for name in awaited:
             if name != archiver:
                 other = self._positions.newest(name, size)
                 releasable = min(releasable, other.position if other else 0)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class WaitKind(Enum):
-    """The reason that retention is blocked. The first three values apply to consumers in ``retention.wait_for``."""
+    """The reason that retention is blocked. The first three values apply to the consumers that it waits for."""
 
     MISSING_CONSUMER = auto()  # the consumer does not exist
     NO_ARCHIVER = auto()  # the consumer is not plain, and no archiver has ever approved a deletion for it

@@ -1,7 +1,7 @@
 """Determine which records this node may delete, and apply retention records only within that limit.
 
-A record may be deleted only if it has expired according to this node's clock (``Ages``) and the consumers in
-``retention.wait_for`` no longer need it (``Consent``).
+A record may be deleted only if it has expired according to this node's clock (``Ages``) and the consumers that
+retention waits for no longer need it (``Consent``).
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Dropper:
         self._read = read
         self._drop = drop
         self.ages = Ages(settings())
-        self.consent = Consent(0)  # from the consumers in ``retention.wait_for``
+        self.consent = Consent(0)  # from the consumers that retention waits for
 
     def set_ages(self, ages: Ages) -> None:
         """Update the record ages.

@@ -139,7 +139,8 @@ def consent_of(
     approval is required only to append a retention record, not to apply an existing one.
     """
     least = Consent(MAX_INT64)  # without consumers, there is no limit
-    for name in sorted(names):  # ties are broken by name
+    least_position = 0
+    for name in sorted(names):
         state = positions.newest(name, size)
         if state is None or state.action == REMOVE:
             consent = _consent(0, name, "which does not exist", WaitKind.MISSING_CONSUMER)
@@ -149,8 +150,11 @@ def consent_of(
             consent = _allowed_by(state, origin, now_ms)
             # Records that an admin has given up for this consumer do not need approval.
             consent = Consent(max(consent.size, state.given_up), consent.wait)
-        if consent.size < least.size:
+        # In a tie, blame the consumer that is further behind, because no archiver approves beyond its position.
+        position = state.position if state and state.action != REMOVE else -1
+        if (consent.size, position) < (least.size, least_position):
             least = consent
+            least_position = position
     return least
 
 

@@ -34,7 +34,9 @@ def _preview(data_dir: Path, settings: Retention) -> str:
         size = log.commit_size()
         marks = expiry.load_marks(data_dir, log, size=size)
         expired_size = expiry.expired_size(log, marks, now=Mark(now_ms, size), keep_ms=round(1000 * settings.keep_s))
-        consent = expiry.consent_of(Positions(log), settings.consumers, origin=None, size=size, holds=settings.holds)
+        positions = Positions(log)
+        awaited = positions.awaited(settings, size)
+        consent = expiry.consent_of(positions, awaited, origin=None, size=size, holds=settings.holds)
         begin = log.begin
     allowed_size = max(begin, min(expired_size, consent.size))
 
@@ -44,6 +46,6 @@ def _preview(data_dir: Path, settings: Retention) -> str:
         text += f", and {expired_size - allowed_size} more are waiting for {consent.wait.text}"
     elif consent.wait:
         text += f"; deletion waits for {consent.wait.text}"
-    if settings.wait_for is None:
-        text += "; wait_for is not set, so deletion does not wait for an archive"
+    if settings.wait_for is None and awaited == settings.consumers:
+        text += "; there is no archiver to wait for"
     return text

@@ -8,9 +8,9 @@
 
 As a result, no single clock, config or master can delete a record on another node.
 
-Deletion also requires the *consent* of the consumers in ``retention.wait_for``. An archiver consents by approving
-deletion after it has verified the records in its archive. Consent is valid only within one origin, which changes when
-the log is restored or loses data.
+Deletion also requires the *consent* of the consumers in ``retention.wait_for``, or by default of all archivers. An
+archiver consents by approving deletion after it has verified the records in its archive. Consent is valid only within
+one origin, which changes when the log is restored or loses data.
 """
 
 from __future__ import annotations
@@ -76,6 +76,7 @@ class Retainer:
         self._positions = Positions(store)
         self._last_commit_size = 0  # at the last step
         self._held_offset = 0  # legal holds keep the records from here on
+        self.awaited: tuple[str, ...] = ()  # the consumers that retention waited for at the last step
 
         data_dir = Path(live.config.data_dir)
         read = runtime.disk.read
@@ -140,10 +141,11 @@ class Retainer:
             return
         commit_size = await self._commit_size_on_disk()
         origin = origin_at(runtime.machine)
+        self.awaited = await runtime.disk.read(partial(self._positions.awaited, settings, commit_size))
         read_consent = partial(
             expiry.consent_of,
             self._positions,
-            settings.consumers,
+            self.awaited,
             origin=origin,
             size=commit_size,
             holds=settings.holds,
@@ -209,7 +211,7 @@ class Retainer:
         read_consent = partial(
             expiry.consent_of,
             self._positions,
-            settings.consumers,
+            self.awaited,
             holds=settings.holds,
             origin=origin_at(master),
             size=commit_size,

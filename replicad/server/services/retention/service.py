@@ -66,7 +66,7 @@ class RetentionService(Service):
         if settings is None:
             return
         status.keep_ms = keep_ms_of(settings.keep_s, self._node.tuning)
-        status.wait_for.extend(settings.consumers)
+        status.wait_for.extend(self._retainer.awaited if settings.wait_for is None else settings.consumers)
         status.wait_for_unset = settings.wait_for is None
         status.expired_size = self._retainer.allowed_size  # the master reads it as this node's vote
         status.overdue = self.overdue_records

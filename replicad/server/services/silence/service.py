@@ -26,7 +26,7 @@ from replicad.files import checksummed_json, replace_with_checksummed_json
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.log.record import Messages
 from replicad.process.metric import Metric, Values
-from replicad.server.services.consumers.changes import check_owner, checked_text, existing
+from replicad.server.services.consumers.changes import check_archiver, check_owner, checked_text, existing
 from replicad.server.services.consumers.positions import Positions
 from replicad.server.services.context import NodeContext
 from replicad.server.services.service import Service, run_together
@@ -144,6 +144,7 @@ class SilenceService(Service):
         newest = partial(self._positions.newest, name, self._runtime.log.commit_size)
         state = existing(name, await self._runtime.read(newest, call.principal.name), call.principal)
         check_owner(state, call)
+        check_archiver(state, call, self._node.config.retention)
         sightings = self._sightings
         if state.owner not in self._exempt and not (error and name in sightings.archivers):
             sightings.archivers[name] = sightings.clock_ms

@@ -262,8 +262,11 @@ async def test_logins_and_changes_wait_outside_a_crowded_queue(host: Host) -> No
 
 def test_a_change_of_retention_is_recorded_even_if_the_audit_ends_with_it(host: Host) -> None:
     entry = {"keep_s": 86400, "wait_for": []}
+    default = {**entry, "wait_for_archivers": True}
     host.reload(retention=Retention(86400.0))
-    assert taken(host.queue) == [{"event": "retention", "added": [entry]}]
+    assert taken(host.queue) == [{"event": "retention", "added": [default]}]
+    host.reload(retention=Retention(86400.0, wait_for=()))
+    assert taken(host.queue) == [{"event": "retention", "removed": [default], "added": [entry]}]
     host.reload(retention=None, audit=Audit(()))
     assert taken(host.queue)[1:] == [{"event": "retention", "removed": [entry]}]
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from replicad.config.model import Retention
 from replicad.log.body import decode_records
-from replicad.log.position import ADD, COMMIT, RESET, Position
+from replicad.log.position import ADD, COMMIT, REMOVE, RESET, Position
 from replicad.server.services.audit.events import READ_EVENT, AuditEvent, audit_messages
 from replicad.server.services.consumers.positions import Positions
 from replicad.server.services.retention.expiry import RELEASE_VALID_MS, consent_of
@@ -65,3 +66,26 @@ def test_legal_hold_keeps_its_position_after_a_restore(state: Position, allowed:
     store.append(log.appends, commit_size=log.size)
     names = [state.name]
     assert consent_of(Positions(store), names, origin="restored", size=log.size, holds=names).size == allowed
+
+
+@pytest.mark.parametrize(
+    ("state", "wait_for", "awaited"),
+    [
+        (READER, None, ("archive", "case")),  # the default name, before the first run
+        (READER._replace(plain=True), None, ("case",)),
+        (READER._replace(name="siem"), None, ("case",)),
+        (READER._replace(name="offsite", archiver=True), None, ("case", "offsite")),
+        (ARCHIVER._replace(name="offsite"), None, ("case", "offsite")),  # as release 0.9 stores it
+        (ARCHIVER._replace(action=REMOVE), None, ("case",)),
+        (ARCHIVER, (), ("case",)),
+        (ARCHIVER, ("siem",), ("case", "siem")),
+    ],
+)
+def test_retention_awaits_archivers_unless_it_has_a_list(
+    state: Position, wait_for: tuple[str, ...] | None, awaited: tuple[str, ...]
+) -> None:
+    log = LogBuilder()
+    log.add_messages(state.message())
+    store = MemoryStore(decode_records)
+    store.append(log.appends, commit_size=log.size)
+    assert Positions(store).awaited(Retention(86400.0, wait_for, holds=("case",)), log.size) == awaited
