@@ -10,7 +10,7 @@ from replicad.archive import report
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, ArchiveFile, History
 from replicad.archive.newest import PolicySeries, newest_file
-from replicad.archive.reading import ArchiveReader
+from replicad.archive.reading import ArchiveReader, unapplied_text
 from replicad.archive.restore import history_to_restore, write_backup
 from replicad.archive.target import Target
 from replicad.archive.verify import VerifyOptions
@@ -46,6 +46,9 @@ class Conversion:
             reader = ArchiveReader(self.target, self.options, progress.show)
             archive, history = history_to_restore(reader, log=self._directory(reader), unproved=self.unproved)
             book = reader.order_book(self.options.cluster, self.output.warn)
+        # This need not stop the restore, because the backup carries the orders to the nodes, which verify them.
+        if untrusted := [order for order in book.orders if order not in book.trusted]:
+            self.output.warn(unapplied_text(untrusted))
         for path in reader.listing.unknown:
             if path.startswith(f"log={self.options.cluster}-"):
                 self.output.warn(f"skipped {self.target}/{path}, which is misnamed or a broken link; it may be newer")

@@ -54,6 +54,9 @@ class Findings:
 
     total: int = 0  # the number of matches
     with_exact_id: int = 0
+    withheld: list[tuple[int, int]] = field(
+        default_factory=list
+    )  # (offset, time_ms) of the content that orders removed
     counts: list[bytes] = field(default_factory=list)  # encoded CountResponse messages
     matches: bytes = b""  # a packed list of ArchivedMatch, which need not be unpacked in order to read the rest
     tiles: list[Tile] = field(default_factory=list)  # for evidence; they replace the same tiles of earlier segments
@@ -90,8 +93,12 @@ class FileSearch:
         self._size_bytes = 0
 
     def __call__(self, part: ArchivedRange, must_end: bool) -> bytes | None:
-        part = part.with_orders_applied(self._orders)
         found = self._found
+        for offset in self._orders.offsets_in(part.offsets):
+            stored = part.records.at(offset - part.offsets.start, offset=offset)
+            if not stored.is_erased and self._orders.covers(stored.id, offset=offset, time_ms=stored.time_ms):
+                found.withheld.append((offset, stored.time_ms))
+        part = part.with_orders_applied(self._orders)
         try:
             for event in self._scan.matches(part.block):
                 self._add(event, part)

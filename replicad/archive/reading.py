@@ -18,7 +18,7 @@ from replicad.archive.orders import stored_orders
 from replicad.archive.target import ASIDE, DRAFT, StoredFile, Target
 from replicad.archive.tasks import FileTask, Runner, Segment, Visitor, run_locally
 from replicad.archive.verify import ArchiveVerification, Listing, Remnant, VerifyOptions, check_archives
-from replicad.errors import UnreadableFileError, VerificationError
+from replicad.errors import CommandRejected, ExitCode, UnreadableFileError, VerificationError
 from replicad.log.erasure import Order, Orders
 from replicad.log.limits import MAX_INT64
 from replicad.log.order_book import ErasureKeys, OrderBook
@@ -129,7 +129,7 @@ class ArchiveReader:
         return [name for name in self._names_of(cluster) if name.marker_path in self._listed]
 
     def order_book(self, cluster: str, warn: Callable[[str], None]) -> OrderBook:
-        """Return the orders of all histories, ignoring ``before_offset``, and warn about those that are not trusted."""
+        """Return the orders of all histories, ignoring ``before_offset``."""
         orders = stored_orders(self.target, cluster, warn)
         marked = self.marked_names(cluster)
         self._read_files([name for name in marked if name not in self._entries], "reading erasure orders")
@@ -140,8 +140,6 @@ class ArchiveReader:
         orders += [erasure.order for file in self._files_read(cluster) for erasure in file.audit.erasures]
         book = self.book_of(cluster, orders)
         self.warn_if_orders_are_missing(cluster, book, warn)
-        if untrusted := [order for order in book.orders if order not in book.trusted]:
-            warn(unapplied_text(untrusted))
         return book
 
     def warn_if_orders_are_missing(self, cluster: str, book: OrderBook, warn: Callable[[str], None]) -> None:
@@ -265,6 +263,16 @@ def unapplied_text(orders: Sequence[Order]) -> str:
     return (
         f"did not apply {count_text(len(orders), 'erasure order')} ({reasons}{more}) that no --erasure-key "
         "has signed; the output may contain erased content if the archiver had not finished them"
+    )
+
+
+def missing_erasure_key(records: int) -> CommandRejected:
+    """Return the error for records that still have content although an unverified order covers them."""
+    return CommandRejected(
+        f"withheld {count_text(records, 'record')}: an erasure order has not reached the archive, and it cannot "
+        "be verified without the key",
+        remedy="pass each of the nodes' erasure_keys with --erasure-key; if they have none, pass --no-erasure-key",
+        exit_code=ExitCode.ERASED,
     )
 
 

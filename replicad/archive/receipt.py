@@ -15,7 +15,7 @@ from typing import NamedTuple
 from replicad.archive import parquet
 from replicad.archive.layout import FileName
 from replicad.archive.model import try_verify_checkpoint
-from replicad.archive.reading import ArchiveReader
+from replicad.archive.reading import ArchiveReader, missing_erasure_key, unapplied_text
 from replicad.archive.target import Target
 from replicad.errors import CommandRejected, ExitCode, TargetError, UnreadableFileError, VerificationError
 from replicad.log.body import encode_records
@@ -54,7 +54,7 @@ def receipt_of(
     could not be searched. If the record is erased or a trusted order covers it, the proof is bare.
 
     Raises:
-        CommandRejected: No record matches, or more than one does.
+        CommandRejected: No record matches, more than one does, or an order for it cannot be verified.
         VerificationError, TargetError: The record cannot be verified, or it may be in a corrupt or unreadable file.
     """
     failures: list[VerificationError | TargetError] = []
@@ -85,6 +85,12 @@ def receipt_of(
         remedy = "specify --offset, or use --policy to select a single log"
         raise CommandRejected(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
     [(proof, match)] = verified.values()
+    stored = match.records.at(0, offset=match.offset)
+    orders = books[match.file.name.cluster].known
+    if not stored.is_erased and orders.covers(stored.id, offset=stored.offset, time_ms=stored.time_ms):
+        if not reader.options.can_judge_orders:
+            raise missing_erasure_key(1)
+        warn(unapplied_text([order for order in orders if stored.offset in order.offsets]))
     [record] = body_records(encode_records(match.records.cut(0, 1)), proof.checkpoint.size)
     return proof, record
 

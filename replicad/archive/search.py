@@ -44,6 +44,8 @@ class ArchiveSearch:
     Attributes:
         coverages: The verified files of each cluster.
         total: The number of matches, regardless of any limit.
+        withheld: The number of searched records that were treated as erased because of orders that could not be
+            verified. Unless it is 0, the results may be incomplete, and the command must fail.
     """
 
     def __init__(self, plan: SearchPlan, spool: ResultSpool) -> None:
@@ -54,10 +56,11 @@ class ArchiveSearch:
         self._scan = RecordScan(self._parsed, event_time=plan.event_time)
         self._offsets = range(plan.request.from_offset or 0, plan.request.before_offset)
         self._orders_by_day: defaultdict[str, list[Order]] = defaultdict(list)  # of the cluster that is being read
-        self._unstored_orders: defaultdict[str, set[Order]] = defaultdict(set)  # signed, but only found in the log
+        self._unstored_orders: defaultdict[str, set[Order]] = defaultdict(set)  # to apply, but only found in the log
         self._must_repeat = False
         self.coverages: list[Coverage] = []
         self.total = 0
+        self.withheld = 0
 
     def run(
         self,
@@ -95,14 +98,23 @@ class ArchiveSearch:
         if 0 < with_exact_id < self.total and exact_id_hides_keys(self._parsed.condition):
             self._plan = replace(self._plan, only_exact_id=True)
             self._must_repeat = True
+        self.withheld = 0 if options.can_judge_orders else self._count_withheld()
         if self._must_repeat:
             self._spool.clear()
             self.run(target, options, logs, warn=lambda _: None, progress=progress, run=run)
 
+    def _count_withheld(self) -> int:
+        times = arrival_times(self._parsed.condition)
+        withheld = {record for found in self._findings() for record in found.withheld}
+        return sum(offset in self._offsets and time_ms in times for offset, time_ms in withheld)
+
     def _read(self, reader: ArchiveReader, cluster: str, log: str, warn: Callable[[str], None]) -> Coverage:
         book = reader.book_of(cluster, [*stored_orders(reader.target, cluster, warn), *self._unstored_orders[cluster]])
         self._orders_by_day.clear()
-        for order in book.trusted:
+        # Without a key, any order may be genuine. It may also be forged to hide a record, hence ``withheld``.
+        can_judge = reader.options.can_judge_orders
+        applied = book.trusted if can_judge else book.known
+        for order in applied:
             for midnight_ms in {time_ms - time_ms % (DAY_S * 1000) for time_ms in order.times_ms}:
                 self._orders_by_day[day_of(midnight_ms)].append(order)
         times = arrival_times(self._parsed.condition)
@@ -111,12 +123,12 @@ class ArchiveSearch:
         erased = {offset for link in coverage.history.links for offset, _ in link.file.audit.erased()}
         full_book = book.adding(coverage.orders)
         reader.warn_if_orders_are_missing(cluster, full_book, warn)
-        ignored = [order for order in full_book.orders if order not in book.trusted]
+        ignored = [order for order in full_book.orders if order not in applied]
         unfinished = [order for order in ignored if not erased.issuperset(Orders([order]).offsets_in(offsets))]
-        if signed := full_book.signed.intersection(unfinished):
-            self._unstored_orders[cluster] |= signed
+        if missed := {order for order in unfinished if order in full_book.signed or not can_judge}:
+            self._unstored_orders[cluster] |= missed
             self._must_repeat = True
-        if unsigned := [order for order in unfinished if order not in signed]:
+        if unsigned := [order for order in unfinished if order not in missed]:
             warn(unapplied_text(unsigned))
         return coverage
 

@@ -35,6 +35,7 @@ class VerifyOptions:
     keyring: Keyring | None = None  # verifies batch signatures
     all_signatures: bool = False  # otherwise only those of the anchors; see replicad.log.range_check
     erasure_keys: Sequence[str] = ()
+    has_no_erasure_key: bool = False  # the user says that the cluster has none, so no order can be genuine
     legacy_orders: Sequence[Order] = ()  # trusted without a signature
     origins: Sequence[str] = ()  # the origins that the policies cover
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # the user's saved checkpoints, by file name
@@ -43,6 +44,11 @@ class VerifyOptions:
     from_offset: int = 0  # records below this offset may be missing or in cold storage
     expired_ms: int = 0  # files may also be missing before a verified one that was archived before this
     before_offset: int | None = None  # files that start at or after this offset are ignored
+
+    @property
+    def can_judge_orders(self) -> bool:
+        """Whether a genuine erasure order can be told from a forged one."""
+        return bool(self.erasure_keys) or self.has_no_erasure_key
 
     def includes(self, cluster: str) -> bool:
         """Return whether this cluster's files should be verified."""

@@ -28,6 +28,7 @@ from replicad.cli.archive import search_commands
 from replicad.cli.archive.options import (
     check_days,
     load_policies,
+    no_erasure_key_option,
     open_runner,
     open_target,
     policy_option,
@@ -477,7 +478,8 @@ def restore(
         """\
 JSON fields: id, offset, headers (null if bare), erased, receipt.
 Exit code 5: the record was not found; 2: several records match; 10: it is not
-  verified or may be in a corrupt file; 7: it may be in an unreadable file.""",
+  verified or may be in a corrupt file; 7: it may be in an unreadable file;
+  16: an erasure order covers it, and needs --erasure-key.""",
         """\
 Examples:
   # Create a receipt for a record that retention has deleted
@@ -487,6 +489,7 @@ Examples:
 @target_options
 @record_options
 @policy_option
+@no_erasure_key_option
 @output_option
 @click.pass_obj
 def receipt(
@@ -496,6 +499,7 @@ def receipt(
     url: str,
     timeout_s: float,
     erasure_keys: Sequence[str],
+    has_no_erasure_key: bool,
     consumer: str,
     message_id: str | None,
     at: int | None,
@@ -517,7 +521,12 @@ def receipt(
     chosen = chosen_record(message_id, at)
     policies = load_policies(policy_files)
     options = verify_options(
-        policies, None, erasure_keys, cluster=trusted_cluster(policies, None) if policies else "", consumer=consumer
+        policies,
+        None,
+        erasure_keys,
+        cluster=trusted_cluster(policies, None) if policies else "",
+        consumer=consumer,
+        has_no_erasure_key=has_no_erasure_key,
     )
     proof, record = receipt_of(ArchiveReader(target, options), chosen, output.warn)
     show_receipt(output, proof.encode(bare=bare), record, payload_out, bare=bare)

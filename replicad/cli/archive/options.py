@@ -54,6 +54,14 @@ def target_options(function: Callable[..., None]) -> Callable[..., None]:
 policy_option = policies_option("Public keys from `replicad-cli policy`; can be repeated.")
 
 
+no_erasure_key_option = click.option(
+    "--no-erasure-key",
+    "has_no_erasure_key",
+    is_flag=True,
+    help="State that the cluster has no erasure key, so that any erasure order in TARGET is disregarded.",
+)
+
+
 spark_option = click.option(
     "--spark",
     metavar="MASTER_URL",

@@ -17,6 +17,7 @@ from replicad.archive.verify import ArchiveRejected, VerifyOptions
 from replicad.auditor.proof_files import read_checkpoint
 from replicad.cli.archive.options import (
     load_policies,
+    no_erasure_key_option,
     open_runner,
     open_target,
     spark_option,
@@ -55,7 +56,8 @@ The output formats are those of replicad-cli. A note on standard error states
   what was covered; in JSON, its `searched` object has log, from_offset,
   before_offset, first_day, last_time, files and query_version.
 Exit code 10: a required file is modified, missing or not verified; 7: it
-  cannot be read; 2: there are several histories and you must choose one."""
+  cannot be read; 2: there are several histories and you must choose one; 16:
+  records were withheld, because an erasure order needs --erasure-key."""
 
 
 def _search_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -73,6 +75,7 @@ def _search_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option(
             "--log", "logs", multiple=True, metavar="FOLDER", help="The history to search, if a cluster has several."
         ),
+        no_erasure_key_option,
         event_time_option,
         click.option("--scan", is_flag=True, help="Parse every record, in order to detect all unparsed ones; slower."),
         spark_option,
@@ -205,12 +208,20 @@ def _searching(
     """Run the search, state what it covered, and yield it so that the caller can print the results."""
     target = open_target(options["url"], options["timeout_s"])
     from replicad.archive.findings import SearchPlan
+    from replicad.archive.reading import missing_erasure_key
     from replicad.archive.search import ArchiveSearch
     from replicad.archive.spool import open_spool
 
     kept = {str(file): read_checkpoint(file) for file in options["checkpoint_files"]}
     policies = load_policies(options["policy_files"])
-    trust = verify_options(policies, None, options["erasure_keys"], kept=kept, consumer=options["consumer"])
+    trust = verify_options(
+        policies,
+        None,
+        options["erasure_keys"],
+        kept=kept,
+        consumer=options["consumer"],
+        has_no_erasure_key=options["has_no_erasure_key"],
+    )
     logs = _logs_by_cluster(trust, options["logs"])
     if len(logs) > 1 and (not is_count or request.from_offset or request.before_offset != MAX_INT64):
         raise click.UsageError(
@@ -227,7 +238,11 @@ def _searching(
         except ArchiveRejected as error:
             raise verification_failure(target, error.problems) from error
         _note_coverage(output, search)
-        yield search
+        # A list shows which records were withheld, but a count or an evidence file would look complete.
+        if not (search.withheld and (is_count or is_evidence)):
+            yield search
+        if search.withheld:
+            raise missing_erasure_key(search.withheld)
 
 
 def _logs_by_cluster(trust: VerifyOptions, folders: Sequence[str]) -> dict[str, str]:

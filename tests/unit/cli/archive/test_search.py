@@ -37,7 +37,7 @@ from tests.support.archives import (
 )
 from tests.support.builders import CLUSTER, LogBuilder, messages
 from tests.support.commandline import CommandResult
-from tests.support.erasure import KEY
+from tests.support.erasure import KEY, OTHER_KEY
 
 pytestmark = pytest.mark.extended
 
@@ -278,7 +278,20 @@ def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days
     assert days.annas(*MIDDLE, key) == [6, 10]
     assert "erased" in days.hints("user:anna", *MIDDLE, key)
     assert [record["offset"] for record in days.run("list", "@erased:true", key).objects] == [8]
-    assert "did not apply 1 erasure order ('case 17')" in days.run("list", *MIDDLE).err
+
+    listed = days.run("list", *MIDDLE)
+    assert (listed.code, "--erasure-key" in listed.err) == (16, True)
+    assert [record["offset"] for record in listed.objects if record.get("erased")] == [8]
+    evidence = days.run("list", *MIDDLE, output="evidence")
+    for withheld in (evidence, days.run("count", *MIDDLE), days.run("receipt", "--offset=8")):
+        assert (withheld.code, withheld.out) == (16, ""), withheld
+    for unaffected in (("list", *MIDDLE, "--from=9"), ("list", *period(5, 5)), ("receipt", "--offset=7")):
+        assert days.run(*unaffected).code == 0
+    # Whoever can write to the archive must not be able to hide a record with an order of their own.
+    for trust in (f"--erasure-key={OTHER_KEY.public}", "--no-erasure-key"):
+        assert days.annas(*MIDDLE, trust) == [6, 8, 10]
+        assert "did not apply 1 erasure order ('case 17')" in days.run("list", *MIDDLE, trust).err
+        assert days.run("receipt", "--offset=8", trust).code == 0
 
     unerased = days.files[4].read_bytes()
     blank(days.root, days.files[4], 8)
@@ -296,6 +309,7 @@ def test_an_erasure_is_obeyed_before_and_verified_after_it_reaches_the_file(days
     days.files[4].unlink()
     days.files[4].write_bytes(unerased)
     assert days.annas("--from=6", key) == [6, 10, 12, 14, 16, 18]
+    assert days.run("count", "--from=6").code == 16
 
 
 @pytest.mark.parametrize(("kept_orders", "later_days"), [(0, 0), (1, 3)])
@@ -318,7 +332,7 @@ def test_lost_erasure_orders_are_reported(days: Days, tmp_path: Path, kept_order
         store_orders(days.target, CLUSTER, OrderBook(ErasureKeys(CLUSTER, [KEY.public]), orders[:count]))
 
     store(kept_orders)
-    commands = [("list", *MIDDLE, key), ("count", *MIDDLE), ("receipt", "--offset=8", key)]
+    commands = [("list", *MIDDLE, key), ("count", *MIDDLE, key), ("receipt", "--offset=8", key)]
     for arguments in commands:
         ran = days.run(*arguments)
         assert (ran.code, "the log has 2 erasure orders" in ran.err) == (0, True), ran
