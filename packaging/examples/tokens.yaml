@@ -13,6 +13,7 @@
 #   burst        how much of its unused rate limits this name can save up; default: 2s
 #   unrestrained true accepts this name's posts even if they would soon fill a disk (docs/operate/disk-space.md)
 #   intermittent true means that status does not warn if this sender or archiver falls silent (docs/operate/monitoring.md)
+#   former_names the client's earlier names, whose posts it can retry (docs/operate/access.md); default: none
 #   streams      limits a reader or writer to records whose IDs start with NAME: (docs/operate/streams.md);
 #                1 to 32 names, where NAME.* matches all streams under NAME; default: all records
 #   jwt          an issuer of read-only signed tokens, as an alternative to hash (docs/operate/signed-tokens.md)
@@ -26,6 +27,7 @@ principals:
     burst: 1m
     unrestrained: false
     intermittent: false
+    former_names: [webshop]
     streams: [billing, "tenant.*"]
   - name: audit
     roles: [reader]

@@ -1,20 +1,25 @@
-"""Repost quarantined records under their original IDs, so that any already in the log are deduplicated."""
+"""Repost quarantined records under their original IDs, so that any already in the log are deduplicated.
+
+The caller becomes the author. A header names the original author, whose own retry the master then still recognizes.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.client import AsyncClient, Record
+from replicad.client import AsyncClient, Posted, Record
 from replicad.client.streams import require_all_streams
 from replicad.config.model import Config
-from replicad.errors import DataDirectoryError, Erased, IdConflict
+from replicad.config.role import Role
+from replicad.errors import DataDirectoryError, Erased, IdConflict, TooLarge
 from replicad.log.erasure import Orders
+from replicad.log.record import decode_headers, encode_headers, resubmitted_headers
 from replicad.security.order_files import order_book_of
 from replicad.storage.data_dir import open_log
 from replicad.wire import rpcs
@@ -47,6 +52,18 @@ def known_orders(config: Config) -> Orders:
     return Orders(orders)
 
 
+def committed_copies(config: Config, records: Sequence[Record]) -> dict[str, int]:
+    """Return the offsets, by ID, of the records that the local node's log already contains."""
+    wanted = {(record.id, encode_headers(record.headers), record.payload) for record in records}
+    with suppress(DataDirectoryError), open_log(Path(config.data_dir)) as log:
+        committed = range(log.begin, log.commit_size())
+        offsets = sorted(filter(committed.__contains__, log.find_ids([record.id for record in records]).values()))
+        return {
+            copy.id: copy.offset for copy in log.records(offsets) if (copy.id, copy.headers, copy.payload) in wanted
+        }
+    return {}
+
+
 async def repost_records(
     client: AsyncClient,
     records: Iterable[Record],
@@ -55,6 +72,7 @@ async def repost_records(
     write_concern: str,
     report: Callable[[Repost], None],
     confirm_dropped: Callable[[int], None] | None,
+    find_copies: Callable[[Sequence[Record]], Mapping[str, int]] = lambda _: {},
 ) -> None:
     """Repost quarantined records concurrently.
 
@@ -67,6 +85,8 @@ async def repost_records(
         confirm_dropped: If the records' original offsets are below the log's start offset, this is called with the
             start offset before anything is posted, and may raise an exception to abort. Confirmation is needed because
             a record cannot be deduplicated against a copy that retention has deleted.
+        find_copies: See :func:`committed_copies`. Used if the client is not a reader, because the master then does not
+            compare a record with its author's own retry.
 
     Raises:
         ServiceError: A post failed for a reason other than an ID conflict. Concurrent posts that succeeded are reported
@@ -82,7 +102,11 @@ async def repost_records(
         if group[0].offset < begin:
             confirm_dropped(begin)
     while group:
-        posts = [_repost(client, record, orders, write_concern) for record in group]
+        copies = {} if Role.READER in principal.roles else find_copies(group)
+        posts = [
+            _repost(client, record, orders, write_concern, author=principal.name, copy_at=copies.get(record.id))
+            for record in group
+        ]
         errors = []
         for response in await asyncio.gather(*posts, return_exceptions=True):
             if isinstance(response, BaseException):
@@ -94,14 +118,28 @@ async def repost_records(
         group = list(islice(remaining, CONCURRENT_POSTS))
 
 
-async def _repost(client: AsyncClient, record: Record, orders: Orders, write_concern: str) -> Repost:
+async def _repost(
+    client: AsyncClient, record: Record, orders: Orders, write_concern: str, *, author: str, copy_at: int | None
+) -> Repost:
     if record.erased or orders.covers(record.id, offset=record.offset, time_ms=record.time_ms):
         return Repost(record, RepostResult.ERASED, None)
+    if copy_at is not None:
+        return Repost(record, RepostResult.PRESENT, copy_at)
     try:
-        posted = await client.repost(record, write_concern=write_concern)
+        posted = await _post_as(author, client, record, write_concern)
     except Erased as erased:
         return Repost(record, RepostResult.ERASED, erased.offset)
     except IdConflict as conflict:
         return Repost(record, RepostResult.CONFLICT, conflict.offset)
     result = RepostResult.PRESENT if posted.duplicate else RepostResult.POSTED
     return Repost(record, result, posted.offset)
+
+
+async def _post_as(author: str, client: AsyncClient, record: Record, write_concern: str) -> Posted:
+    """Post a record, labeled with its original author if that is not ``author``. Raises ServiceError."""
+    labeled = resubmitted_headers(encode_headers(record.headers), author=record.author)
+    if record.author != author and labeled is not None:
+        # If the original author has retried in the meantime, the stored record has no label.
+        with suppress(IdConflict, TooLarge):
+            return await client.repost(record._replace(headers=decode_headers(labeled)), write_concern=write_concern)
+    return await client.repost(record, write_concern=write_concern)

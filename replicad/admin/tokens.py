@@ -46,6 +46,7 @@ def create_token(
     burst_s: float | None = None,
     unrestrained: bool = False,
     intermittent: bool = False,
+    former_names: Iterable[str] = (),
 ) -> CreatedToken:
     """Create a token.
 
@@ -61,6 +62,7 @@ def create_token(
         burst_s: The burst of the rate limits, inherited like them.
         unrestrained: Whether the principal may fill the disks. An existing exemption is inherited.
         intermittent: Whether the principal may fall silent without a warning, inherited in the same way.
+        former_names: The principal's earlier names, in addition to those of its existing tokens.
 
     Raises:
         CommandRejected: The existing tokens have conflicting stream limits, or a role cannot be stream-limited.
@@ -89,6 +91,7 @@ def create_token(
         burst_s=burst_s or 0.0,
         unrestrained=unrestrained,
         intermittent=intermittent or any(entry.intermittent for entry in earlier),
+        former_names=tuple(sorted(set(former_names).union(*(entry.former_names for entry in earlier)))),
         streams=streams,
     )
     other_roles = principal.roles - LIMITED_ROLES

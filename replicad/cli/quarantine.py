@@ -159,7 +159,7 @@ def resubmit(session: Session, *, name: str, config_file: Path, write_concern: s
     """Repost the messages in a quarantine entry.
 
     The messages keep their IDs and headers but are appended at new offsets, and the principal identified by AUTH_TOKEN
-    becomes their author. The quarantine entry is not deleted.
+    becomes their author. The added header resubmitted_for names the original author. The entry is not deleted.
     """
     config = load_for_tool(config_file)
     entry = entry_named(config, name)

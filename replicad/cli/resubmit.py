@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
 
-from replicad.admin.resubmit import Repost, RepostResult, known_orders, repost_records
+from replicad.admin.resubmit import Repost, RepostResult, committed_copies, known_orders, repost_records
 from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
@@ -40,7 +41,13 @@ def post_again(
         prompt = None if is_confirmed else _confirm_deleted
         async with make_client(session, timeout_s=TIMEOUT_S) as client:
             await repost_records(
-                client, records, orders=orders, write_concern=write_concern, report=report, confirm_dropped=prompt
+                client,
+                records,
+                orders=orders,
+                write_concern=write_concern,
+                report=report,
+                confirm_dropped=prompt,
+                find_copies=partial(committed_copies, config),
             )
 
     try:

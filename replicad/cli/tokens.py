@@ -78,7 +78,7 @@ def command() -> None:
     epilog=epilog(
         """\
 JSON fields: name, token, hash, roles, streams, by, source, expires, rate,
-  rate_bytes, burst, unrestrained, intermittent.""",
+  rate_bytes, burst, unrestrained, intermittent, former_names.""",
         """\
 Examples:
   # Create a token and print its Ansible inventory entry
@@ -137,6 +137,13 @@ Examples:
 @click.option("--unrestrained", is_flag=True, help="Accept NAME's posts even if they would soon fill a disk.")
 @click.option("--intermittent", is_flag=True, help="Do not warn if NAME, as a sender or an archiver, falls silent.")
 @click.option(
+    "--former-name",
+    "former_names",
+    multiple=True,
+    metavar="OLD",
+    help="Deduplicate retries of posts that this client made as OLD; can be repeated.",
+)
+@click.option(
     "--file",
     "path",
     type=FilePath(),
@@ -158,6 +165,7 @@ def create(
     burst_s: float | None,
     unrestrained: bool,
     intermittent: bool,
+    former_names: tuple[str, ...],
     path: Path | None,
 ) -> None:
     """Create a token and print it.
@@ -173,6 +181,9 @@ def create(
             f"{name!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -; the following names are "
             f"reserved: {', '.join(RESERVED_NAMES)}"
         )
+    for former_name in former_names:
+        if not is_name(former_name):
+            raise click.UsageError(f"--former-name {former_name!r} is not a valid name; use the author of its records")
     if burst_s is not None and not 1 <= burst_s <= MAX_BURST_S:
         raise click.UsageError("--burst must be between 1s and 24h")
     if all_streams:
@@ -189,6 +200,7 @@ def create(
         burst_s=burst_s,
         unrestrained=unrestrained,
         intermittent=intermittent,
+        former_names=former_names,
         path=path,
     )
     output = Output(session)
@@ -231,7 +243,7 @@ def _warn_of_new_limit(output: Output, streams: Streams) -> None:
     epilog=epilog(
         """\
 JSON fields: name, roles, streams, by, source, expires, expired, rate,
-  rate_bytes, burst, unrestrained, intermittent, jwt.""",
+  rate_bytes, burst, unrestrained, intermittent, former_names, jwt.""",
         """\
 Examples:
   # Show names, roles, streams and expiry dates
@@ -299,7 +311,7 @@ def _inventory_yaml(fields: Mapping[str, object]) -> str:
     """Format a new token's JSON fields as an Ansible inventory entry."""
     lines = []
     limits = ("rate", "rate_bytes", "burst", "unrestrained", "intermittent")
-    for key in ("name", "roles", "streams", "hash", "expires", *limits):
+    for key in ("name", "roles", "streams", "hash", "expires", *limits, "former_names"):
         if fields[key]:
             # Quote values as JSON, because YAML would not parse a timestamp or a name such as "no" as a string.
             lines.append(f"{key}: {json.dumps(fields[key])}")
@@ -337,6 +349,7 @@ def _fields(principal: Principal) -> dict[str, object]:
         "burst": duration_text(principal.burst_s) if principal.burst_s else None,
         "unrestrained": principal.unrestrained,
         "intermittent": principal.intermittent,
+        "former_names": list(principal.former_names),
     }
 
 

@@ -21,3 +21,8 @@ def substitute_id(taken: str) -> str:
     Within one process, the same ID always produces the same replacement, so retries are still deduplicated.
     """
     return f"{taken}.{blake2s(taken.encode(), key=_KEY, digest_size=12).hexdigest()}"
+
+
+def author_id(taken: str, *, author: str) -> str:
+    """Return the replacement ID that ``author`` uses in every run, and that no other honest writer uses."""
+    return f"{taken}.{blake2s(author.encode(), digest_size=8).hexdigest()}"

@@ -41,6 +41,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
             # Omitted by default, as in earlier releases, whose digests must match.
             *([(entry.burst_s, entry.unrestrained)] if entry.burst_s or entry.unrestrained else []),
             *([("intermittent",)] if entry.intermittent else []),
+            *([("former_names", *entry.former_names)] if entry.former_names else []),
             *([entry.jwt.fields] if entry.jwt else []),
         )
         for entry in config.principals

@@ -188,7 +188,7 @@ def check_issuer(entry: Draft, path: Path) -> Iterator[Fault]:
     jwt = entry["jwt"]
     if "roles" in entry and entry["roles"] != {"reader"}:
         yield Fault((*path, "roles"), "signed tokens can only read", "use roles: [reader]")
-    for key in ("rate", "rate_bytes", "burst_s", "unrestrained", "intermittent"):
+    for key in ("rate", "rate_bytes", "burst_s", "unrestrained", "intermittent", "former_names"):
         if entry.get(key):
             yield Fault((*path, key.removesuffix("_s")), "key has no effect on signed tokens", "remove it")
     if "public_keys" in jwt and "jwks_url" in jwt:

@@ -34,6 +34,7 @@ from replicad.config.values import (
     Duration,
     Key,
     Name,
+    Names,
     Size,
     StreamList,
     Text,
@@ -189,6 +190,9 @@ class Principal:
         bool,
         Boolean("Do not warn if this name, as a sender or an archiver, falls silent. For hosts that are often off."),
     ] = False
+    former_names: Annotated[
+        tuple[str, ...], Names("The principal's earlier names. Retries of their posts are still deduplicated.")
+    ] = ()
     jwt: Annotated[
         Issuer | None, Section("Accept the read-only tokens that this issuer has signed.", of=Issuer, optional=True)
     ] = None

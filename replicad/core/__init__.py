@@ -20,7 +20,7 @@ promise for that master's epoch, and it rejects all lower epochs from then on.
 | worker                  | worker, replica                                                            |
 | elections               | election, poll, ranking                                                    |
 | opening an epoch        | opening, fetching, common_prefix                                           |
-| posts and reads         | admission, recent_ids, guesses, backlog, write_concern, read_index         |
+| posts and reads         | admission, recent_ids, backlog, write_concern, read_index                  |
 | storage and replication | master, pending_writes, replication, progress, size_history                |
 | ending an epoch         | switchover, step_down, watchdog                                            |
 | health                  | monitor, disk_watch, instances, rollback, fault_tolerance, health          |

@@ -10,6 +10,9 @@ A post contains one or more messages and goes through four stages:
 3. Write concern. The post waits until the requested number of voters have all its records on disk.
 4. Response. Every post receives exactly one response, unless it is withdrawn because the client disconnected.
 
+The result of a comparison would confirm a guess about a record's content. Another author's record therefore always
+conflicts, unless the poster may read it or it was resubmitted from quarantine on the poster's behalf.
+
 A response groups messages into *runs*: consecutive messages with consecutive offsets that are either all new or all
 duplicates. Throughout this module, ``sizes[n - 1]`` is the log size that n voters have on disk.
 """
@@ -25,7 +28,6 @@ from typing import NamedTuple
 
 from replicad.core.backlog import Backlog
 from replicad.core.effects import Effect, FindIds, ReadContent, Respond, SaltedLeaf, Submit
-from replicad.core.guesses import GuessLimit
 from replicad.core.recent_ids import RecentIds
 from replicad.core.settings import NEVER
 from replicad.core.write_concern import Waiting
@@ -40,7 +42,14 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
-from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, headers_digest, is_marked_encrypted
+from replicad.log.record import (
+    LEAF_HEAD,
+    NO_HEADERS,
+    Messages,
+    headers_digest,
+    is_marked_encrypted,
+    resubmitted_headers,
+)
 from replicad.log.results import Comparison, FrameResult, Run
 from replicad.log.seal import Part
 
@@ -53,8 +62,8 @@ _CONFLICT_ADVICE = "check whether that record is an earlier attempt, and use a n
 _CONFLICT = "ID {id!r} is already used at offset {offset} with a different payload or headers; " + _CONFLICT_ADVICE
 _OTHER_HEADERS = "ID {id!r} is already used at offset {offset} with the same payload but different headers"
 _NOT_COMPARED = (
-    "ID {id!r} is already used at offset {offset}; "
-    "the content was not compared because of too many recent conflicts; " + _CONFLICT_ADVICE
+    "ID {id!r} is already used at offset {offset} by another author, whose records only a reader can compare; "
+    "use a new ID, or, if this client was renamed, add its old name to former_names in the tokens file"
 )
 
 
@@ -72,10 +81,11 @@ class Post:
     nodes: int  # the write concern
     deadline: float
     expected_size: int | None  # for a conditional post, the offset at which a new message must be stored
-    arrived_at: float
     has_more: bool
     error_if_new: ServiceError | None = None
     only_new: bool = False
+    former_names: Sequence[str] = ()
+    may_read: bool = False
     queried_ids: Sequence[str] = ()  # IDs currently being looked up on disk
     looked_up: set[str] = field(default_factory=set)  # IDs whose lookup has completed
     on_disk: dict[str, int] = field(default_factory=dict)  # offsets of the IDs that were found
@@ -110,7 +120,6 @@ class Posts:
         self._parked: list[_ParkedPost] = []  # waiting for a disk write
         self._parked_deadline = NEVER  # earliest deadline among the parked posts
         self._held_bytes = 0  # message bytes in held and parked posts
-        self._guesses = GuessLimit()
 
         # Stage 2: new messages that have not been batched yet.
         self._queue: deque[Part] = deque()
@@ -123,7 +132,7 @@ class Posts:
 
     # --- admission ---------------------------------------------------------------------------------
 
-    def submit(self, submit: Submit, *, stored_size: int, now: float) -> list[Effect]:
+    def submit(self, submit: Submit, *, stored_size: int) -> list[Effect]:
         """Admit a post immediately if all its IDs are known to be new; otherwise start the duplicate check."""
         if len(self._admitted) + len(self._held) + len(self._parked) >= self.waiting_frames:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
@@ -135,10 +144,11 @@ class Posts:
             submit.nodes,
             submit.deadline,
             submit.expected_size,
-            now,
             submit.has_more,
             submit.error_if_new,
             submit.only_new,
+            submit.former_names,
+            submit.may_read,
         )
         if post.expected_size is None and self.ids.all_new(submit.messages.ids):
             return self._admit_all(post)
@@ -240,7 +250,7 @@ class Posts:
         for index, message_id in enumerate(messages.ids):
             offset = offsets.get(message_id)
             if offset is not None:
-                self._compare_with_record(post, index, offset)
+                _compare_with_record(post, index, offset)
             elif message_id in first_use:  # a new ID that is repeated within the post
                 earlier, offset = first_use[message_id]
                 if _same_message(messages, index, earlier):
@@ -267,26 +277,6 @@ class Posts:
             self._await_concern(post)
             return []
         return [Respond(post.ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
-
-    def _compare_with_record(self, post: Post, index: int, offset: int) -> None:
-        """Classify a message whose ID is stored at ``offset`` as a duplicate, a conflict or erased."""
-        stored = post.contents[offset]
-        is_foreign = _author_of(stored) != post.author.encode()
-        if stored.is_erased:
-            _add_erased(post, index, offset, is_foreign=is_foreign)
-        elif is_foreign and not self._guesses.allows(post.author, offset, now=post.arrived_at):
-            _add_conflict(post, index, offset, text=_NOT_COMPARED)
-        elif _same_content(post.messages, index, stored, author=post.author):
-            _add_to_runs(post.runs, index, offset, duplicate=True)
-            if is_foreign:
-                post.comparisons.append(Comparison(post.messages.ids[index], offset, is_conflict=False))
-        elif not is_foreign and _same_payload(post.messages.payloads[index], stored):
-            # Only the author may learn this. Anyone else could guess the payload without knowing the headers.
-            _add_conflict(post, index, offset, text=_OTHER_HEADERS, variant=ErrorVariant.OTHER_HEADERS)
-        else:
-            _add_conflict(post, index, offset)
-            if is_foreign:
-                self._guesses.charge(post.author, offset, now=post.arrived_at)
 
     def _size_mismatch(self, expected_size: int) -> ServiceError:
         """Return the error for a conditional post whose ``expected_size`` does not match the next free offset.
@@ -529,6 +519,28 @@ def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -
     runs.append(Run(index, 1, offset, duplicate))
 
 
+def _compare_with_record(post: Post, index: int, offset: int) -> None:
+    """Classify a message whose ID is stored at ``offset`` as a duplicate, a conflict or erased."""
+    stored = post.contents[offset]
+    payload = post.messages.payloads[index]
+    headers = post.messages.headers[index] if post.messages.headers else NO_HEADERS
+    names = (post.author, *post.former_names)
+    is_own = _author_of(stored).decode() in names
+    may_compare = is_own or post.may_read
+    if stored.is_erased:
+        _add_erased(post, index, offset, is_foreign=not is_own)
+    elif may_compare and _same_content(payload, headers, stored, is_own=is_own):
+        _add_to_runs(post.runs, index, offset, duplicate=True)
+        if not is_own:
+            post.comparisons.append(Comparison(post.messages.ids[index], offset, is_conflict=False))
+    elif _is_resubmitted(payload, headers, stored, names=names):
+        _add_to_runs(post.runs, index, offset, duplicate=True)
+    elif is_own and _same_payload(payload, stored):
+        _add_conflict(post, index, offset, text=_OTHER_HEADERS, variant=ErrorVariant.OTHER_HEADERS)
+    else:
+        _add_conflict(post, index, offset, text=_CONFLICT if may_compare else _NOT_COMPARED)
+
+
 def _add_conflict(post: Post, index: int, offset: int, *, text: str = _CONFLICT, variant: str = "") -> None:
     """Fail a message because the record at ``offset`` already uses its ID."""
     message_id = post.messages.ids[index]
@@ -542,7 +554,7 @@ def _add_erased(post: Post, index: int, offset: int, *, is_foreign: bool) -> Non
     message_id = post.messages.ids[index]
     error = Erased(f"ID {message_id!r} belongs to the erased record at offset {offset}", offset=offset)
     post.errors.append((index, error))
-    if is_foreign:  # a sender that replays its own events is not guessing, so it must not be throttled
+    if is_foreign:
         error.variant = ErrorVariant.OTHER_AUTHOR
         post.comparisons.append(Comparison(message_id, offset, is_conflict=True))
 
@@ -600,21 +612,27 @@ def _same_message(messages: Messages, index: int, other: int) -> bool:
     return len(payload) == len(other_payload) and bool(headers) and is_marked_encrypted(headers[index])
 
 
-def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author: str) -> bool:
-    """Return whether a message has the same payload and headers as a stored record, regardless of author.
+def _same_content(payload: bytes, headers: bytes, stored: SaltedLeaf, *, is_own: bool) -> bool:
+    """Return whether a message has the same payload and headers as a stored record.
 
     Encrypted messages are a special case, because encrypting a message again changes its payload. Their headers include
     a tag derived from the plaintext, so equal headers count as a match. Since anyone can copy a tag, this applies only
-    if the message and the record have the same author.
+    to the poster's own records.
     """
     version, _, _, _, length, _, stored_headers_digest, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
-    payload = messages.payloads[index]
-    headers = messages.headers[index] if messages.headers else NO_HEADERS
-    if len(payload) != length or headers_digest(version, stored.salt, headers) != stored_headers_digest:
+    # The headers come first, so that the time taken says nothing about the payload of a record with other headers.
+    if headers_digest(version, stored.salt, headers) != stored_headers_digest or len(payload) != length:
         return False
-    if _same_payload(payload, stored):
-        return True
-    return is_marked_encrypted(headers) and _author_of(stored) == author.encode()
+    return _same_payload(payload, stored) or (is_own and is_marked_encrypted(headers))
+
+
+def _is_resubmitted(payload: bytes, headers: bytes, stored: SaltedLeaf, *, names: Sequence[str]) -> bool:
+    """Return whether a record is this message, reposted from quarantine for an author with one of these names."""
+    for name in names:
+        labeled = resubmitted_headers(headers, author=name)
+        if labeled is not None and _same_content(payload, labeled, stored, is_own=False):
+            return True
+    return False
 
 
 def _same_payload(payload: bytes, stored: SaltedLeaf) -> bool:

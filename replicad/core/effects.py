@@ -323,6 +323,8 @@ class Submit:
     error_if_new: ServiceError | None = None  # rejects the entire post if it contains a new message
     uses_reserve: bool = False  # accept the post even if only the disk reserve is left
     only_new: bool = False  # reject the entire post, without comparing any content, unless all of its IDs are new
+    former_names: Sequence[str] = ()  # records by these authors count as the author's own
+    may_read: bool = False  # the author may read any record with these IDs, so a comparison reveals nothing new
 
 
 @dataclass(frozen=True, slots=True)

@@ -308,7 +308,7 @@ class Master:
             )
         if error is not None:
             return [Respond(event.ticket, FrameResult(error=error))]
-        return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
+        return self.posts.submit(event, stored_size=self.log.stored_size)
 
     def _no_space_for(self, post: Submit) -> ServiceError | None:
         """Return an error if a post would use the disk reserve (:mod:`replicad.storage.reserve`)."""

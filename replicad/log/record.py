@@ -62,6 +62,8 @@ TRUNCATED_HEADER = "truncated"
 TIMEZONE_HEADER = "event_timezone"
 YEAR_HEADER = "event_year"
 PROGRAM_HEADER = "event_program"
+#: The original author of a record that was reposted from quarantine, whose retries the master still deduplicates.
+RESUBMITTED_HEADER = "resubmitted_for"
 #: Headers with this prefix describe how a record was imported, rather than the event itself.
 IMPORT_PREFIX = "import."
 #: Marks the records of a one-time import, which the shipped alerts exclude.
@@ -254,6 +256,17 @@ def is_marked_encrypted(encoded_headers: bytes) -> bool:
     """Return whether these encoded headers mark the payload as encrypted."""
     # The substring search is fast but can also match a value, so confirm a hit by decoding.
     return _ENCRYPTION_HEADER_BYTES in encoded_headers and ENCRYPTION_HEADER in decode_headers(encoded_headers)
+
+
+def resubmitted_headers(encoded: bytes, *, author: str) -> bytes | None:
+    """Add RESUBMITTED_HEADER to encoded headers.
+
+    Returns None if the headers already have it, are at their limit, or are covered by an encrypted message's tag.
+    """
+    headers = decode_headers(encoded)
+    if RESUBMITTED_HEADER in headers or ENCRYPTION_HEADER in headers or len(headers) >= MAX_HEADERS:
+        return None
+    return encode_headers(headers | {RESUBMITTED_HEADER: author})
 
 
 def has_id_length(record_id: str) -> bool:

@@ -22,8 +22,8 @@ class Run:
 class Comparison(NamedTuple):
     """The result of comparing a posted message with an existing record that has the same ID.
 
-    Conflicts and duplicates of another author's record are tracked because they tell the sender whether its message
-    matches the record. A sender could use this to confirm a guess about the record's content.
+    Conflicts and duplicates of another author's record are audited, because they tell the sender that the record
+    exists and, if the sender is a reader, whether its message matches.
     """
 
     id: str

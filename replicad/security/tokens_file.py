@@ -176,6 +176,8 @@ def _entry_text(principal: Principal, indent: int) -> str:
         lines.append("unrestrained: true")
     if principal.intermittent:
         lines.append("intermittent: true")
+    if principal.former_names:
+        lines.append(f"former_names: [{', '.join(map(_yaml_text, principal.former_names))}]")
     if principal.streams.is_limited:
         lines.append(f"streams: [{', '.join(map(_yaml_text, principal.streams.patterns))}]")
     margin = " " * indent

@@ -18,7 +18,6 @@ class PostStage:
         self.log = log or LogBuilder()
         self.stored = self.log.size
         ids = [message_id for append in self.log.appends for message_id in append.ids]
-        self.now = 0.0
         self.posts = Posts(
             next_offset=self.log.size,
             recent_ids=recent_ids,
@@ -39,12 +38,16 @@ class PostStage:
         headers: Sequence[Mapping[str, str]] = (),
         expected_size: int | None = None,
         author: str = "",
+        former_names: Sequence[str] = (),
+        may_read: bool = True,
     ) -> list[str]:
         self.tickets += 1
         batch = messages(*ids, payloads=payloads, headers=headers)
         author = author or f"frame {self.tickets}"  # identifies the frame that a record came from
-        submit = Submit(self.tickets, batch, author, w, deadline, expected_size)
-        return self.record_effects(self.posts.submit(submit, stored_size=self.stored, now=self.now))
+        submit = Submit(
+            self.tickets, batch, author, w, deadline, expected_size, former_names=former_names, may_read=may_read
+        )
+        return self.record_effects(self.posts.submit(submit, stored_size=self.stored))
 
     def record_effects(self, effects: Sequence[Effect]) -> list[str]:
         for effect in effects:

@@ -25,6 +25,7 @@ TOKEN_KEYS = (
     "burst",
     "unrestrained",
     "intermittent",
+    "former_names",
     "streams",
 )
 

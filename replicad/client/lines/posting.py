@@ -4,6 +4,7 @@
 2. A message is in flight from the time it is read until its result arrives. Results arrive in input order, so they
    always belong to the oldest in-flight messages. Offsets can be out of order if a frame was resent.
 3. If another writer has taken a line's ID, the line is reposted under a new ID, after the lines already in flight.
+   Two hosts can log the same line, so an ID derived from the text is first replaced with one that a rerun repeats.
 4. A line is *confirmed* once it and all earlier lines are in the log. The first error stops the run, and the user can
    resume at the first unconfirmed line. Any later lines that are already in the log are then deduplicated.
 5. A line whose record was erased counts as a duplicate only if it has the same author and its ID is derived from its
@@ -17,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import cast
@@ -26,7 +27,7 @@ from replicad.client.aio import AsyncClient
 from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.reading import pieces_of, read_lines
-from replicad.client.substitutes import substitute_id
+from replicad.client.substitutes import author_id, substitute_id
 from replicad.client.types import NewMessage, Posted, PostResult
 from replicad.errors import Applied, BadRequest, Erased, ErrorVariant, IdConflict, ServiceError, TooLarge
 
@@ -102,6 +103,7 @@ class LinePoster:
         self._on_taken_ids = on_taken_ids
         self._in_flight: deque[NewMessage] = deque()
         self._waiting_since = 0.0  # time of the last confirmation, or of the first read after an idle period
+        self._author = ""  # fetched at the first conflict
         self._has_new_lines = False  # at least one line was not a duplicate
 
     @property
@@ -131,7 +133,7 @@ class LinePoster:
         result_lists = client.post_many(self._messages(descriptor), write_concern=self._write_concern)
         async with aclosing(result_lists):
             async for first_results in result_lists:
-                results = await self._repost_taken(client, first_results)
+                results = await self._repost_taken(client, first_results, self._in_flight)
                 posted = _until_first_error(results)
                 self._confirm(posted)
                 yield posted
@@ -140,15 +142,17 @@ class LinePoster:
                     self.was_line_rejected = isinstance(error, BadRequest | TooLarge | IdConflict | Erased)
                     raise error
 
-    async def _repost_taken(self, client: AsyncClient, results: list[PostResult]) -> list[PostResult]:
+    async def _repost_taken(
+        self, client: AsyncClient, results: list[PostResult], messages: Iterable[NewMessage], *, is_repost: bool = False
+    ) -> list[PostResult]:
         """Repost messages under new IDs if another writer has used their original IDs. Return the updated results."""
         conflicts: list[IdConflict | Erased] = []
         substitutes: dict[int, NewMessage] = {}  # by index in results
         merged = list(results)
-        for index, (result, message) in enumerate(zip(results, self._in_flight, strict=False)):
+        is_repeatable = isinstance(self.ids, TextIds) and not is_repost
+        for index, (result, message) in enumerate(zip(results, messages, strict=False)):
             if isinstance(result, Posted):
-                if not result.duplicate:
-                    self._has_new_lines = True
+                self._has_new_lines |= not result.duplicate
             elif result.variant == ErrorVariant.OTHER_HEADERS:
                 break
             elif isinstance(result, Erased) and result.is_own:
@@ -159,18 +163,27 @@ class LinePoster:
                 result, after_new_lines=self._has_new_lines
             ):
                 conflicts.append(result)
-                substitutes[index] = message._replace(id=substitute_id(result.id))
+                substitutes[index] = message._replace(id=await self._new_id(client, result.id, is_repeatable))
             else:
                 break  # this error stops the run
         if not substitutes:
             return merged
-        self._on_taken_ids(conflicts)
+        if not is_repost:
+            self._on_taken_ids(conflicts)
         new_results: list[PostResult] = []
         async for reposted in client.post_many(substitutes.values(), write_concern=self._write_concern):
             new_results.extend(reposted)
+        if is_repeatable:  # predictable, so these IDs may be taken too
+            new_results = await self._repost_taken(client, new_results, substitutes.values(), is_repost=True)
         for index, result in zip(substitutes, new_results, strict=True):
             merged[index] = result
         return merged
+
+    async def _new_id(self, client: AsyncClient, taken: str, is_repeatable: bool) -> str:
+        if not is_repeatable:
+            return substitute_id(taken)
+        self._author = self._author or (await client.principal()).name
+        return author_id(taken, author=self._author)
 
     async def _messages(self, descriptor: int) -> AsyncIterator[NewMessage]:
         """Yield the messages for all lines, marking each as in flight."""

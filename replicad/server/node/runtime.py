@@ -517,6 +517,8 @@ class Runtime:
         error_if_new: ServiceError | None = None,
         uses_reserve: bool = False,
         only_new: bool = False,
+        former_names: Sequence[str] = (),
+        may_read: bool = False,
     ) -> int:
         """Submit a post to the master and return a ticket that can be used to withdraw it.
 
@@ -535,6 +537,8 @@ class Runtime:
                 error_if_new,
                 uses_reserve,
                 only_new,
+                former_names,
+                may_read,
             )
         )
         return ticket

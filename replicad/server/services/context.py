@@ -143,6 +143,7 @@ class NodeContext:
             deadline=asyncio.get_running_loop().time() + self.tuning.own_commit_s,
             on_result=results.put_nowait,
             uses_reserve=uses_reserve,
+            may_read=True,
         )
         result = await results.get()
         if result.error:

@@ -16,7 +16,6 @@ Limit = Literal[
     "waiting_posts",
     "backlog",
     "processor",
-    "conflicts",
     "flood",
     "memory",
     "disk",

@@ -17,13 +17,10 @@ import pytest
 from replicad.client import AsyncClient, Forbidden, IdConflict, NewMessage, Posted
 from replicad.config.principals import Principal
 from replicad.config.role import Role
-from replicad.core.guesses import CONFLICT_S
 from replicad.dev import DevCluster
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.server.services.post.conflicts import BURST
-from replicad.server.services.post.results import STREAM_FRAMES
 from replicad.server.transport.forwarding import FORWARDED
 from replicad.server.transport.trace import FROM_METADATA
 from replicad.v1 import log_pb2 as pb
@@ -202,12 +199,11 @@ async def test_repeated_searches_of_a_new_record_are_recorded(audited: DevCluste
         tail.cancel()
 
 
-async def test_guesses_through_id_conflicts_are_delayed_and_recorded(audited: DevCluster, admin: AsyncClient) -> None:
+async def test_id_conflicts_are_recorded(audited: DevCluster, admin: AsyncClient) -> None:
     secret = await admin.post("4711")
     guesses = [pb.Message(id=secret.id, payload=b"%d" % code) for code in range(55)]
     async with connect(audited, audited.node("node-3").address, "till") as raw:
         log = PublicLog(raw)
-        began = time.monotonic()
         posts = log.call("PostStream")
         await posts.write(pb.PostStreamRequest(messages=[*guesses, pb.Message(id="genuine")]))
         *conflicts, genuine = (await posts.read()).results
@@ -216,23 +212,9 @@ async def test_guesses_through_id_conflicts_are_delayed_and_recorded(audited: De
         assert genuine.HasField("posted")
         right = await asyncio.gather(*(log.post(id=secret.id, payload=b"4711") for _ in range(5)))
         assert all(response.duplicate for response in right)
-        assert time.monotonic() - began > (54 - BURST) * CONFLICT_S
     sums = {"PostStream calls": 1, "PostStream conflicts": 55, "Post calls": 5, "Post duplicates": 5}
     for entry in await expect(admin, "till", sums):
         assert (entry["ids"], entry["offsets"]) == ([secret.id], [[secret.offset, secret.offset]])
-
-
-async def test_delayed_responses_cause_no_rejection(audited: DevCluster) -> None:
-    frames = STREAM_FRAMES + 200
-    async with connect(audited, audited.node("node-1").address, "shipper") as raw:
-        log = PublicLog(raw)
-        await log.post(id="reused", payload=b"first")
-        posts = log.call("PostStream")
-        for sequence in range(frames):
-            await posts.write(pb.PostStreamRequest(sequence=sequence, messages=[pb.Message(id="reused")]))
-        errors = [result.error.name for _ in range(frames) for result in (await posts.read()).results]
-        posts.cancel()
-    assert errors == ["ID_CONFLICT"] * frames
 
 
 async def test_reusing_a_foreign_id_does_not_stall_a_bulk_post(audited: DevCluster, admin: AsyncClient) -> None:

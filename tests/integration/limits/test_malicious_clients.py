@@ -100,12 +100,13 @@ async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluste
             assert record.author == "mallory"
 
 
-async def test_writer_can_confirm_guessed_content_of_known_id(cluster: DevCluster, alice: RawLog) -> None:
+async def test_writer_cannot_confirm_guessed_content_of_known_id(cluster: DevCluster, alice: RawLog) -> None:
     await alice.post(SECRET, id=(known := new_id()))
     async with log_of(cluster, "guesser") as guesser:
         with pytest.raises(IdConflict):
             await guesser.post(b"pay 99 to bob", id=known)
-        assert (await guesser.post(SECRET, id=known)).duplicate
+        with pytest.raises(IdConflict):
+            await guesser.post(SECRET, id=known)
 
 
 async def test_a_flood_on_many_connections_is_limited_per_principal_and_delays_no_other(

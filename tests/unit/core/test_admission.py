@@ -179,7 +179,7 @@ def test_an_id_that_the_disk_does_not_know_is_new() -> None:
 def test_frame_with_only_new_ids_is_admitted_in_one_piece() -> None:
     stage = with_a_log("m")
     posted = messages("b", "z", "a")
-    stage.record_effects(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored, now=0))
+    stage.record_effects(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored))
     assert stage.disk() == []
     [part] = stage.posts.take(max_bytes=1 << 20, max_records=10, tip=1)
     assert part.messages is posted
@@ -327,7 +327,7 @@ def test_a_content_tag_copied_by_another_author_is_not_a_duplicate() -> None:
     assert retried(with_one_record(b"cipher 1", TAG, author="frame 11"), b"cipher 2", TAG) == CONFLICT
 
 
-def test_an_identical_ciphertext_is_a_duplicate_for_any_author() -> None:
+def test_an_identical_ciphertext_is_a_duplicate_for_any_reader() -> None:
     assert retried(with_one_record(b"cipher 1", TAG, author="mallory"), b"cipher 1", TAG) == DUPLICATE
 
 

@@ -538,7 +538,7 @@ def test_stored_records_distinguish_an_encrypted_retry_from_a_conflict(opened: O
     def answer(author: str) -> list[Effect]:
         posts = Posts(next_offset=3, recent_ids=10, greatest_id=state.greatest_id, waiting_frames=10)
         retry = messages(*ids, payloads=[b"cipher 2"] * 3, headers=[tags[0], tags[0], tags[2]])
-        [asked] = posts.submit(Submit(1, retry, author, 1, 1e9), stored_size=3, now=0)
+        [asked] = posts.submit(Submit(1, retry, author, 1, 1e9), stored_size=3)
         assert isinstance(asked, FindIds)
         [wanted] = posts.ids_found(1, store.find_ids(asked.ids), stored_size=3)
         assert isinstance(wanted, ReadContent)

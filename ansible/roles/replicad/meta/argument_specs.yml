@@ -208,6 +208,10 @@ argument_specs:
           intermittent:
             description: Do not warn if the client, as a sender or an archiver, falls silent.
             type: bool
+          former_names:
+            description: The client's earlier names. Retries of their posts are still deduplicated.
+            type: list
+            elements: str
           streams:
             description: >-
               Limits a reader or writer to these streams. Specify 1 to 32 names; NAME.* matches all streams under NAME. By

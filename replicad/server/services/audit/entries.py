@@ -147,6 +147,8 @@ def _principal(principal: Principal) -> dict[str, Any]:
         entry["unrestrained"] = True
     if principal.intermittent:
         entry["intermittent"] = True
+    if principal.former_names:
+        entry["former_names"] = list(principal.former_names)
     if principal.streams.is_limited:
         entry["streams"] = list(principal.streams.patterns)
     if principal.jwt:

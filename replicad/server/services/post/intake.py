@@ -18,8 +18,8 @@ from typing import Protocol
 
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.core.backlog import PACE_S
-from replicad.core.guesses import CONFLICT_S
 from replicad.core.write_concern import resolve
 from replicad.errors import (
     Applied,
@@ -35,7 +35,6 @@ from replicad.query.filters import Filter
 from replicad.security.roles import ANONYMOUS
 from replicad.server.node.rate_limit import Rate, Rates, stored_bytes
 from replicad.server.services.context import NodeContext
-from replicad.server.services.post.conflicts import ConflictThrottle
 from replicad.server.services.post.counts import PostCounts
 from replicad.server.services.post.rejections import rejection_of
 from replicad.server.services.post.results import STREAM_FRAMES, PostResults
@@ -126,24 +125,17 @@ class Intake:
         self.counts = PostCounts()
         self.last_post_s: dict[str, float] = {}  # Unix time of the last new message, by author
         self._waiting = Shares()  # weight of the posts whose results have not been sent, by author
-        self._throttle = ConflictThrottle()
-        self._delayed = Shares()  # number of results delayed by the throttle, by author
         self._waiting_limit = node.tuning.waiting_posts or node.runtime.machine.settings.waiting_frames
         self._line_by_author: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # frames wait in order
 
     def new_results(self, author: str) -> PostResults:
         """Create the result buffer for a new RPC. The caller must close it."""
-        return PostResults(author, waiting=self._waiting, delayed=self._delayed, withdraw=self._runtime.withdraw)
+        return PostResults(author, waiting=self._waiting, withdraw=self._runtime.withdraw)
 
     async def wait_for_room(self, results: PostResults) -> None:
         """Wait until the RPC's next frame may be decoded and submitted."""
         author = results.author
         async with self._line_by_author[author]:
-            # Delayed results count as pending posts, but must not cause admit() to reject a frame.
-            while self._delayed.of(author):
-                if not results.is_full and self._waiting.has_room(author, self._waiting_limit):
-                    break
-                await asyncio.sleep(CONFLICT_S)
             started_at = time.monotonic()
             await self._runtime.wait_for_posts(lambda posts: posts.backlog.has_room(author, QUEUE_BYTES))
             if time.monotonic() - started_at >= PACE_S:  # shorter waits are normal for a bulk post
@@ -233,12 +225,7 @@ class Intake:
             if is_sighting:
                 self._senders.sender_seen(results.author, has_progressed=has_progressed)
             call.trace.compared(result.comparisons)
-            if delay_s := self._throttle.charge(results.author, result, now=time.monotonic()):
-                text = f"responses to {results.author} are delayed: it keeps causing ID conflicts; check its IDs"
-                self._limit_log.reached("conflicts", text, principal=results.author)
-                results.complete_later(pending, result, delay_s=delay_s)
-            else:
-                results.completed(pending, result)
+            results.completed(pending, result)
 
         timeout_s = frame.timeout_ms / 1000 if frame.timeout_ms else defaults.timeout_s
         pending.ticket = self._runtime.submit(
@@ -251,6 +238,8 @@ class Intake:
             has_more=has_more,
             error_if_new=restrained,
             only_new=is_group,
+            former_names=call.principal.former_names,
+            may_read=Role.READER in call.principal.roles,  # IDs outside its streams have been rejected
         )
         return pending.ticket
 

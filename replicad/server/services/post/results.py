@@ -25,7 +25,6 @@ class PendingFrame:
     sequence: int  # assigned by the client
     weight: int  # the number of pending posts it counts as, based on memory use
     ticket: int = 0  # assigned by the runtime on submission
-    timer: asyncio.TimerHandle | None = None  # set if the result is known but delayed
 
 
 class _ReadyResult(NamedTuple):
@@ -40,20 +39,16 @@ class PostResults:
     a client that does not read its results cannot exhaust the node's memory.
     """
 
-    def __init__(
-        self, author: str, *, waiting: Shares, delayed: Shares, withdraw: Callable[[Sequence[int]], None]
-    ) -> None:
+    def __init__(self, author: str, *, waiting: Shares, withdraw: Callable[[Sequence[int]], None]) -> None:
         """Create an empty buffer.
 
         Args:
             author: The caller's name.
             waiting: The weight of pending posts across all RPCs, by author.
-            delayed: The number of delayed results across all RPCs, by author.
             withdraw: Called with the tickets of any frames that are still pending when the RPC finishes.
         """
         self.author = author
         self._waiting = waiting
-        self._delayed = delayed
         self._withdraw = withdraw
         self._pending: set[PendingFrame] = set()
         self._ready: deque[_ReadyResult] = deque()
@@ -89,16 +84,6 @@ class PostResults:
         """Add the master's result for a pending frame."""
         self._pending.remove(frame)
         self._add_ready(replace(result, sequence=frame.sequence), weight=frame.weight)
-
-    def complete_later(self, frame: PendingFrame, result: FrameResult, *, delay_s: float) -> None:
-        """Add the master's result after a delay, without holding up the RPC's other frames."""
-
-        def release() -> None:
-            self._delayed.release(self.author)
-            self.completed(frame, result)
-
-        self._delayed.acquire(self.author)
-        frame.timer = asyncio.get_running_loop().call_later(delay_s, release)
 
     def rejected(self, sequence: int, error: ServiceError) -> None:
         """Add an error result for a frame that was not submitted."""
@@ -143,9 +128,5 @@ class PostResults:
         pending_weight = sum(frame.weight for frame in self._pending)
         ready_weight = sum(ready.weight for ready in self._ready)
         self._waiting.release(self.author, pending_weight + ready_weight + self.sending_weight)
-        for frame in self._pending:
-            if frame.timer is not None:
-                frame.timer.cancel()
-                self._delayed.release(self.author)
-        if tickets := [frame.ticket for frame in self._pending if frame.timer is None]:
+        if tickets := [frame.ticket for frame in self._pending]:
             self._withdraw(tickets)

@@ -221,7 +221,7 @@ async def test_post_whose_id_cannot_be_looked_up_reports_the_corruption_and_wait
         master = await elected(node, log)
         size = master.posts.next_offset
         results = asyncio.Queue[FrameResult]()
-        runtime.submit(retry, author="author", nodes=1, deadline=NEVER, on_result=results.put_nowait)
+        runtime.submit(retry, author="anonymous", nodes=1, deadline=NEVER, on_result=results.put_nowait)
         await until(lambda: len(node.damage) > 1, "the look-up has failed twice")
         broken.clear()
         result = await results.get()
