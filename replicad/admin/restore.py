@@ -21,9 +21,11 @@ from replicad.log.checkpoint import is_of_log
 from replicad.log.erasure import Order
 from replicad.progress import ReportProgress
 from replicad.security.keyring import keyring_of
+from replicad.security.order_files import order_book_of
 from replicad.storage.restore import NewLog, check_source, restore
 from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport
+from replicad.text.human import count_text
 
 _CONNECT_TIMEOUT_S = 2.0  # a node that does not accept a connection within this time is considered stopped
 
@@ -81,6 +83,43 @@ def restore_node(
         progress=progress,
         warn=warn,
     )
+
+
+def check_orders(
+    config: Config, backup: Path, orders: Sequence[Order], *, has_none: bool, skips_untrusted: bool
+) -> None:
+    """Raise CommandRejected if restoring the cluster could undo an erasure without the operator's consent.
+
+    Args:
+        config: The node's config.
+        backup: The file to restore.
+        orders: The saved erasure orders.
+        has_none: The operator has stated that there are no saved orders.
+        skips_untrusted: The operator accepts that only some of ``orders`` are applied.
+
+    Raises:
+        DataDirectoryError: The file is not a backup of this cluster.
+        CorruptionError: The file is corrupt or incomplete.
+    """
+    was_enabled = check_source(backup, config.cluster).has_signed_orders or bool(config.erasure_keys)
+    if was_enabled and not (orders or has_none):
+        add_keys = "" if config.erasure_keys else "add the cluster's erasure_keys to the config, and "
+        raise CommandRejected(
+            "Nothing was restored: the cluster has erasure keys, and any content that was erased after the backup "
+            "would return",
+            remedy=f"{add_keys}pass --orders with the file that `replicad-cli erase` saved, or with the archive's "
+            f"_erasures/{config.cluster} directory; if there are no such orders, pass --no-orders",
+            exit_code=ExitCode.USAGE,
+        )
+    untrusted = set(orders) - set(order_book_of(config).adding(orders).trusted)
+    if untrusted and not skips_untrusted:
+        raise CommandRejected(
+            f"Nothing was restored: no key in erasure_keys has signed {count_text(len(untrusted), 'saved order')} for "
+            f"cluster {config.cluster}, so the erased content would return",
+            remedy="add the public key to erasure_keys; if the orders are not yours, or you will sign them after the "
+            "restore, pass --skip-untrusted-orders",
+            exit_code=ExitCode.CONFIG,
+        )
 
 
 class JoinPlan(NamedTuple):

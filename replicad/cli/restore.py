@@ -17,7 +17,7 @@ import click
 from click.core import ParameterSource
 
 from replicad.admin.drill import Drill, drill_keyring, drilling
-from replicad.admin.restore import plan_join, restore_node
+from replicad.admin.restore import check_orders, plan_join, restore_node
 from replicad.auditor.proof_files import read_policy
 from replicad.cli.errors import Failure
 from replicad.cli.options import (
@@ -62,10 +62,6 @@ _WARNING = """\
 Restore only if all nodes have been lost. Every node must be stopped and restored from the same file.
 Records newer than the backup will be lost.
 To replace a single node in a running cluster, pass --join instead."""
-_NO_ORDERS = (
-    "no --orders were given, so anything that was erased after the backup has returned; start the nodes and run "
-    "`replicad-cli erase --orders FILE` with the saved orders"
-)
 _HOW_TO_PROVE = (
     "pass the --policy in effect when the backup was made, or a --checkpoint that covers it; if you are sure that the "
     "file has not been modified, pass --unproved"
@@ -94,7 +90,8 @@ JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
 Exit code 10: the backup is corrupt, incomplete, rewritten or unverified;
   3: the file is not a backup or belongs to another cluster, the data
   directory is in use or not empty, or a node is running; 11: disk error or
-  full disk; 15: with --join, the cluster has deleted all of its records.""",
+  full disk; 2: --orders or --no-orders is required; 15: with --join, the
+  cluster has deleted all of its records.""",
         """\
 Examples:
   # On the first node, while all nodes are stopped
@@ -131,8 +128,12 @@ Examples:
     type=FilePath(),
     multiple=True,
     metavar="FILE",
-    help="Erasure orders that `replicad-cli erase` saved, or the archive's _erasures/CLUSTER directory. Without them, "
-    "content that was erased after the backup returns. Can be repeated.",
+    help="Erasure orders that `replicad-cli erase` saved, or the archive's _erasures/CLUSTER directory. Required "
+    "if the cluster has erasure keys, except with --join or --drill. Can be repeated.",
+)
+@click.option("--no-orders", is_flag=True, help="Restore without --orders. Anything erased after the backup returns.")
+@click.option(
+    "--skip-untrusted-orders", is_flag=True, help="Continue if some --orders are not signed by a key in erasure_keys."
 )
 @click.option(
     "--erasure-key",
@@ -161,6 +162,8 @@ def command(
     all_signatures: bool,
     unproved: bool,
     order_files: tuple[Path, ...],
+    no_orders: bool,
+    skip_untrusted_orders: bool,
     yes: bool,
 ) -> None:
     """Restore a node's log from a backup.
@@ -183,6 +186,8 @@ def command(
         raise click.UsageError("--drill does not restore a node; omit --join and --log-id")
     if (erasure_keys or node_keys) and not drill:
         raise click.UsageError("--erasure-key and --node-key require --drill; add the keys to the config instead")
+    if no_orders and order_files:
+        raise click.UsageError("--no-orders states that there are no saved orders; omit either it or --orders")
     output = Output(session)
     invalid_lines: list[str] = []
     orders = [order for file in order_files for order in read_orders(file, invalid_lines.append)]
@@ -208,6 +213,9 @@ def command(
         return
     config = load_for_tool(config_file)
     trust_anchors = trust_anchors_of(config, policy_files, checkpoint_files)
+    if not join:  # a joining node gets the orders from the others
+        with _explaining_corruption(backup):
+            check_orders(config, backup, orders, has_none=no_orders, skips_untrusted=skip_untrusted_orders)
     if config.retention and not join:
         output.note("retention is configured, so the nodes will delete any restored records that have expired")
     if not (yes or join):
@@ -238,9 +246,7 @@ def command(
         text += f"; restore the other nodes with --log-id {log_id:016x}"
     if join:
         text += "; start the node, which will fetch the newer records"
-    order_lines, skipped_count = _orders_summary(
-        report, config, orders, output, invalid_orders=len(invalid_lines), has_orders=bool(order_files or join)
-    )
+    order_lines, skipped_count = _orders_summary(report, config, orders, output, invalid_orders=len(invalid_lines))
     node_fields = {"data_dir": str(Path(config.data_dir)), "node": config.node, "log_id": f"{log_id:016x}"}
     lines = [text, proof_text(report), *order_lines]
     output.show_completed("\n".join(lines), node_fields | _fields(report, skipped_count))
@@ -253,7 +259,6 @@ def _orders_summary(
     output: Output,
     *,
     invalid_orders: int,
-    has_orders: bool,
 ) -> tuple[list[str], int]:
     """Warn of untrusted orders. Return the result's lines about erasure, and the number of skipped orders."""
     book = report.order_book
@@ -267,8 +272,6 @@ def _orders_summary(
     lines = []
     if book.pending:
         lines.append(f"applied {count_text(len(book.pending), 'erasure order')} that the backup's log lacks")
-    if not has_orders and (config.erasure_keys or book.known):
-        lines.append(_NO_ORDERS)
     skipped_count = len(skipped) + invalid_orders
     if skipped_count:
         lines.append(f"skipped {count_text(skipped_count, 'saved order')}, so erased content may have returned")

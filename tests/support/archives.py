@@ -279,6 +279,8 @@ def blank(root: Path, file: Path, offset: int) -> None:
 
 def restore_all_nodes(cluster: DevCluster, backup: Path, *options: str) -> None:
     """Wipe the stopped nodes, restore them from ``backup`` and start them."""
+    if not any(option.startswith("--orders") for option in options):
+        options = (*options, "--no-orders")
     log_id_option: list[str] = []  # the first restore generates the log ID, and the others must reuse it
     for node in cluster.nodes:
         shutil.rmtree(node.data_dir, ignore_errors=True)

@@ -5,7 +5,9 @@ The playbooks do not require replicad on the controller, so this uses only the c
 
 from __future__ import annotations
 
+import json
 from base64 import b64decode, b64encode
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -24,6 +26,17 @@ def key_line(name: str, typed_key: bytes) -> str:
     """Format a public key as NAME+ID+KEY (C2SP signed-note)."""
     key_id = sha256(f"{name}\n".encode() + typed_key).hexdigest()[:8]
     return f"{name}+{key_id}+{b64encode(typed_key).decode()}"
+
+
+def signers_by_order(text: str) -> dict[str, set[str]]:
+    """Return the IDs of the keys that each saved order names as its signers. The nodes verify the signatures."""
+    signers: dict[str, set[str]] = {}
+    for line in text.splitlines():
+        with suppress(ValueError, TypeError, KeyError, AttributeError):  # the nodes report an invalid line
+            fields = json.loads(line)
+            key_ids = {signature.partition(":")[0] for signature in fields["signatures"]}
+            signers.setdefault(fields["order"], set()).update(key_ids)
+    return signers
 
 
 def is_public_key(line: object) -> bool:

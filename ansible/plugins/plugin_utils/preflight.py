@@ -103,7 +103,7 @@ POLICIES = {
         adds_nodes=False,
     ),
     "restore": Policy(
-        (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes),
+        (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes, rules.undone_erasures),
         generates=("operator", "archiver", HEARTBEAT, "imports"),
         lost_hosts=_blank_nodes,
         writes_config=True,

@@ -43,6 +43,7 @@ class Settings:
     new_log: bool = False
     new_id_key: bool = False
     rename_imports: bool = False
+    restore_without_orders: bool = False
     roll_anyway: bool = False
     reinstate: list[str] = field(default_factory=list)
     own_variables: list[str] = field(default_factory=list)

@@ -234,6 +234,29 @@ def changed_erasure_keys(site: Site) -> Iterator[str]:
             )
 
 
+def undone_erasures(site: Site) -> Iterator[str]:
+    """A restore needs the saved orders and their keys, or the content that was erased after the backup returns."""
+    file = site.directory / erasure_key.ORDERS_FILE
+    signers = erasure_key.signers_by_order(site.text(file))
+    trusted = {key.partition("+")[2].partition("+")[0] for key in site.wanted_erasure_keys}
+    if file.exists() and not signers:
+        yield f"{file} contains no erasure orders. Put back the file that replicad-cli erase saved, or delete it"
+    elif site.settings.restore_without_orders:
+        return
+    elif trusted and not signers:
+        yield (
+            f"The cluster has erasure keys, but {file} is missing, so the restore would undo any newer erasure. Put"
+            " back that file, or concatenate the files in the archive's _erasures/CLUSTER directory. If there are no"
+            " orders, add -e replicad_restore_without_orders=true"
+        )
+    elif untrusted := [key_ids for key_ids in signers.values() if not key_ids & trusted]:
+        yield (
+            f"None of the cluster's erasure keys has signed {len(untrusted)} of the orders in {file}, so the erased"
+            " content would return. Add their public key to replicad_erasure_keys. If they are not yours, add"
+            " -e replicad_restore_without_orders=true"
+        )
+
+
 def unsigned_orders(site: Site) -> Iterator[str]:
     """New nodes and archivers do not get the order file of release 0.6, and cannot verify its orders."""
     places = [host for host, survey in site.configured.items() if any(survey["order_files"].values())]

@@ -108,6 +108,7 @@ class BackupClaims(NamedTuple):
     log_id: int
     size: int
     root: bytes
+    has_signed_orders: bool  # shows that erasure was enabled
 
 
 def claims_of(path: Path, cluster: str) -> BackupClaims:
@@ -119,4 +120,5 @@ def claims_of(path: Path, cluster: str) -> BackupClaims:
     with opening(path), closing(database.connect(path, mode=database.IMMUTABLE)) as connection:
         schema.read_meta(connection, path, cluster=cluster)
         end = log_end(connection)
-        return BackupClaims(stored_state(connection).membership.log_id, end.size, end.root)
+        has_signed_orders = any(order.signatures for order in stored_orders(connection))
+        return BackupClaims(stored_state(connection).membership.log_id, end.size, end.root, has_signed_orders)

@@ -136,7 +136,7 @@ def printed_fields(directory: Path) -> set[str]:
     shutil.rmtree(release.cluster.master.data_dir)
     commands.run("replicad-cli init", CONFIG)
     shutil.rmtree(release.cluster.master.data_dir)
-    commands.run("replicad-cli restore", f"final.backup {CONFIG} --log-id=5f3a9c0e71d2b846 --yes")
+    commands.run("replicad-cli restore", f"final.backup {CONFIG} --log-id=5f3a9c0e71d2b846 --no-orders --yes")
     commands.lines.update(interfaces.json_lines("error: ", release.cli.fails(ExitCode.USAGE, "outcome")))
     return commands.lines
 

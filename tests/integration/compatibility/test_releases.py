@@ -69,10 +69,12 @@ class Release:
     def restore(self, *arguments: str) -> int:
         """Replace every node's log with a backup, and return its size."""
         results = []
+        has_orders = any(argument.startswith("--orders") for argument in arguments)
+        orders = () if has_orders else ("--no-orders",)
         for node in self.cluster.nodes:
             shutil.rmtree(node.data_dir)
             options = (f"--config={node.config_file}", "--log-id=5f3a9c0e71d2b846", "--all-signatures", "--yes")
-            results += succeeds(self.cli, "restore", *arguments, *options)
+            results += succeeds(self.cli, "restore", *arguments, *options, *orders)
         return int(results[0]["size"])
 
     def assert_serves_its_records(self, *, before: int, begin: int = 0) -> None:

@@ -431,16 +431,23 @@ def test_restore_applies_later_orders_and_spares_reused_offsets(tmp_path: Path) 
         status = status_of(cluster.layout, node)
         cluster.stop()
         shutil.rmtree(node.data_dir)
-        assert cli.run("restore", "blanked.backup", *config, "--yes").code == 10
+        assert cli.run("restore", "blanked.backup", *config, "--no-orders", "--yes").code == 10
         (tmp_path / "empty").touch()
         assert cli.run("restore", "old.backup", *config, "--orders=empty", "--yes").code == 3
-        assert "no --orders were given" in cli.succeeds("restore", "old.backup", *config, "--yes").out
+        assert "--no-orders" in cli.fails(2, "restore", "old.backup", *config, "--yes")["remedy"]
+        assert not node.data_dir.exists()
+        cli.succeeds("restore", "old.backup", *config, "--drill")
+        cli.succeeds("restore", "old.backup", *config, "--no-orders", "--yes")
         assert is_on_disk(node, canary)
 
         shutil.rmtree(node.data_dir)
         forged = OTHER_KEY.sign(order_for(lost), status.cluster)
         (tmp_path / "saved").write_bytes(b"\n".join([b'{"order":"torn', order.encode(), forged.encode()]))
-        [restored] = cli.run("restore", "old.backup", *config, "--orders=saved", "--yes", "--output=json").objects
+        restore = ("restore", "old.backup", *config, "--orders=saved", "--yes")
+        stopped = cli.run(*restore)
+        assert (stopped.code, "--skip-untrusted-orders" in stopped.err) == (3, True)
+        assert not node.data_dir.exists()
+        [restored] = cli.run(*restore, "--skip-untrusted-orders", "--output=json").objects
         assert (restored["newer_orders"], restored["skipped_orders"]) == (1, 2)
         assert not is_on_disk(node, canary)  # even before the node starts
         cluster.start()

@@ -240,4 +240,7 @@ def test_record_blanked_by_the_master_is_never_acknowledged(tmp_path: Path) -> N
         cli.succeeds("backup", f"--config={master.config_file}", "--out=backup")
         cluster.stop()
         shutil.rmtree(honest.data_dir)
-        assert cli.fails(10, "restore", "backup", f"--config={honest.config_file}", "--yes")["check"] == "erasure"
+        assert (
+            cli.fails(10, "restore", "backup", f"--config={honest.config_file}", "--no-orders", "--yes")["check"]
+            == "erasure"
+        )

@@ -40,7 +40,7 @@ from tests.support.archives import (
 )
 from tests.support.commandline import CommandLine, read_lines
 from tests.support.erasure import KEY, OTHER_KEY, wait_finished
-from tests.support.nodes import running_cluster
+from tests.support.nodes import edit_config, running_cluster
 from tests.support.waiting import eventually_true
 
 
@@ -297,6 +297,12 @@ def test_receipt_and_restore_never_return_covered_content(site: Site, tmp_path: 
         "--out=keyless",
     )
     assert (secret.salt in (tmp_path / "keyless").read_bytes()) is not is_rewritten
+    # A new host's config may lack the keys, in which case the node would not apply the backup's order.
+    node = site.cluster.master
+    edit_config(node, erasure_keys=[])
+    rejection = CommandLine({}, cwd=tmp_path).fails(2, "restore", "keyless", f"--config={node.config_file}", "--yes")
+    assert "erasure_keys" in rejection["remedy"]
+    edit_config(node, erasure_keys=[KEY.public])
     for backup in ("part", "keyless"):
         site.cluster.kill()
         restore_all_nodes(site.cluster, tmp_path / backup)

@@ -228,7 +228,7 @@ async def test_a_restored_node_knows_its_usual_writers(tmp_path: Path) -> None:
         assert cli.run("backup", "--config", config, "--out", backup).code == 0
         shutil.rmtree(node.data_dir)
         with small_disk(node.data_dir, 800 * MIB):
-            assert cli.run("restore", backup, "--config", config, "--yes", "--unproved").code == 0
+            assert cli.run("restore", backup, "--config", config, "--yes", "--unproved", "--no-orders").code == 0
             await asyncio.to_thread(cluster.start)
             fill(node, left=RESERVE_BYTES + 160 * MIB)
             await flood(node.address, new)

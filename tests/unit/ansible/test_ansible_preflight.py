@@ -19,9 +19,12 @@ import yaml
 
 from replicad.config.principals import Principal
 from replicad.config.role import Role
+from replicad.log.erasure import make_order
 from replicad.security import signing_key, tokens_file
 from replicad.security.id_key import load_id_key
+from replicad.security.order_files import save_orders
 from replicad.storage.bootstrap import mark_new_cluster
+from tests.support.erasure import KEY, OTHER_KEY
 from tests.support.programs import ROOT
 from tests.support.signed_tokens import SigningIssuer
 from tests.unit.ansible.collection import plugin
@@ -605,8 +608,25 @@ def test_erasure_key_is_generated_once_on_request_and_never_needed_again(cluster
     cluster.check("tokens")
     for playbook in (*NODE_PLAYBOOKS, "restore"):
         for erasure in (True, False):
-            assert list(cluster.check(playbook, erasure=erasure).erasure_keys) == keys
+            assert list(cluster.check(playbook, erasure=erasure, restore_without_orders=True).erasure_keys) == keys
     assert not file.exists()
+
+
+def test_restore_needs_the_saved_orders_and_their_keys(cluster: Cluster) -> None:
+    cluster.check("restore")
+    cluster.install_erasure_keys(erasure_keys=[KEY.public])
+    cluster.rejects("restore", "erasure.orders is missing.*replicad_restore_without_orders=true")
+    cluster.check("restore", restore_without_orders=True)
+
+    file = cluster.fleet / "erasure.orders"
+    file.write_text('{"order":"torn')
+    cluster.rejects("restore", "contains no erasure orders", restore_without_orders=True)
+    order = make_order([(1, 1)], by="admin", reason="request 17")
+    save_orders(file, [OTHER_KEY.sign(order, "c")])
+    cluster.rejects("restore", "has signed 1 of the orders")
+    cluster.check("restore", restore_without_orders=True)
+    save_orders(file, [KEY.sign(order, "c")])
+    cluster.check("restore")
 
 
 def test_supplied_erasure_keys_accumulate_and_none_is_generated(cluster: Cluster, tmp_path: Path) -> None:
@@ -632,7 +652,9 @@ def test_stale_fleet_neither_drops_nor_replaces_an_erasure_key(cluster: Cluster)
     for host in cluster.hosts.values():
         host.path("/etc/replicad.yaml").unlink()
     cluster.rejects("restore", "trusts the erasure key", fleet_dir=stale)
-    assert cluster.check("restore", fleet_dir=stale, erasure_keys=[key]).erasure_keys == (key,)
+    assert cluster.check("restore", fleet_dir=stale, erasure_keys=[key], restore_without_orders=True).erasure_keys == (
+        key,
+    )
 
 
 def test_no_erasure_key_is_generated_next_to_signed_orders(cluster: Cluster) -> None:

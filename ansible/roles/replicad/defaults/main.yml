@@ -103,6 +103,7 @@ replicad_backup_space: /var/tmp
 replicad_backup_keep: 0
 replicad_restore_policy: ""
 replicad_restore_unproved: false
+replicad_restore_without_orders: false
 replicad_restore_all_signatures: false
 replicad_restore_before: 0
 

@@ -501,6 +501,12 @@ argument_specs:
           nodes will cosign these records.
         type: bool
         default: false
+      replicad_restore_without_orders:
+        description: >-
+          Allow replicad.cluster.restore to continue if the cluster has erasure keys but the fleet directory has no
+          erasure.orders, or if that file contains orders that none of the keys has signed. Erased content can return.
+        type: bool
+        default: false
       replicad_restore_all_signatures:
         description: Make replicad.cluster.restore and replicad.cluster.drill check every batch signature instead of a sample.
         type: bool

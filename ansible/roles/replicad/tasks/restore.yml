@@ -69,6 +69,13 @@
         group: root
         mode: "0600"
 
+    # Release 0.9 has no options for this, and does not need them.
+    - name: Check whether the command must be told to continue without orders
+      ansible.builtin.command: replicad-cli restore --help
+      changed_when: false
+      register: _replicad_restore_help
+      when: replicad_restore_without_orders | bool
+
     - name: Verify the backup and restore the log
       replicad.cluster.cli:
         arguments: >-
@@ -76,6 +83,8 @@
              + (['--checkpoint', replicad_directory ~ '/checkpoint'] if 'checkpoint' in _replicad_restore_evidence else [])
              + (['--policy', replicad_directory ~ '/policy'] if 'policy' in _replicad_restore_evidence or backup is not defined else [])
              + (['--orders', replicad_directory ~ '/erasure.orders'] if _replicad_orders_file is exists else [])
+             + ([] if '--no-orders' not in _replicad_restore_help.stdout | default('')
+                else ['--skip-untrusted-orders' if _replicad_orders_file is exists else '--no-orders'])
              + (['--all-signatures'] if replicad_restore_all_signatures | bool else [])
              + (['--unproved'] if replicad_restore_unproved | bool else []) }}
         background: true
@@ -87,9 +96,7 @@
       ansible.builtin.debug:
         msg: |
           Restored {{ replicad_restore_result.objects[0].size }} records.
-          {% if _replicad_orders_file is not exists %}
-          There are no saved erasure orders in {{ _replicad_orders_file }}, so any erasure after the backup is undone.
-          {% else %}
+          {% if _replicad_orders_file is exists %}
           Erasure orders applied in addition to the backup's: {{ replicad_restore_result.objects[0].newer_orders }}.
           {% endif %}
           {% for note in replicad_restore_result.notes %}

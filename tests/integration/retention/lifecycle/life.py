@@ -534,7 +534,8 @@ class Life(Rules):
         log_id = f"{self.rng.getrandbits(62) + 1:016x}"
         # After a theft, the backup's own orders may lack a trusted signature.
         has_orders = self._was_key_stolen or self.rng.random() < 0.5
-        options = ["--yes", "--log-id", log_id, *(["--orders", self._erasures.file] if has_orders else [])]
+        options = ["--yes", "--log-id", log_id, *(["--orders", self._erasures.file] if has_orders else ["--no-orders"])]
+        options += ["--skip-untrusted-orders"] if self._was_key_stolen else []
         self._count(f"{event} {'with' if has_orders else 'without'} orders")
         records = [(at, each) for at, each in backup.history.records if at < backup.size]
         erasures = [erasure for erasure in backup.history.erasures if erasure.offset < backup.size]
