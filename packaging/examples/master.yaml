@@ -2,6 +2,7 @@
 # replicad.yaml(5) or replicad.yaml in this directory.
 #
 #   replicad-cli keys generate node-1 --out /etc/replicad/node.key     # prints the public_key for all configs
+#   install -m 0600 node.env /etc/replicad/     # contains AUTH_TOKEN=..., the same for all nodes
 #   replicad --config /etc/replicad.yaml --check-config
 #   sudo -u replicad replicad-cli init     # once, for a new cluster
 #   systemctl start replicad     # the first epoch begins when all voters are running

@@ -91,10 +91,14 @@ min_nodes: 1
 # manual: an operator runs `replicad-cli promote`. Default: automatic.
 failover: automatic
 
-# File listing the authorized principals with their roles and token hashes, with mode 0640. It is reread on reload. If
-# neither this nor AUTH_TOKEN is set, a node on loopback accepts all requests. Default: none.
+# File listing the authorized principals with their roles and token hashes, with mode 0640. It is reread on reload.
+# Default: none.
 # Create it with: replicad-cli tokens create NAME --role ROLE --file FILE
 #tokens_file: /etc/replicad/tokens.yaml
+
+# Let every local user read, post and replicate if the node has no tls section, tokens_file or AUTH_TOKEN. Otherwise,
+# such a node does not start. Default: false.
+allow_anonymous: false
 
 # The TLS keys that this node rejects, such as those of replaced hosts; see docs/operate/tls.md. Must be the same on all
 # nodes. Default: [].

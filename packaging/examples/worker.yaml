@@ -2,6 +2,7 @@
 # optional keys are omitted; for the full list, see replicad.yaml(5) or replicad.yaml in this directory.
 #
 #   replicad-cli keys generate node-2 --out /etc/replicad/node.key     # prints the public_key for all configs
+#   install -m 0600 node.env /etc/replicad/     # contains AUTH_TOKEN=..., the same for all nodes
 #   replicad --config /etc/replicad.yaml --check-config
 #   systemctl start replicad     # returns once the node is following a master, or after 3 s
 

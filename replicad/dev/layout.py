@@ -184,6 +184,8 @@ def create(
         config: dict[str, object] = {"listen": address, "data_dir": "data", "key": "key", "reflection": True}
         if metrics_ports:
             config["metrics"] = {"listen": f"127.0.0.1:{metrics_ports[index]}"}
+        if token == "":
+            config["allow_anonymous"] = True
         config.update(id_settings)
         config.update(settings or {})
         mutual_address = ""

@@ -28,6 +28,7 @@ PYTHON = "/usr/lib/replicad/bin/python3"
 CREDSTORE = "/etc/credstore"
 WITH_CREDENTIAL = WORKERS[0]  # in ThreeHosts, the only node that loads its TLS key as a systemd credential
 HOST_ADDRESSES = {name: f"{name}.example.org:50052" for name in NAMES}
+ALLOW_ANONYMOUS = "allow_anonymous: true\n"
 
 
 def documented(command: str, name: str = MASTER) -> str:
@@ -109,12 +110,14 @@ def wait_for_index(host: Host, name: str = MASTER) -> None:
     eventually_true(has_caught_up, what=f"the search index of {name}")
 
 
-def start_one_node(host: Host) -> str:
-    """Start a single-node cluster as replicad.service, and return its config."""
+def start_one_node(host: Host, *, is_previous_release: bool = False) -> str:
+    """Start a single-node cluster without authentication as replicad.service, and return its config."""
     key = "/etc/replicad/node.key"
     public_key = host.output(f"replicad-cli keys generate {MASTER} --out {key}")
     node = {"name": MASTER, "address": ADDRESSES[MASTER], "public_key": public_key}
     text = config(MASTER, [node], listen=ADDRESSES[MASTER], data_dir="/var/lib/replicad", key=key)
+    if not is_previous_release:  # which would reject the key
+        text += ALLOW_ANONYMOUS
     host.write("/etc/replicad.yaml", text)
     host.ssh("replicad-cli init --config /etc/replicad.yaml && systemctl enable --now replicad")
     return text
@@ -140,7 +143,7 @@ class Instances:
         ]
         for name in NAMES:
             directory = f"/var/lib/replicad@{name}"
-            text = config(name, nodes, listen=ADDRESSES[name], data_dir=directory, key=keys[name])
+            text = config(name, nodes, listen=ADDRESSES[name], data_dir=directory, key=keys[name]) + ALLOW_ANONYMOUS
             self.host.write(f"/etc/replicad/{name}.yaml", text)
         self.host.ssh(documented("replicad-cli init --config /etc/replicad/NAME.yaml").replace("NAME", MASTER))
 

@@ -18,6 +18,7 @@ from typing import Self
 
 import replicad
 from replicad.dev.process import NOT_INHERITED, node_command, pidfd_open, readable
+from tests.support.nodes import TOKEN
 from tests.support.tuned_node import NODE_PROGRAM
 from tests.support.waiting import PATIENCE_S
 
@@ -168,7 +169,13 @@ class Daemon:
 
 
 def _environment(variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the current environment with inherited daemon settings removed and ``variables`` added."""
+    """Return the current environment with inherited daemon settings removed and ``variables`` added.
+
+    AUTH_TOKEN defaults to the token of the test clusters. To leave it unset, pass "".
+    """
     package = str(Path(replicad.__file__).resolve().parent.parent)
     inherited = {name: value for name, value in os.environ.items() if name not in NOT_INHERITED}
-    return inherited | {"PYTHONPATH": package} | dict(variables)
+    environment = inherited | {"PYTHONPATH": package, "AUTH_TOKEN": TOKEN} | dict(variables)
+    if not environment["AUTH_TOKEN"]:
+        del environment["AUTH_TOKEN"]
+    return environment

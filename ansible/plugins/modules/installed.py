@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import PREVIOUS_RELEASE, RUNNING, RUNTIME, Host, ModuleError, is_supported, run_module
+import re
+
+from ..module_utils.host import CONFIG, PREVIOUS_RELEASE, RUNNING, RUNTIME, Host, ModuleError, is_supported, run_module
 from ..module_utils.shapes import Json
 
 DOCUMENTATION = r"""
@@ -11,7 +13,7 @@ module: installed
 short_description: Check whether a host needs to be upgraded or restarted
 description:
   - Detects an interrupted installation, a pending restart or a stopped node. This module is read-only.
-  - Fails if replicad is not installed, or if the target version is older or unsupported.
+  - Fails if replicad is not installed, or if the target version is older, unsupported or would not start the node.
 options:
   packages: {description: "The packages, which must have the same version.", type: list, elements: str, required: true}
   wanted: {description: The target version. Defaults to the newest version in apt., type: str, default: ""}
@@ -37,6 +39,11 @@ OPTIONS = {
     "downgrade": {"type": "bool", "default": False},
 }
 LISTS = "/var/lib/dpkg/info"  # dpkg writes a package's file list after unpacking it
+ENVIRONMENT = "/etc/replicad/node.env"
+# The same test as in the packages' preinst script. A target host may have no YAML parser.
+_ACCESS_SETTING = re.compile(
+    r"(?m)^[^#\n]*(\bAUTH_TOKEN *=|\b(tls|tokens_file)\W*:|\ballow_anonymous\W*: *(true|True|yes|on)\b)"
+)
 
 
 def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) -> Json:
@@ -52,6 +59,12 @@ def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) 
             )
     if wanted and not is_supported(wanted):
         raise ModuleError(f"replicad {wanted} is not supported. Provide the packages of {PREVIOUS_RELEASE} or later")
+    config = host.text(CONFIG)
+    if config and wanted and is_supported(wanted, since="0.10") and not _ACCESS_SETTING.search(f"{config}\n{host.text(ENVIRONMENT)}"):
+        raise ModuleError(
+            f"replicad {wanted} would not start, because this node has no TLS, tokens file or AUTH_TOKEN. Run"
+            f" replicad.cluster.deploy first, or add `allow_anonymous: true` to {CONFIG} to run without authentication"
+        )
     configured = [name for name, (status, _) in found.items() if status == "installed"]
     complete = len(versions) == 1 and len(configured) == len(packages) and not host.is_dpkg_interrupted
     unit = host.unit()

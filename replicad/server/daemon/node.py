@@ -206,8 +206,8 @@ class Node:
             return
         if self._tls is None:
             text = (
-                "neither tokens_file nor AUTH_TOKEN is set, so any program on this machine can post, read and "
-                "replicate; set one of them"
+                "allow_anonymous is set, so any program on this machine can post, read and replicate; to prevent "
+                "this, set tokens_file or AUTH_TOKEN"
             )
             _log.warning("authentication_disabled", text)
         else:

@@ -24,6 +24,7 @@ from replicad.process.logger import Logger
 from replicad.process.systemd import Supervision
 from replicad.security import signing_key, tokens_file
 from replicad.security.signing_key import Signer
+from replicad.server.daemon.startup import require_authentication
 from replicad.server.services.service import Service
 
 
@@ -93,6 +94,7 @@ class Reloader(Service):
         in_file = tokens_file.with_principals(load_config(self._path))
         changes = plan(self._config, in_file)
         config = changes.config
+        require_authentication(config)
         signer, key_fault = signing_key.read_on_reload(self._signer, config.key_file, config.this_node.signing_keys)
         return _Files(changes, signer, key_fault)
 

@@ -101,12 +101,25 @@ def load_all(path: str | Path, *, now_s: float, env: Mapping[str, str] = os.envi
         # These errors already include their config keys.
         identity = read("", lambda: certificates.load(files, name=config.node, now_s=now_s, revoked=revoked, env=env))
     principals = read("tokens_file: ", lambda: tokens_file.with_principals(config).principals)
+    read("", lambda: require_authentication(config))
     read("data_dir: ", lambda: check_directory(Path(config.data_dir)))
     if errors or signer is None or principals is None:
         if only_dates:
             raise CertificateDateError(errors)
         raise ConfigError(errors)
     return NodeSetup(replace(config, principals=principals), signer, identity)
+
+
+def require_authentication(config: Config) -> None:
+    """Raise ConfigError if the node would accept every caller, unless its config asks for that."""
+    if not (config.tls or config.tokens_file or config.auth_token or config.allow_anonymous):
+        raise ConfigError(
+            [
+                "tokens_file: neither this key nor AUTH_TOKEN is set, so every local user could read and post; set"
+                " AUTH_TOKEN on all nodes (for the packaged service, in /etc/replicad/node.env), or set"
+                " `allow_anonymous: true` to run without authentication"
+            ]
+        )
 
 
 def _load_signer(config: Config, env: Mapping[str, str]) -> Signer:

@@ -534,8 +534,8 @@ async def _has(node: OneNode, text: str) -> bool:
 
 async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> None:
     with (
-        running_cluster(tmp_path / "cluster", nodes=1, start=()) as cluster,
-        Daemon(cluster.master.config_file) as daemon,
+        running_cluster(tmp_path / "cluster", nodes=1, start=(), settings={"allow_anonymous": True}) as cluster,
+        Daemon(cluster.master.config_file, env={"AUTH_TOKEN": ""}) as daemon,
     ):
         await asyncio.to_thread(daemon.wait_ready)
         assert " event=authentication_disabled " in daemon.log
@@ -551,6 +551,11 @@ async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> No
             await asyncio.to_thread(daemon.reload)
             with pytest.raises(Unauthorized):
                 await log.status()
+            cluster.master.config_file.write_text(open_to_all.replace("allow_anonymous: true", ""))
+            await asyncio.to_thread(daemon.reload)
+            assert " event=reload_refused " in daemon.log
+            with pytest.raises(Unauthorized):
+                await log.status()
             cluster.master.config_file.write_text(open_to_all)
             for _ in range(2):
                 await asyncio.to_thread(daemon.reload)
@@ -562,7 +567,7 @@ async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> No
 async def test_tls_node_without_tokens_rejects_all_clients_and_logs_that(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, start=(), tls=True) as cluster,
-        Daemon(cluster.master.config_file) as daemon,
+        Daemon(cluster.master.config_file, env={"AUTH_TOKEN": ""}) as daemon,
     ):
         await asyncio.to_thread(daemon.wait_ready)
         assert " event=no_client_credentials " in daemon.log

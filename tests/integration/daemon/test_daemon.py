@@ -68,6 +68,7 @@ def in_shell(arguments: str) -> tuple[int, str]:
     done = subprocess.run(
         ["sh", "-c", f"exec {shlex.join(node_command())} {arguments}"],
         cwd=ROOT,
+        env=os.environ | {"AUTH_TOKEN": TOKEN},
         capture_output=True,
         text=True,
         timeout=PATIENCE_S,

@@ -263,7 +263,8 @@ def test_retention_config_is_local_and_node_without_it_rejects_log_base(tmp_path
         clocks.advance(3)
         edit_config(cluster.master, retention={"keep": "1d"})
         check = ["faketime", "-f", "+4d", sys.executable, "-m", "replicad", "--check-config", "--config"]
-        said = subprocess.run([*check, cluster.master.config_file], capture_output=True, text=True, check=True).stderr
+        env = node_env(token=cluster.layout.token)
+        said = subprocess.check_output([*check, cluster.master.config_file], env=env, stderr=subprocess.STDOUT, text=True)
         assert f"retention: with keep 24h, this node can delete {begin} of its {begin + 300} records now" in said
         asyncio.run(reload(cluster, "node-1"))
         eventually_true(lambda: client.status().retention_waits == "the voters node-2, node-3", what="it says why")

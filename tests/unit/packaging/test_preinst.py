@@ -55,3 +55,36 @@ def test_only_a_stopped_node_can_skip_a_release(
     result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     assert result.returncode == int(is_rejected)
     assert ("stop all nodes" in result.stderr) == is_rejected
+
+
+@pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
+@pytest.mark.parametrize(
+    ("setting", "variables", "is_rejected"),
+    [
+        ("#tokens_file: tokens.yaml\nrevoked_tls_keys: []", None, True),
+        ("allow_anonymous: false", "#AUTH_TOKEN=a-shared-token", True),
+        ("allow_anonymous: true", None, False),
+        ("tokens_file: tokens.yaml", None, False),
+        ('{"tls": {}}', None, False),
+        ("", "AUTH_TOKEN=a-shared-token", False),
+    ],
+)
+def test_node_that_would_not_start_again_is_left_running(
+    tmp_path: Path, setting: str, variables: str | None, is_rejected: bool
+) -> None:
+    (tmp_path / "status").write_text(STATUS.format("replicad", "installed", "0.9.0-1"))
+    (tmp_path / "a.yaml").write_text(f"cluster: example\n{setting}\n")
+    if variables is not None:
+        (tmp_path / "a.env").write_text(variables)
+    (tmp_path / "list-units").write_text("replicad@a.service loaded active running replicad\n")
+    (tmp_path / "show").write_text(
+        f"ExecStart={{ path=/usr/bin/replicad ; argv[]=/usr/bin/replicad --config {tmp_path}/a.yaml ; pid=7 }}\n"
+        f"Environment=\nEnvironmentFiles={tmp_path}/a.env (ignore_errors=yes)\n"
+    )
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\ncat {tmp_path}/$1\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    env = {"DPKG_ADMINDIR": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    command = ["sh", str(DEBIAN / "replicad-runtime.preinst"), "upgrade", "0.9.0-1"]
+    result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+    assert result.returncode == int(is_rejected)
+    assert ("allow_anonymous: true" in result.stderr) == is_rejected

@@ -11,6 +11,7 @@ import pytest
 
 from replicad.config.principals import Principal
 from replicad.config.role import Role
+from replicad.dev import create
 from replicad.errors import CertificateDateError, ConfigError
 from replicad.process.logger import Logger
 from replicad.process.systemd import Notifier
@@ -187,3 +188,13 @@ def test_a_start_does_not_wait_when_something_else_is_wrong_too(complete: Path) 
         startup.load_when_valid(complete, notifier=FakeSystemd(), journal=Lines())
     assert type(caught.value) is not CertificateDateError
     assert len(caught.value.faults) == 2
+
+
+def test_node_without_authentication_must_ask_for_it(tmp_path: Path) -> None:
+    path = create(tmp_path, ports=[6001], mark=False).nodes[0].config_file
+    [fault] = faults_of(path)
+    assert "AUTH_TOKEN" in fault
+    assert "allow_anonymous: true" in fault
+    assert startup.load_all(path, now_s=time.time(), env={"AUTH_TOKEN": "a-shared-token"}).config.auth_token
+    path.write_text(f"{path.read_text()}allow_anonymous: true\n")
+    assert startup.load_all(path, now_s=time.time(), env={}).config.allow_anonymous
