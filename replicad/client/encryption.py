@@ -14,6 +14,7 @@ import os
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from hmac import compare_digest
 from hmac import new as new_hmac
@@ -163,6 +164,19 @@ class Encryption:
             if compare_digest(_SCHEME + key.tag(record.id, encoded, payload), value):
                 return record._replace(headers=MappingProxyType(headers), payload=payload, decrypted=True)
         return record
+
+
+def encrypt_local(encryption: Encryption, data: bytes) -> bytes:
+    """Encrypt data that is not a message, such as a spool entry, with the newest key."""
+    return encryption._keys[0].fernet.encrypt(data)
+
+
+def decrypt_local(encryption: Encryption, token: bytes) -> bytes | None:
+    """Reverse :func:`encrypt_local`, or return None if no key matches."""
+    for key in encryption._keys:
+        with suppress(key.decrypt_error):
+            return key.fernet.decrypt(token)
+    return None
 
 
 class _Key:

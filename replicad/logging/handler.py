@@ -29,6 +29,7 @@ from pathlib import Path
 from weakref import WeakSet
 
 from replicad.client import Client, Encryption, availability, os_fork, threads
+from replicad.client.encryption import encrypt_local
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
 from replicad.client.settings import client_stream
@@ -130,7 +131,7 @@ class AuditHandler(logging.Handler):
             ca: A PEM file containing the nodes' CA certificates. Enables TLS. Default: REPLICAD_CA.
             certificate: A PEM client certificate file to use instead of a token. Default: REPLICAD_CERTIFICATE.
             key: A PEM file containing the certificate's private key. Default: REPLICAD_KEY.
-            encryption: Keys for end-to-end payload encryption. The spool is not encrypted.
+            encryption: Keys for end-to-end payload encryption. They also encrypt the spool.
 
         Raises:
             ValueError: Neither ``spool`` nor ``strict`` is specified, or another argument is invalid.
@@ -148,6 +149,9 @@ class AuditHandler(logging.Handler):
         self._strict = strict
         self._stream = client_stream(stream)
         self._max_bytes = max_bytes
+        self._encryption = encryption
+        if encryption is not None:
+            encrypt_local(encryption, b"")  # the first use imports modules, which fails at interpreter shutdown
         self._headers = dict(headers or {})
         headers_bytes(self._headers)  # validation only
         self._new_client = partial(
@@ -269,7 +273,7 @@ class AuditHandler(logging.Handler):
         """
         if self._disk_hangs:
             raise SpoolError(f"a log record was dropped: a write to {directory} is stalled")
-        with closing(Spool(directory, self._max_bytes)) as spool:
+        with closing(Spool(directory, self._max_bytes, self._encryption)) as spool:
             deliver(message, spool.append, too_large=SpoolError)
         self._warn_of_records_left()
 
@@ -386,7 +390,7 @@ class AuditHandler(logging.Handler):
     def _open_sender(self, directory: Path) -> Sender:
         """Return the sender, creating it on first use or if the handler was closed or the process has forked."""
         self._sender = self._sender or Sender(
-            Spool(directory, self._max_bytes),
+            Spool(directory, self._max_bytes, self._encryption),
             self._open_client(),
             stream=self._stream,
             lost=lambda text: self._count_dropped(_Entry(_excerpt(text))),

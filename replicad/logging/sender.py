@@ -14,7 +14,7 @@ from replicad.client.substitutes import substitute_id
 from replicad.errors import Erased, ErrorVariant, Forbidden, IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.log.streams import id_in_stream, stream_of
 from replicad.logging.extras import with_fewer_extras
-from replicad.logging.spool import SUFFIX, LogMessage, Spool, SpoolFile, decode_entry
+from replicad.logging.spool import ENCRYPTED_SUFFIX, SUFFIX, LogMessage, MissingKey, Spool, SpoolFile, decode_entry
 
 RETRY_S = 1.0  # delay after a failure; the client has already retried until its timeout
 
@@ -34,6 +34,7 @@ class Sender:
     4. An entry is never moved to another stream, because that would expose it to the wrong readers. However, a program
        started without its stream setting leaves entries that have no stream. If the token is not allowed to post such
        an entry, the entry is posted to ``stream`` instead.
+    5. An orphaned file that this process cannot decrypt is left for one that can.
     """
 
     def __init__(
@@ -51,7 +52,7 @@ class Sender:
         self._search_interval_s = search_interval_s
         self._search_at = 0.0  # monotonic time of the next check for orphaned files
         self._reported = False  # a stall was reported, and no post has succeeded since
-        self._denied_files: set[Path] = set()  # orphaned files already reported as outside the token's streams
+        self._left_files: set[Path] = set()  # orphaned files already reported as needing another token or key
 
     def wake(self) -> None:
         """Signal that there are new entries, starting the thread if necessary."""
@@ -111,22 +112,28 @@ class Sender:
         """Post the spool files left by exited processes, oldest first. Do nothing if the last scan was recent."""
         if time.monotonic() < self._search_at:
             return
-        for path in sorted(self.spool.directory.glob(f"*{SUFFIX}")):
+        for path in sorted(self.spool.directory.glob(f"*{SUFFIX}*")):
+            if path.suffix not in (SUFFIX, ENCRYPTED_SUFFIX):
+                continue
             try:
                 if file := SpoolFile.take_over(path):
                     self._send_file(file)
             except OSError:  # a file that can't be read must not block the others
                 self._report_once()
+            except MissingKey:
+                self._leave(path, until="a handler has their encryption key")
             except Forbidden as error:
                 if error.variant != ErrorVariant.LIMITED:
                     raise
                 # Leave the file for a token that can access its stream. Blocking on it would let our own file fill up.
-                if path not in self._denied_files:
-                    self._denied_files.add(path)
-                    self._stalled(
-                        f"log records will remain in {path} until a token with access to their stream is used"
-                    )
+                self._leave(path, until="a token with access to their stream is used")
         self._search_at = time.monotonic() + self._search_interval_s
+
+    def _leave(self, path: Path, *, until: str) -> None:
+        """Report once that another process must send a file. Must be called inside an ``except`` block."""
+        if path not in self._left_files:
+            self._left_files.add(path)
+            self._stalled(f"log records will remain in {path} until {until}")
 
     def _send_file(self, file: SpoolFile) -> None:
         """Post all entries in an orphaned file, then delete it."""
@@ -136,8 +143,8 @@ class Sender:
             file.delete()
 
     def _send(self, lines: Sequence[bytes]) -> int:
-        """Post the entries and return their size in bytes. Raises ServiceError."""
-        messages = list(map(decode_entry, lines))
+        """Post the entries and return their size in bytes. Raises ServiceError or MissingKey."""
+        messages = [decode_entry(line, self.spool.encryption) for line in lines]
         self._post([message for message in messages if message is not None])
         self._reported = False
         for line, message in zip(lines, messages, strict=True):

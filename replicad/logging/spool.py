@@ -3,6 +3,9 @@
 The spool is a directory with one file per process. Each process locks its file with flock(2), so an unlocked file
 belongs to a process that has exited. Each entry is one line: a hex CRC-32, a space and the message as JSON.
 
+With encryption, a Fernet token takes the place of the JSON. An entry is encrypted as a whole and independently of the
+post, because the sender may still change its ID, which the content tag of a post covers.
+
 Files do not record which entries have been sent. After a crash, some entries are resent and deduplicated by ID.
 """
 
@@ -19,13 +22,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from replicad.client import NewMessage, os_fork, threads
+from replicad.client import Encryption, NewMessage, os_fork, threads
+from replicad.client.encryption import decrypt_local, encrypt_local
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import SpoolError
 from replicad.files import sync_directory
 
 SUFFIX = ".spool"
+ENCRYPTED_SUFFIX = ".spool-encrypted"  # release 0.9 would discard the entries of a SUFFIX file as corrupt
 READ_BYTES = 256 << 10  # approximate total size of the entries that are read and posted together
+
+
+class MissingKey(SpoolError):
+    """An entry is intact, but none of this process's keys decrypts it."""
 
 
 class Rendering(NamedTuple):
@@ -48,23 +57,31 @@ class LogMessage(NamedTuple):
         return NewMessage(self.payload, self.id, self.headers)
 
 
-def encode_entry(message: LogMessage) -> bytes:
+def encode_entry(message: LogMessage, encryption: Encryption | None = None) -> bytes:
     """Encode a message as a spool line."""
     fields = message._asdict()
     if not message.shorter:
         del fields["shorter"]
     text = json.dumps(fields, ensure_ascii=False).encode()
+    if encryption is not None:
+        text = encrypt_local(encryption, text)
     return b"%08x %s\n" % (zlib.crc32(text), text)
 
 
-def decode_entry(line: bytes) -> LogMessage | None:
-    """Decode a spool line, or return None if it is corrupt."""
+def decode_entry(line: bytes, encryption: Encryption | None = None) -> LogMessage | None:
+    """Decode a spool line, or return None if it is corrupt. Raises MissingKey."""
     checksum, _, text = line.rstrip(b"\n").partition(b" ")
+    if not text or checksum != b"%08x" % zlib.crc32(text):
+        return None
+    if not text.startswith(b"{"):
+        plaintext = decrypt_local(encryption, text) if encryption else None
+        if plaintext is None:
+            raise MissingKey("a spool file is encrypted with a key that this handler lacks; add it to `encryption`")
+        text = plaintext
     with suppress(ValueError, TypeError):
-        if checksum == b"%08x" % zlib.crc32(text):
-            message = LogMessage(**json.loads(text))
-            # In JSON, each rendering is a plain list.
-            return message._replace(shorter=tuple(map(Rendering._make, message.shorter)))
+        message = LogMessage(**json.loads(text))
+        # In JSON, each rendering is a plain list.
+        return message._replace(shorter=tuple(map(Rendering._make, message.shorter)))
     return None
 
 
@@ -86,10 +103,10 @@ class SpoolFile:
             os_fork.reset_in_child(self, SpoolFile.close)
 
     @classmethod
-    def create(cls, directory: Path) -> Self:
+    def create(cls, directory: Path, suffix: str) -> Self:
         """Create and lock a new file. File names sort by creation time."""
         while True:
-            file = cls(directory / f"{PROCESS_IDS.one()}{SUFFIX}", os.O_CREAT | os.O_EXCL)
+            file = cls(directory / f"{PROCESS_IDS.one()}{suffix}", os.O_CREAT | os.O_EXCL)
             if file.lock():  # otherwise another process locked it first and will delete it as empty
                 sync_directory(directory)
                 return file
@@ -172,8 +189,10 @@ class SpoolFile:
 class Spool:
     """This process's spool file, created on the first write. Methods are thread-safe and can raise OSError."""
 
-    def __init__(self, directory: Path, max_bytes: int) -> None:
+    def __init__(self, directory: Path, max_bytes: int, encryption: Encryption | None = None) -> None:
         self.directory = directory
+        self.encryption = encryption
+        self._suffix = ENCRYPTED_SUFFIX if encryption else SUFFIX
         self._max_bytes = max_bytes
         self._lock = threads.RLock()
         self._file: SpoolFile | None = None  # created by the first write
@@ -181,10 +200,10 @@ class Spool:
 
     def append(self, message: LogMessage) -> None:
         """Write the message to disk. Raises SpoolError if the file is full."""
-        entry = encode_entry(message)
+        entry = encode_entry(message, self.encryption)
         with self._lock:
             if self._file is None:
-                self._file = SpoolFile.create(self.directory)
+                self._file = SpoolFile.create(self.directory, self._suffix)
             file = self._file
             if file.size_bytes + len(entry) > self._max_bytes:
                 raise SpoolError(
@@ -217,7 +236,7 @@ class Spool:
 
     def _replace(self, old: SpoolFile, entries: bytes) -> None:
         """Move the given entries to a new spool file. The old file is deleted only after the new one is on disk."""
-        new = SpoolFile.create(self.directory)
+        new = SpoolFile.create(self.directory, self._suffix)
         try:
             new.append(entries)
         except OSError:

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 PATIENCE_S = 60.0
+SPOOL_KEY = "A" * 43 + "="
 
 audit = logging.getLogger()
 numbers = count()
@@ -35,11 +36,13 @@ def log(text: str) -> None:
 
 
 def add_handler(mode: str = "spool") -> Any:
+    from replicad.client import Encryption
     from replicad.logging import AuditHandler, handler
 
     # Long enough for a busy machine.
     AuditHandler._limits = handler.HandlerLimits(close_timeout_s=PATIENCE_S, disk_timeout_s=PATIENCE_S)
-    audit_handler = AuditHandler(spool="spool", strict=mode == "strict", timeout_s=PATIENCE_S)
+    encryption = Encryption(SPOOL_KEY) if mode == "encrypted" else None
+    audit_handler = AuditHandler(spool="spool", strict=mode == "strict", timeout_s=PATIENCE_S, encryption=encryption)
     audit.addHandler(audit_handler)
     return audit_handler
 
@@ -128,14 +131,14 @@ def reconfigured() -> None:
         log("configured")
 
 
-def last_words() -> None:
+def last_words(mode: str) -> None:
     """Log while the interpreter shuts down. The record stays in the spool."""
 
     class LogsOnDeletion:
         def __del__(self, warning: Callable[[str], None] = audit.warning) -> None:
             warning("last words")
 
-    add_handler()
+    add_handler(mode)
     globals()["last"] = LogsOnDeletion()
 
 

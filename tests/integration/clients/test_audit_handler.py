@@ -10,19 +10,22 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from datetime import datetime
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.fernet import Fernet
 
-from replicad.client import Applied, Client, IdConflict, TooLarge, Unauthorized, Unavailable
+from replicad.client import Applied, Client, Encryption, IdConflict, TooLarge, Unauthorized, Unavailable
 from replicad.client.ids import PROCESS_IDS
 from replicad.dev import DevCluster
 from replicad.logging import AuditHandler, SpoolError
 from replicad.logging.handler import HandlerLimits
-from replicad.logging.spool import LogMessage, decode_entry, encode_entry
+from replicad.logging.spool import LogMessage, MissingKey, decode_entry, encode_entry
 from tests.support.host import Host, host_of
+from tests.support.logging_programs import SPOOL_KEY
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 NOBODY = "127.0.0.1:1"
@@ -144,6 +147,36 @@ def test_a_record_whose_id_another_writer_took_gets_a_new_id(host: Host, new_han
     assert set(handler.errors) == {(IdConflict, f"ID {taken} is used by another message; posting as {record.id}")}
 
 
+def test_an_encrypted_spool_waits_for_a_handler_with_its_key(host: Host, new_handler: NewHandler, spool: Path) -> None:
+    old_key, new_key = Fernet.generate_key(), Fernet.generate_key()
+    offline = new_handler(NOBODY, timeout_s=0.1, encryption=Encryption(old_key))
+    offline.logger.info("card 4111", extra={"owner": "holder-17"})
+    offline.close()
+    content = spooled(spool)
+    assert content.count(b"\n") == 1
+    assert not any(secret in content for secret in (b"card 4111", b"holder-17"))
+    assert not list(spool.glob("*.spool")), "which release 0.9 would discard as corrupt"
+
+    limits = HandlerLimits(search_interval_s=0.05)
+    for encryption in (None, Encryption(new_key)):
+        stranger = new_handler(encryption=encryption, limits=limits)
+        eventually_true(partial(getattr, stranger, "errors"), what="the file is reported")
+        stranger.close()
+        assert ([kind for kind, _ in stranger.errors], stranger.dropped, spooled(spool)) == ([MissingKey], 0, content)
+
+    entry = decode_entry(content, Encryption(old_key))
+    assert entry is not None
+    with Client(host.env["REPLICAD_ADDRESS"], token=host.env["AUTH_TOKEN"], timeout_s=PATIENCE_S) as thief:
+        thief.post("thief", id=entry.id)
+    (spool / "plain.spool").write_bytes(encode_entry(LogMessage("not encrypted yet", PROCESS_IDS.one(), {})))
+    keys = Encryption([new_key, old_key])
+    new_handler(encryption=keys)
+    wait_until_sent(spool)
+    _, *records = host.records()
+    assert all(record.encrypted for record in records)
+    assert [keys.open(record).text for record in records] == [entry.payload, "not encrypted yet"]
+
+
 def test_a_strict_handler_waits_and_raises(host: Host, new_handler: NewHandler) -> None:
     handler = new_handler(strict=True, spool=None)
     handler.logger.info("strict")
@@ -239,9 +272,12 @@ def test_each_record_is_posted_once_wherever_the_program_logs(host: Host, spool:
     assert not spooled(spool)
 
 
-def test_a_record_at_interpreter_shutdown_stays_in_the_spool_with_a_warning(host: Host, spool: Path) -> None:
-    assert "unsent log records" in host.run("-m", PROGRAMS, "last_words").stderr
-    assert b'"last words"' in spooled(spool)
+@pytest.mark.parametrize("mode", ["spool", "encrypted"])
+def test_a_record_at_interpreter_shutdown_stays_in_the_spool_with_a_warning(host: Host, spool: Path, mode: str) -> None:
+    assert "unsent log records" in host.run("-m", PROGRAMS, "last_words", mode).stderr
+    entry = decode_entry(spooled(spool), Encryption(SPOOL_KEY))
+    assert entry is not None
+    assert entry.payload == "last words"
 
 
 def test_a_hanging_disk_delays_one_call_and_each_record_is_posted_or_counted(
