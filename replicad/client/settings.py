@@ -25,6 +25,9 @@ CERTIFICATE_VARIABLE = "REPLICAD_CERTIFICATE"
 KEY_VARIABLE = "REPLICAD_KEY"
 
 MAX_CONCERN_DIGITS = 9  # more nodes than any cluster has
+#: gRPC drops a request with huge metadata as if the node were down. A token cut to this length still exceeds the
+#: nodes' limit, but arrives, so that the error names the cause.
+SENT_TOKEN_CHARS = 20 << 10
 MAX_TIMEOUT_S = 1e9  # 30 years; gRPC fails an RPC immediately if its timeout exceeds about 200 years
 
 
@@ -104,13 +107,13 @@ def checked_address(address: str) -> str:
 
 
 def checked_token(token: str) -> str:
-    """Check that the token can be sent in a request. Raises ValueError, whose message never includes the token."""
+    """Return the token to send in requests. Raises ValueError, whose message never includes the token."""
     if re.fullmatch("[!-~]*", token) is None:
         raise ValueError(
             "the token contains whitespace, a line break or characters other than printable ASCII; set the token"
             f" argument or {TOKEN_VARIABLE} to the token alone, not the whole line or file"
         )
-    return token
+    return token[:SENT_TOKEN_CHARS]
 
 
 def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsFiles | None:

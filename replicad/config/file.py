@@ -36,6 +36,7 @@ _EXAMPLE = "start with the example, packaging/examples/replicad.yaml (in a packa
 _PLACEHOLDER = "+PUT-THE-LINE-"  # stands in for public keys in the example config
 _BARE_IPV6 = re.compile(r"[:\s]\s*\[[^\]\s]*:[^\]\s]*\]:\d")  # without quotes, YAML reads the brackets as a list
 _STANDARD_TAGS = ("tag:yaml.org,2002:map", "tag:yaml.org,2002:seq")
+_NUMBER_TAGS = ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
 
 OVERRIDES = ("PORT", "AUTH_TOKEN", "MACHINE_ID")  # environment variables that override the config file
 
@@ -262,7 +263,8 @@ def _syntax_fault(path: Path, text: str, exc: yaml.MarkedYAMLError) -> str:
     problem = exc.problem or "cannot be read"
     remedy = "check the indentation, colons and quotes"
     if "\\t" in problem:
-        remedy = "indent with spaces, not tabs"
+        is_indentation = not mark or not lines[mark.line][: mark.column].strip()
+        remedy = "indent with spaces, not tabs" if is_indentation else "replace the tab with a space"
     elif mark and mark.line < len(lines) and _BARE_IPV6.search(lines[mark.line]):
         remedy = 'quote IPv6 addresses, as in "[::1]:50052"'
     description = f"{problem} {context}".strip()
@@ -277,6 +279,13 @@ def _line_of(fault: Fault, lines: Mapping[sections.Path, int]) -> int:
     while path not in lines:
         path = path[:-1]
     return lines[path]
+
+
+def _surprising_number(number: str) -> str:
+    """Describe a YAML 1.1 number that merely looks decimal, such as 0100 or 1:30. Return "" for any other."""
+    if ":" in number:
+        return "a base 60 number, because of its colon"
+    return "an octal number, because of its leading zero" if re.fullmatch("[-+]?0[0-7_]+", number) else ""
 
 
 class _Loader(yaml.SafeLoader):
@@ -331,6 +340,10 @@ class _Document:
 
     def _scalar(self, node: yaml.ScalarNode, path: sections.Path) -> object:
         """Convert a scalar. If it is invalid, record an error and return None."""
+        if node.tag in _NUMBER_TAGS and (kind := _surprising_number(node.value)):
+            wrong = f"YAML reads this value as {kind}"
+            self.faults.append(Fault(path, wrong, "write a decimal number, or quote the value if it is a string"))
+            return None
         try:
             return self._loader.construct_object(node)
         except (yaml.YAMLError, ValueError, TypeError, AttributeError, LookupError, ArithmeticError):

@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -253,6 +254,10 @@ async def test_an_oversized_token_is_rejected_with_the_reason(site: Site, gatewa
             await client.principal()
         response = await http.get("/v1/principal", token=token)
         assert (response.status, response.json["detail"]) == (401, TOKEN_TOO_LONG)
+    async with site.client(tenant("acme", groups=["g" * 100_000])) as client:  # more than gRPC's metadata can hold
+        for call in (client.count, partial(client.post, "event")):
+            with pytest.raises(Unauthorized, match=TOKEN_TOO_LONG):
+                await call()
 
 
 async def test_a_post_is_rejected_before_its_body_can_hold_memory(site: Site, gateway: Gateway) -> None:

@@ -193,6 +193,19 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     ),
     "token": ("role:", "auth_token: hunter2hunter2\nrole:", "replicad.yaml:4: auth_token: a token", "set AUTH_TOKEN"),
     "tab": ("  - name: node-2", "\t- name: node-2", "replicad.yaml:12:1: not valid YAML:", "spaces, not tabs"),
+    "tab before comment": ("role: master", "role: master\t# first", "replicad.yaml:4:13: not valid", "with a space"),
+    "octal": (
+        "role:",
+        "min_nodes: 02\nrole:",
+        "replicad.yaml:4: min_nodes: YAML reads this value as an octal",
+        "decimal",
+    ),
+    "base 60": (
+        "role:",
+        "min_nodes: 1:30\nrole:",
+        "replicad.yaml:4: min_nodes: YAML reads this value as a base",
+        "decimal",
+    ),
     "no colon": ("role: master", "role master", "replicad.yaml:4:1: not valid YAML: could not find expected", "colons"),
     "open quote": ("example", '"example', "replicad.yaml:2:10: not valid YAML: found unexpected", "colons and quotes"),
     "bare IPv6": (
