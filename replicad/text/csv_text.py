@@ -11,15 +11,16 @@ import re
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 
-from replicad.text.visible import printable
-
 _BYTE_ORDER_MARK = "\ufeff"  # Excel needs this to detect UTF-8
 CELL_CHARS = 32_000  # Excel spills cells longer than 32,767 characters into the next row
 CUT = " (cut)"
 
+#: Control characters, line separators, surrogates and Unicode's Bidi_Control characters. Other spaces and joiners are
+#: part of ordinary writing.
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 #: Matches the start of a cell that looks like a formula. Many locales use a semicolon as the cell separator, and some
-#: programs also accept full-width operators.
-_FORMULA = re.compile('(^|;)(?=[ "]*[-=+@\uff0d\uff1d\uff0b\uff20])')
+#: programs trim spaces and zero-width characters, or accept full-width operators.
+_FORMULA = re.compile(r'(^|;)(?=[\s"\u200b-\u200d\u2060\ufeff]*[-=+@\uff0d\uff1d\uff0b\uff20])')
 _NUMBER = re.compile(r"[-+](?:[0-9]+(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?")
 
 
@@ -48,8 +49,8 @@ def fields_csv(cells: Iterable[Sequence[str]]) -> str:
 
 
 def csv_cell(text: str) -> str:
-    """Quote and truncate a cell, escape invisible characters, and prefix formulas with an apostrophe."""
-    text = printable(text[: CELL_CHARS + 1])
+    """Quote and truncate a cell, escape control characters, and prefix formulas with an apostrophe."""
+    text = _CONTROL.sub(lambda match: ascii(match[0])[1:-1], text[: CELL_CHARS + 1])  # [1:-1] strips the quotes
     if len(text) > CELL_CHARS or not _NUMBER.fullmatch(text):
         text = _FORMULA.sub(r"\1'", text)
     encoded = text.encode("utf-16-le")  # Excel counts UTF-16 code units, which are 2 bytes each
