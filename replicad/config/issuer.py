@@ -150,7 +150,9 @@ class Issuer:
         tuple[tuple[str, Streams], ...], GroupStreams("The streams that each group's members can read.")
     ] = ()
     unrestricted_groups: Annotated[tuple[str, ...], Claims("The groups whose members can read all records.")] = ()
-    groups_claim: Annotated[str, Claim("The claim that lists a person's groups.")] = "groups"
+    groups_claim: Annotated[
+        str, Claim("The claim that lists a person's groups, or its path, such as realm_access.roles.")
+    ] = "groups"
     display_claim: Annotated[str, Claim("The claim that read records show next to the subject.")] = "email"
     max_lifetime_s: Annotated[
         float, Duration("Tokens that expire later than this from now are rejected.", at_least=60, at_most=30 * DAY_S)

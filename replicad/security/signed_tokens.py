@@ -188,13 +188,21 @@ class SignedTokens:
         return verified
 
     def _verify(self, token: ParsedToken, now_s: float) -> VerifiedToken:
-        entry, issuer = self._entry_of(token)
+        misdirected = self._misdirected_entry(token)
+        entry, issuer = misdirected or self._entry_of(token)
         keys = self._keys[entry.name] or self._published_keys.get(issuer.jwks_url, ())
         if not keys:
             raise NoKeys(issuer)
         key = token.signer(keys)
         if key is None:
             raise UnknownKey(entry, issuer, token, key_count=len(keys))
+        if misdirected:
+            text = (
+                f"the token has several audiences, and its azp claim is {shown(token.claims.get('azp'))} rather than"
+                f" {issuer.audience}, so it was issued to another client; send an ID token, or an access token with"
+                " only this audience"
+            )
+            raise LoginRejected("wrong", entry.name, text=text, detail=text)
 
         try:
             subject = Claim("").read(token.claims.get("sub"))  # so that denied_subjects can list any subject
@@ -219,6 +227,20 @@ class SignedTokens:
 
         expires_at = min(expires_at, entry.expires_at or math.inf)
         return VerifiedToken(Principal(name, entry.roles, expires_at=expires_at, streams=streams, display=display), key)
+
+    def _misdirected_entry(self, token: ParsedToken) -> tuple[Principal, Issuer] | None:
+        """Return an entry that is among a token's several audiences, if its ``azp`` claim selects no entry."""
+        audiences = token.claims.get("aud")
+        if not isinstance(audiences, list) or len(audiences) == 1:
+            return None
+        named = [
+            (entry, issuer)
+            for entry, issuer in self._entries.values()
+            if issuer.issuer == token.claims.get("iss") and issuer.audience in audiences
+        ]
+        if not named or any(issuer.audience == token.claims.get("azp") for _, issuer in named):
+            return None
+        return named[0]
 
     def _entry_of(self, token: ParsedToken) -> tuple[Principal, Issuer]:
         """Return the entry that a token's issuer and audience select. Raises LoginRejected."""
@@ -246,10 +268,7 @@ def _expiry_of(claims: Mapping[str, Any], issuer: Issuer, now_s: float) -> float
 
 def _streams_of_groups(claims: Mapping[str, Any], issuer: Issuer) -> Streams:
     """Return the streams of the token's groups. Raises ValueError if there are none."""
-    groups = claims.get(issuer.groups_claim)
-    if not isinstance(groups, list):
-        raise ValueError(f"the token has no list of groups in its {issuer.groups_claim} claim")
-    names = {group for group in groups if isinstance(group, str)}
+    names = _groups_of(claims, issuer.groups_claim)
     if not names.isdisjoint(issuer.unrestricted_groups):
         return ALL_STREAMS
     patterns = {pattern for group, streams in issuer.groups if group in names for pattern in streams.patterns}
@@ -258,6 +277,36 @@ def _streams_of_groups(claims: Mapping[str, Any], issuer: Issuer) -> Streams:
     if len(patterns) > MAX_PATTERNS:
         raise ValueError(f"the token's groups list more than {MAX_PATTERNS} streams; use NAME.* in jwt.groups")
     return Streams.of(patterns)
+
+
+def _groups_of(claims: Mapping[str, Any], claim: str) -> set[str]:
+    """Return the groups in a claim, which may be one name, a list or an object's keys. Raises ValueError."""
+    groups = _claim_at(claims, claim)
+    if isinstance(groups, str):
+        return {groups}
+    if isinstance(groups, list):
+        return {group for group in groups if isinstance(group, str)}
+    if isinstance(groups, dict):
+        return {group for group, value in groups.items() if value not in (False, None)}
+    # Entra ID replaces the claim with a link to its API (OpenID Connect Core, section 5.6.2), or with `hasgroups`.
+    if _claim_at(claims, f"_claim_names.{claim}") or claims.get("hasgroups"):
+        raise ValueError(
+            "the provider left the groups out of the token, because the user has too many (group overage); have it"
+            " send only the groups that are assigned to the application, or use roles with jwt.groups_claim"
+        )
+    raise ValueError(f"the token has no groups in its {claim} claim; check the provider's claims and jwt.groups_claim")
+
+
+def _claim_at(claims: Mapping[str, Any], path: str) -> object:
+    """Return the claim with this name or, failing that, at this dotted path. Names may themselves contain dots."""
+    if path in claims:
+        return claims[path]
+    for name, nested in claims.items():
+        if isinstance(nested, dict) and path.startswith(f"{name}."):
+            value = _claim_at(nested, path.removeprefix(f"{name}."))
+            if value is not None:
+                return value
+    return None
 
 
 def _claimed_streams(claims: Mapping[str, Any], limit: Streams) -> Streams:

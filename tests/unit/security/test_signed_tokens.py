@@ -103,8 +103,8 @@ def test_fixed_and_published_keys_of_each_type_work(algorithm: str, key: object)
         (tenant_token(aud=OMITTED), "must be strings"),
         (tenant_token(aud=[]), "one audience"),
         (tenant_token(aud=[[AUDIENCE]]), "must be strings"),
-        (tenant_token(aud=[AUDIENCE, "wiki"]), "azp"),
-        (tenant_token(aud=[AUDIENCE, "wiki"], azp="wiki"), "the audience 'wiki'"),
+        (tenant_token(by=STAFF, aud=[AUDIENCE, "wiki"], azp="wiki"), "no known key"),
+        (tenant_token(aud=["mail", "wiki"], azp="wiki"), "the audience 'wiki'"),
         (tenant_token(aud=["mail", "wiki"], azp=AUDIENCE), "azp"),
         (tenant_token(iss=f"{PORTAL.url}/"), "no entry has the issuer"),
         (tenant_token(iss=[PORTAL.url]), "must be strings"),
@@ -126,6 +126,8 @@ def test_critical_header_extensions_are_rejected() -> None:
 def test_several_audiences_need_our_azp() -> None:
     assert accepted(tenant_token(aud=[AUDIENCE])).is_signed
     assert accepted(tenant_token(aud=["wiki", AUDIENCE], azp=AUDIENCE)).is_signed
+    for azp in (OMITTED, "wiki", "client-7", [AUDIENCE]):
+        assert "its azp claim is" in rejection(tenant_token(aud=[AUDIENCE, "wiki"], azp=azp)).message
 
 
 @pytest.mark.parametrize(
@@ -215,7 +217,29 @@ def test_groups_decide_and_the_streams_claim_is_ignored() -> None:
 
 
 @pytest.mark.parametrize(
-    "groups", [OMITTED, None, [], "security", {"security": 1}, [["security"]], ["Security"], ["security "], [""]]
+    ("claim", "claims"),
+    [
+        ("groups", {"groups": "billing-team"}),
+        ("realm_access.roles", {"realm_access": {"roles": ["billing-team"]}}),
+        ("access.log.example.roles", {"access": {"log": {}, "log.example": {"roles": ["billing-team"]}}}),
+        ("https://example.org/groups", {"https://example.org/groups": ["billing-team"]}),
+        ("a.b", {"a": {"b": ["security"]}, "a.b": ["billing-team"]}),
+        ("project:roles", {"project:roles": {"billing-team": {"17": "example.org"}}}),
+    ],
+)
+def test_groups_in_the_shapes_that_providers_send(claim: str, claims: dict[str, Any]) -> None:
+    entry = STAFF.entry(groups=GROUPS, unrestricted_groups=["security"], groups_claim=claim)
+    assert accepted(STAFF.token("anna", **claims), entry).streams.patterns == ("billing",)
+
+
+@pytest.mark.parametrize("claims", [{"_claim_names": {"groups": "src1"}}, {"hasgroups": True}])
+def test_group_overage_is_explained(claims: dict[str, Any]) -> None:
+    assert "too many" in rejection(STAFF.token("anna", **claims)).message
+
+
+@pytest.mark.parametrize(
+    "groups",
+    [OMITTED, None, [], "hr-team security", {"security": False}, [["security"]], ["Security"], ["security "], [""]],
 )
 def test_no_matching_group_means_no_access(groups: object) -> None:
     assert "groups" in rejection(STAFF.token("anna", groups=groups, streams=["billing"])).message
