@@ -63,6 +63,7 @@ from replicad.wire.v1.log_pb2 import PrincipalResponse
 READ_TIMEOUT_S = 60.0  # maximum wait for the next part of a body
 LARGE_BYTES = 256 << 10  # a request that buffers more than this reserves memory for its largest possible entry
 MIN_RESERVED_BYTES = 256 << 10  # minimum reservation while posting, since a small body can expand into large messages
+OTLP_MIN_RETRY_S = 7  # five such waits outlast the Python SDK's own backoff of 31 s
 WORK_S = 0.005  # parsing time after which a request yields to the event loop
 
 
@@ -120,10 +121,8 @@ class Ingest:
             # Without a token, return the usual 401, which lists the supported authentication schemes.
             respond = hec.failure if source is HEC else problem
             response = respond(error_for_sender(error) if token else error)
-            if source is OTLP and response.status == Unavailable.code:
-                # OpenTelemetry SDKs discard their data after six attempts. With Retry-After: 1 they would give up
-                # within seconds, whereas without the header they back off.
-                del response.headers["Retry-After"]
+            if source is OTLP:
+                _adapt_to_otlp(response, error, request.content_type)
             return response
         if delivery.warning:
             self._meter.log_unrecognized(source.name, delivery.warning, peer, principal_name)
@@ -179,6 +178,17 @@ def _response(
     if source is HEC:
         return hec.success(**fields) if delivery.unrecognized else hec.success()
     return json_response(to_json(fields))
+
+
+def _adapt_to_otlp(response: web.Response, error: ServiceError, content_type: str) -> None:
+    """Give an error response the form that OpenTelemetry SDKs expect."""
+    # The SDKs discard their data after six attempts. With Retry-After: 1 they would give up within seconds, whereas
+    # without the header they back off.
+    if (error.retry_after_s or 0) < OTLP_MIN_RETRY_S:
+        response.headers.pop("Retry-After", None)
+    if content_type in FORMATS:
+        response.body = FORMATS[content_type].status(error.message)
+        response.content_type = content_type
 
 
 def _body(source: Source, request: web.BaseRequest, *, throttle: Callable[[], Awaitable[None]]) -> Body:

@@ -58,6 +58,7 @@ class Encoding(NamedTuple):
     decode: Callable[[bytes, str], Fields]  # decodes a resource, scope or log record
     as_text: Callable[[bytes], str]  # converts undecodable content to a string
     response: Callable[[str], bytes]  # builds an ExportLogsServiceResponse with an optional warning
+    status: Callable[[str], bytes]  # builds the Status of an error response
 
 
 def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
@@ -273,6 +274,10 @@ def _protobuf_response(warning: str) -> bytes:
     return response.SerializeToString()
 
 
+def _protobuf_status(message: str) -> bytes:
+    return pb.OtlpStatus(message=message.encode(errors="backslashreplace").decode()).SerializeToString()
+
+
 def _text(content: bytes) -> str:
     return content.decode(errors="backslashreplace")
 
@@ -393,6 +398,10 @@ def _json_response(warning: str) -> bytes:
     return canonical_json({"partialSuccess": {"errorMessage": warning}} if warning else {})
 
 
+def _json_status(message: str) -> bytes:
+    return canonical_json({"message": message})
+
+
 def _without_null(value: Any) -> Fields:
     return {name: content for name, content in value.items() if content is not None}
 
@@ -420,7 +429,15 @@ _JSON_SCALARS: Mapping[str, Callable[[Any], object]] = {
 #: Encodings keyed by Content-Type.
 FORMATS = {
     "application/x-protobuf": Encoding(
-        _protobuf_children, _protobuf_child, _protobuf_has_only, _protobuf_decode, _base64, _protobuf_response
+        _protobuf_children,
+        _protobuf_child,
+        _protobuf_has_only,
+        _protobuf_decode,
+        _base64,
+        _protobuf_response,
+        _protobuf_status,
     ),
-    "application/json": Encoding(_json_children, _json_child, _json_has_only, _json_decode, _text, _json_response),
+    "application/json": Encoding(
+        _json_children, _json_child, _json_has_only, _json_decode, _text, _json_response, _json_status
+    ),
 }

@@ -91,6 +91,12 @@ class OtlpResponse(_message.Message):
     partial_success: OtlpPartialSuccess
     def __init__(self, partial_success: _Optional[_Union[OtlpPartialSuccess, _Mapping]] = ...) -> None: ...
 
+class OtlpStatus(_message.Message):
+    __slots__ = ("message",)
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    message: str
+    def __init__(self, message: _Optional[str] = ...) -> None: ...
+
 class OtlpPartialSuccess(_message.Message):
     __slots__ = ("error_message",)
     ERROR_MESSAGE_FIELD_NUMBER: _ClassVar[int]

@@ -487,7 +487,10 @@ async def test_each_rejection_has_its_status_and_is_logged_and_counted(
         assert (answer.status, "Retry-After" in answer.headers) == (status, status in (429, 503)), answer
         assert refusals(gateway) - before == {counted: 1}
         assert "event=source_refused source={} reason={} ".format(*counted.split()) in gateway.log_file.read_text()
-    assert "Retry-After" not in (await http.call("POST", "/v1/logs", token=reader)).headers
+    # A short Retry-After would use up the six attempts of an OpenTelemetry SDK within seconds.
+    otlp = {"data": b"{}", "headers": {"Content-Type": "application/json"}}
+    answer = await http.call("POST", "/v1/logs", token=reader, **otlp)
+    assert (answer.status, answer.headers.get("Retry-After"), list(answer.json)) == (503, None, ["message"])
     assert reader[:16] not in gateway.log_file.read_text()
     assert (await http.get("/metrics", token=reader)).verdict == "403 FORBIDDEN -"
 
