@@ -33,7 +33,9 @@ def test_arm64_node_posts_lists_and_archives(tmp_path: Path) -> None:
     nodes = [{"name": MASTER, "address": address, "public_key": public_key}]
     config_file = tmp_path / "replicad.yaml"
     config_file.write_text(
-        config(MASTER, nodes, listen=address, data_dir=f"{tmp_path}/data", key=f"{tmp_path}/node.key", allow_anonymous=True)
+        config(
+            MASTER, nodes, listen=address, data_dir=f"{tmp_path}/data", key=f"{tmp_path}/node.key", allow_anonymous=True
+        )
     )
     emulate("replicad-cli init --config replicad.yaml")
     with subprocess.Popen([*python, programs / "replicad", "--config", config_file], env=env) as node:

@@ -23,6 +23,7 @@ from tests.support.tuned_node import NODE_PROGRAM
 from tests.support.waiting import PATIENCE_S
 
 DATAGRAM_BYTES = 4096
+NO_TOKEN = {"AUTH_TOKEN": "unset"}
 
 
 def run(*arguments: str, env: Mapping[str, str] | None = None, cwd: Path | None = None) -> tuple[int, str, str]:
@@ -171,11 +172,11 @@ class Daemon:
 def _environment(variables: Mapping[str, str]) -> dict[str, str]:
     """Return the current environment with inherited daemon settings removed and ``variables`` added.
 
-    AUTH_TOKEN defaults to the token of the test clusters. To leave it unset, pass "".
+    AUTH_TOKEN defaults to the token of the test clusters. To leave it unset, pass NO_TOKEN.
     """
     package = str(Path(replicad.__file__).resolve().parent.parent)
     inherited = {name: value for name, value in os.environ.items() if name not in NOT_INHERITED}
     environment = inherited | {"PYTHONPATH": package, "AUTH_TOKEN": TOKEN} | dict(variables)
-    if not environment["AUTH_TOKEN"]:
+    if NO_TOKEN.items() <= environment.items():
         del environment["AUTH_TOKEN"]
     return environment

@@ -60,7 +60,12 @@ def installed(host: Host, *, packages: list[str], wanted: str, downgrade: bool) 
     if wanted and not is_supported(wanted):
         raise ModuleError(f"replicad {wanted} is not supported. Provide the packages of {PREVIOUS_RELEASE} or later")
     config = host.text(CONFIG)
-    if config and wanted and is_supported(wanted, since="0.10") and not _ACCESS_SETTING.search(f"{config}\n{host.text(ENVIRONMENT)}"):
+    if (
+        config
+        and wanted
+        and is_supported(wanted, since="0.10")
+        and not _ACCESS_SETTING.search(f"{config}\n{host.text(ENVIRONMENT)}")
+    ):
         raise ModuleError(
             f"replicad {wanted} would not start, because this node has no TLS, tokens file or AUTH_TOKEN. Run"
             f" replicad.cluster.deploy first, or add `allow_anonymous: true` to {CONFIG} to run without authentication"

@@ -28,7 +28,7 @@ from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1 import log_pb2
 from tests.support.commandline import CommandLine
-from tests.support.daemon import Daemon, run
+from tests.support.daemon import NO_TOKEN, Daemon, run
 from tests.support.forwarder import forwarding_from
 from tests.support.nodes import edit_config, reload, running_cluster
 from tests.support.rawlog import CALL_S, OPTIONS, TAIL_REQUEST, RawLog, RawPostStream, new_id
@@ -535,7 +535,7 @@ async def _has(node: OneNode, text: str) -> bool:
 async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, start=(), settings={"allow_anonymous": True}) as cluster,
-        Daemon(cluster.master.config_file, env={"AUTH_TOKEN": ""}) as daemon,
+        Daemon(cluster.master.config_file, env=NO_TOKEN) as daemon,
     ):
         await asyncio.to_thread(daemon.wait_ready)
         assert " event=authentication_disabled " in daemon.log
@@ -567,7 +567,7 @@ async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> No
 async def test_tls_node_without_tokens_rejects_all_clients_and_logs_that(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, start=(), tls=True) as cluster,
-        Daemon(cluster.master.config_file, env={"AUTH_TOKEN": ""}) as daemon,
+        Daemon(cluster.master.config_file, env=NO_TOKEN) as daemon,
     ):
         await asyncio.to_thread(daemon.wait_ready)
         assert " event=no_client_credentials " in daemon.log

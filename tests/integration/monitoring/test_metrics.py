@@ -188,7 +188,9 @@ def test_a_busy_metrics_port_prevents_the_start(tmp_path: Path) -> None:
         host, _, port = node.metrics_address.rpartition(":")
         with socket.create_server((host, int(port))):
             daemon = [sys.executable, "-m", "replicad", "--config", str(node.config_file)]
-            ran = subprocess.run(daemon, env=node_env(token=alone.layout.token), capture_output=True, text=True, check=False)
+            ran = subprocess.run(
+                daemon, env=node_env(token=alone.layout.token), capture_output=True, text=True, check=False
+            )
         assert ran.returncode == ExitCode.TRY_AGAIN
         assert ran.stderr.endswith("; change metrics.listen\n")
         assert f"cannot listen on {node.metrics_address}: Address already in use" in ran.stderr

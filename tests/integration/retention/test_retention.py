@@ -20,6 +20,7 @@ import pytest
 
 from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull, VerificationError, verify_evidence
 from replicad.dev.layout import CLUSTER
+from replicad.dev.process import node_env
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.text.json_text import time_text
 from tests.support.clocks import DAY_S, LIBRARY, QUICK, Clocks, running_with_clocks
@@ -264,7 +265,9 @@ def test_retention_config_is_local_and_node_without_it_rejects_log_base(tmp_path
         edit_config(cluster.master, retention={"keep": "1d"})
         check = ["faketime", "-f", "+4d", sys.executable, "-m", "replicad", "--check-config", "--config"]
         env = node_env(token=cluster.layout.token)
-        said = subprocess.check_output([*check, cluster.master.config_file], env=env, stderr=subprocess.STDOUT, text=True)
+        said = subprocess.check_output(
+            [*check, cluster.master.config_file], env=env, stderr=subprocess.STDOUT, text=True
+        )
         assert f"retention: with keep 24h, this node can delete {begin} of its {begin + 300} records now" in said
         asyncio.run(reload(cluster, "node-1"))
         eventually_true(lambda: client.status().retention_waits == "the voters node-2, node-3", what="it says why")

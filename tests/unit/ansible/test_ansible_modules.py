@@ -299,3 +299,21 @@ def test_archiver_that_keeps_retrying_fails_although_it_is_active(tmp_path: Path
     with pytest.raises(ModuleError, match="the bucket is full"):
         plugin("modules.archiver").archiver(host, restart=False, timeout=0)
     assert host.changes == ["daemon-reload", "restart"]
+
+
+def test_upgrade_stops_before_a_node_that_would_not_start_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Played(tmp_path, fails="--compare-versions")
+    monkeypatch.setattr(host, "packages", lambda: {"replicad": ("installed", "0.9.0-1")})
+    (tmp_path / "var/lib/dpkg/updates").mkdir(parents=True)
+
+    def check(setting: str, wanted: str = "0.10.0-1") -> Any:
+        host.path(hosts.CONFIG).write_text(f"cluster: example\n{setting}\n")
+        return plugin("modules.installed").installed(host, packages=["replicad"], wanted=wanted, downgrade=False)
+
+    with pytest.raises(hosts.ModuleError, match="allow_anonymous: true"):
+        check("#tokens_file: tokens.yaml")
+    for setting in ("tokens_file: tokens.yaml", "tls:", "allow_anonymous: true"):
+        assert not check(setting)["up_to_date"]
+    assert check("", wanted="0.9.0-1")["up_to_date"]

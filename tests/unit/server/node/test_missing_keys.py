@@ -119,7 +119,7 @@ def test_check_config_reports_a_key_that_signed_the_log_of_this_host(
     settings = mapping(directory, "n2", "n3")
     settings["nodes"][0]["public_key"] = signing_key.generate("n2", directory.parent / "n2.key")
     file = directory.parent / "replicad.yaml"
-    file.write_text(yaml.safe_dump(settings))
+    file.write_text(yaml.safe_dump(settings | {"allow_anonymous": True}))
     assert command.main(["--config", str(file), "--check-config"]) == ExitCode.CONFIG
     faults = capsys.readouterr().err.splitlines()
     assert ["former_nodes" in fault for fault in faults] == [True, False]
