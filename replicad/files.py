@@ -140,6 +140,24 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
     sync_directory(path.parent)
 
 
+def close_to_others(file: int | Path) -> None:
+    """Remove the access of users outside the owner and the group from a file, a descriptor or a directory.
+
+    Pipes and terminals are left alone. So is a file whose mode we cannot change, because its owner has chosen it.
+    """
+    with contextlib.suppress(OSError):
+        mode = os.stat(file).st_mode  # noqa: PTH116 - may be a descriptor
+        if mode & stat.S_IRWXO and (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
+            os.chmod(file, stat.S_IMODE(mode) & ~stat.S_IRWXO)  # noqa: PTH101
+
+
+def private_opener(path: str, flags: int) -> int:
+    """An opener for files that contain records. The umask decides only on the group's access."""
+    descriptor = os.open(path, flags, 0o660)
+    close_to_others(descriptor)  # the file may have existed
+    return descriptor
+
+
 def take_lock(path: Path, *, protects: Path) -> int:
     """Acquire an exclusive lock on a file, waiting if necessary. Close the returned descriptor to release the lock.
 

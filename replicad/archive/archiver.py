@@ -92,6 +92,10 @@ class _FileChanged(Exception):
     """Raised with a file's location if the file changed after being listed, usually due to another archiver."""
 
 
+def _as_fault(text: str) -> str:
+    return text.encode("unicode_escape").decode()[:NOTE_CHARS]
+
+
 def is_approval_due(consumer: Consumer) -> bool:
     """Return whether retention is waiting for a new or renewed deletion approval."""
     size = min(consumer.expired, consumer.position)
@@ -151,8 +155,13 @@ class Archiver:
         self._eraser.book = self._orders.current()
         return self._handled != self._order_state()
 
-    def _order_state(self) -> tuple[str, OrderChain]:
-        return self._eraser.book.digest, self._eraser.book.committed.chain
+    def _order_state(self) -> tuple[str, OrderChain, str]:
+        return self._eraser.book.digest, self._eraser.book.committed.chain, self._order_fault
+
+    @property
+    def _order_fault(self) -> str:
+        """Describes an archived erasure order that is not being obeyed, or is empty."""
+        return next(iter(self._orders.unreadable), self._orders.rejected)
 
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
         """Run one archiving round, adding files while ``is_due`` returns True, and return the updated consumer.
@@ -163,6 +172,8 @@ class Archiver:
         """
         position = self._position.consumer.position
         consumer = self._run_round(self._or_new_erasure(is_due))
+        if self._orders.unreadable:
+            raise TargetError(self._order_fault)
         self._handled = self._order_state()
         is_idle = consumer.position == position and not consumer.lag
         if is_idle and (policy := self._client.policy()) != self._checked_policy:
@@ -204,7 +215,8 @@ class Archiver:
             self._check_target()
             self._check_other_archivers(previous_entry)
             try:
-                _ArchiveRound(self._client, self._target, self._position, self._eraser, self._observer).run(is_due)
+                archive_round = _ArchiveRound(self._client, self._target, self._position, self._eraser, self._observer)
+                archive_round.run(is_due, order_fault=self._order_fault)
                 return self._position.consumer
             except (IdConflict, _FileChanged) as error:
                 if races >= MAX_RACES:
@@ -278,10 +290,11 @@ class _ArchiveRound:
             self._client, self._target, self._consumer, self._ledger, self._position.directory, book=self._eraser.book
         )
 
-    def run(self, is_due: Callable[[Consumer], bool]) -> None:
+    def run(self, is_due: Callable[[Consumer], bool], *, order_fault: str) -> None:
         """Check the existing archive files, write new ones, and approve the deletion of expired records.
 
-        If a file cannot be repaired, all three steps still run before TargetError is raised.
+        If a file cannot be repaired, all three steps still run before TargetError is raised. Otherwise,
+        ``order_fault`` is what the cluster's status shows as the archive's fault.
         """
         # Fail if retention has deleted unarchived records, unless they are below the consumer's `given_up` offset. This
         # ensures that an admin notices the loss.
@@ -293,6 +306,8 @@ class _ArchiveRound:
         if self._consumer.released is None or self._consumer.origin != self._position.origin:
             # On the consumer's first round, or the first after a restore, register it as an archiver of this log.
             self._position.commit(self._consumer.position, entry=None)
+        if order_fault and not self._consumer.fault:  # report it now, because the round may fail for lack of the order
+            self._position.commit(self._consumer.position, entry=None, fault=_as_fault(order_fault))
         try:
             self._walk(read_below=0)  # do not read files whose fingerprints are unchanged
             self._extend(is_due)
@@ -304,8 +319,8 @@ class _ArchiveRound:
             raise
         if self._break:
             raise TargetError(self._break.text)
-        if self._consumer.fault:  # an earlier break has been repaired; committing without a fault clears it
-            self._position.commit(self._end, self._last)
+        if self._consumer.fault != _as_fault(order_fault):  # this also clears a break that has been repaired
+            self._position.commit(self._end, self._last, fault=_as_fault(order_fault))
         if obstacles:
             more = f" (and {len(obstacles) - 1} more files)" if len(obstacles) > 1 else ""
             raise TargetError(obstacles[0] + more)
@@ -533,7 +548,7 @@ class _ArchiveRound:
         if self._break:
             return
         self._break = _Break(self._end, text)
-        fault = text.encode("unicode_escape").decode()[:NOTE_CHARS]
+        fault = _as_fault(text)
         if fault != self._consumer.fault or (self._consumer.released or 0) > self._end:
             self._position.commit(self._end, self._last, fault=fault)
 

@@ -5,13 +5,13 @@ Anyone with write access to TARGET can add files, so a stored order counts only 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from hashlib import sha256
 from io import BytesIO
 
 from replicad.archive.layout import MARKERS
-from replicad.archive.target import Target
+from replicad.archive.target import StoredFile, Target
 from replicad.client import Client
 from replicad.client.orders import NodeOrders, fetch_orders, submit_to
 from replicad.client.sync import run_with_nodes
@@ -30,17 +30,52 @@ def _prefix(cluster: str) -> str:
 
 def stored_orders(target: Target, cluster: str, warn: Callable[[str], None]) -> list[Order]:
     """Return a cluster's stored orders by number, without verifying them. Raises TargetError."""
+    orders, unreadable = _read_orders(target, cluster, warn)
+    for text in unreadable.values():
+        warn(text)
+    return orders
+
+
+def _read_orders(target: Target, cluster: str, warn: Callable[[str], None]) -> tuple[list[Order], dict[str, str]]:
+    """Return the stored orders, and the errors by path for the files whose orders could not be read."""
     orders = []
+    unreadable = {}
     for stored in sorted(target.list(_prefix(cluster))):
         if not stored.path.endswith(SUFFIX):
             continue
         for version in stored.versions:  # overwriting or deleting a file in a bucket must not hide its order
             try:
-                with target.open(stored.path, version) as file:
-                    orders.append(decode_order(file.read(_MAX_FILE_BYTES) or b""))
-            except (UnreadableFileError, ValueError) as error:
+                orders.append(decode_order(_content(target, stored, version)))
+            except UnreadableFileError as error:
+                unreadable[stored.path] = f"cannot obey the erasure order in {target}/{stored.path}: {error}"
+            except ValueError as error:
                 warn(f"skipped the erasure order in {target}/{stored.path}: {error}")
-    return orders
+    return orders, _other_than(orders, unreadable)
+
+
+def _content(target: Target, stored: StoredFile, version: str) -> bytes:
+    try:
+        with target.open(stored.path, version) as file:
+            return file.read(_MAX_FILE_BYTES) or b""
+    except UnreadableFileError:
+        if not version or version != stored.current:
+            raise
+        # A request that names a version needs s3:GetObjectVersion, even for the current one.
+        return _content(target, stored, "")
+
+
+def _name_ending(order: Order) -> str:
+    """A new signature gets a new file, so the name is derived from the content."""
+    content = order.encode() + b"\n"
+    return f"-{sha256(content).hexdigest()[:16]}{SUFFIX}"
+
+
+def _other_than(orders: Iterable[Order], errors: dict[str, str]) -> dict[str, str]:
+    """Return the errors by path, without those whose file name shows that it contains one of these orders."""
+    if not errors:
+        return errors
+    endings = tuple(map(_name_ending, orders))
+    return {path: text for path, text in errors.items() if not path.endswith(endings)}
 
 
 def store_orders(target: Target, cluster: str, book: OrderBook) -> None:
@@ -52,8 +87,7 @@ def store_orders(target: Target, cluster: str, book: OrderBook) -> None:
     existing = {stored.path: stored for stored in target.list(_prefix(cluster)) if stored.current is not None}
     for number, order in enumerate([*book.committed, *book.pending], start=book.committed.start.length + 1):
         content = order.encode() + b"\n"
-        # A new signature gets a new file, so derive the name from the content.
-        path = f"{_prefix(cluster)}{number:06}-{sha256(content).hexdigest()[:16]}{SUFFIX}"
+        path = f"{_prefix(cluster)}{number:06}{_name_ending(order)}"
         if not order.signatures:
             continue
         if path not in existing:
@@ -67,7 +101,12 @@ def store_orders(target: Target, cluster: str, book: OrderBook) -> None:
 
 
 class OrderFeed:
-    """Combines the orders of the cluster and of TARGET for the archiver."""
+    """Combines the orders of the cluster and of TARGET for the archiver.
+
+    Attributes:
+        unreadable: Describes the stored orders that can be read neither from TARGET nor from the cluster.
+        rejected: Describes the stored orders that the cluster lacks and does not accept, or is "".
+    """
 
     def __init__(
         self, client: Client, target: Target, configured: Callable[[str], OrderBook], warn: Callable[[str], None]
@@ -80,6 +119,8 @@ class OrderFeed:
         self._of_node = NodeOrders("", [], NO_CHAIN)
         self._state: object = None  # what the book was built from
         self._book = OrderBook()
+        self.unreadable: list[str] = []
+        self.rejected = ""
 
     def current(self) -> OrderBook:
         """Return the archiver's book, which is the same object until something changes.
@@ -91,8 +132,10 @@ class OrderFeed:
         fetched = run_with_nodes(self._client, lambda nodes: fetch_orders(nodes, known_digest=known.digest))
         self._of_node = fetched._replace(orders=known.orders) if fetched.digest == known.digest else fetched
         state = (status.log_id, status.erasure_keys, self._of_node.digest, self._of_node.logged)
-        if state != self._state:
-            orders = [*self._of_node.orders, *stored_orders(self._target, status.cluster, self._warn)]
+        if state != self._state or self.unreadable:
+            stored, unreadable = _read_orders(self._target, status.cluster, self._warn)
+            self.unreadable = list(_other_than(self._of_node.orders, unreadable).values())
+            orders = [*self._of_node.orders, *stored]
             book = self._configured(status.cluster).including(orders, logged=self._of_node.logged)
             self._submit_missing(book, ErasureKeys(status.cluster, status.erasure_keys))
             self._book = book
@@ -101,6 +144,7 @@ class OrderFeed:
 
     def _submit_missing(self, book: OrderBook, node_keys: ErasureKeys) -> None:
         """Give the cluster the archived orders that it has lost, typically in a restore from an older backup."""
+        self.rejected = ""
         of_node = set(self._of_node.orders)
         missing = [order for order in book.pending if order not in of_node]
         if not missing:
@@ -112,4 +156,5 @@ class OrderFeed:
                 self._warn(f"{text}; submitted {len(accepted)} again")
                 if accepted == missing:
                     return
-        self._warn(f"{text}, and does not accept them all; add their keys to the nodes' erasure_keys")
+        self.rejected = f"{text}, and does not accept them all; add their keys to the nodes' erasure_keys"
+        self._warn(self.rejected)

@@ -1,7 +1,8 @@
 """Archive storage in an S3-compatible bucket.
 
 Object Lock protects only individual object versions. A plain PUT or DELETE can still hide a locked version from readers
-by adding a newer version or a delete marker, so this module always lists all versions.
+by adding a newer version or a delete marker, so this module lists all versions. On a server without
+versioning, such as Cloudflare R2, each file has one version, whose ID is the empty string.
 
 A file's fingerprint consists of its size and ETag, so the archiver can detect changes without downloading the file.
 
@@ -10,7 +11,9 @@ In this module, "retention" refers to the duration of an Object Lock, not to rep
 
 from __future__ import annotations
 
+import hashlib
 import shutil
+from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -21,11 +24,12 @@ from typing import Any, BinaryIO
 
 from botocore.exceptions import ClientError
 
-from replicad.archive.target import StoredFile, aside_path, scratch_file
-from replicad.errors import OperatorError
+from replicad.archive.target import StoredFile, aside_path, find, scratch_file
+from replicad.errors import OperatorError, TargetError
 from replicad.net import s3
 
 PROBE = "_replicad-probe"  # query engines ignore names that start with _
+LOCK_PROBE = f"{PROBE}-lock"
 
 
 class S3Bucket:
@@ -39,6 +43,7 @@ class S3Bucket:
         self._bucket, _, prefix = self._url.removeprefix("s3://").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
         self._s3 = s3.new_client(url, timeout_s=timeout_s)
+        self._has_versions = True  # until the server says otherwise
 
     def __str__(self) -> str:
         return self._url
@@ -48,17 +53,30 @@ class S3Bucket:
         return _shared_bucket, (self._url, self._timeout_s)
 
     def prepare(self) -> None:
-        """Raise OperatorError unless the server supports conditional writes and, if requested, Object Lock."""
+        """Try each operation that archiving needs. Raises OperatorError if a safeguard is missing, or TargetError."""
         # Conditionally create the same object twice. A conforming server rejects at least the second request.
         if self._put(PROBE, BytesIO()) and self._put(PROBE, BytesIO()):
             raise OperatorError(
                 f"{self} ignores the If-None-Match header, so archived files could be overwritten; use a newer S3 "
                 "server"
             )
+        self.list(PROBE)
+        self._call("get_object", PROBE)["Body"].close()  # with SSE-KMS, reading needs a permission of its own
         if self._lock_s is not None:
             response = self._call("get_object_lock_configuration", tolerated=("ObjectLockConfigurationNotFoundError",))
             if not response or response["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
                 raise OperatorError(f"Object Lock is not enabled on bucket {self._bucket}; enable it or omit --lock")
+            self.create(LOCK_PROBE, BytesIO())
+            self.protect(LOCK_PROBE)
+
+    def check_replaceable(self) -> None:
+        """Replace the empty object that :meth:`prepare` has created."""
+        # Another archiver's probe does not interfere, unless encryption gives each version its own ETag.
+        for _ in range(2):
+            stored = find(self, PROBE)
+            if stored and self.replace(stored, BytesIO()):
+                return
+        raise TargetError(f"{self} rejects an upload with a correct If-Match header; use a newer S3 server")
 
     def check_writable(self, directory: str) -> None:
         """Repeat the conditional write of :meth:`prepare`, which needs the permission but stores nothing."""
@@ -96,11 +114,23 @@ class S3Bucket:
         ]
 
     def _listing(self, prefix: str, **options: str) -> Iterator[dict[str, Any]]:
-        """Yield the pages of a listing. Raises TargetError."""
+        """Yield the pages of a listing, in the form of ListObjectVersions. Raises TargetError."""
         url = f"{self}/{prefix}"
-        return s3.listing(
-            self._s3, "list_object_versions", url, Bucket=self._bucket, Prefix=self._prefix + prefix, **options
-        )
+        options |= {"Bucket": self._bucket, "Prefix": self._prefix + prefix}
+        if self._has_versions:
+            pages = s3.listing(self._s3, "list_object_versions", url, **options)
+            try:
+                yield next(pages)
+            except TargetError as error:
+                if not s3.is_not_implemented(error.__cause__):
+                    raise
+                self._has_versions = False
+            else:
+                yield from pages
+                return
+        for page in s3.listing(self._s3, "list_objects_v2", url, **options):
+            versions = [{**entry, "VersionId": "", "IsLatest": True} for entry in page.get("Contents", ())]
+            yield {**page, "Versions": versions}
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
@@ -131,13 +161,17 @@ class S3Bucket:
         if head is None:
             return False
         _size, _, etag = stored.stamp.partition("-")
-        options = {"Body": content, "IfMatch": f'"{etag}"'}
+        options = {"Body": content, **self._checksum(content)}
         locked_until = head.get("ObjectLockRetainUntilDate")
         if locked_until and locked_until > datetime.now(UTC):
             options |= {"ObjectLockMode": head["ObjectLockMode"], "ObjectLockRetainUntilDate": locked_until}
-        content.seek(0)
         lost_race = ("PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey")
-        return self._call("put_object", stored.path, tolerated=lost_race, **options) is not None
+        # RFC 9110 requires the quotes, but older Ceph gateways and DigitalOcean Spaces compare them as part of the tag.
+        for tag in (f'"{etag}"', etag):
+            content.seek(0)
+            if self._call("put_object", stored.path, tolerated=lost_race, IfMatch=tag, **options) is not None:
+                return True
+        return False
 
     def protect(self, path: str) -> datetime | None:
         """Lock a file if it is not already locked. Return the lock's expiry, or None if locking is disabled."""
@@ -154,7 +188,7 @@ class S3Bucket:
     def set_aside(self, stored: StoredFile) -> str:
         """Remove a file from the archive and return the location where its content is preserved."""
         place = f"version {stored.current}"
-        if stored.current == "null":  # without versioning, a deletion destroys the content
+        if stored.current in ("null", ""):  # without versioning, a deletion destroys the content
             aside = aside_path(stored.path)
             self._call("copy_object", aside, CopySource={"Bucket": self._bucket, "Key": self._prefix + stored.path})
             place = f"{self}/{aside}"
@@ -167,11 +201,23 @@ class S3Bucket:
 
     def _put(self, path: str, content: BinaryIO, **options: object) -> bool:
         """Create an object only if it does not exist. Return whether it was created."""
+        options |= self._checksum(content)
         content.seek(0)
         response = self._call(
             "put_object", path, tolerated=("PreconditionFailed",), Body=content, IfNoneMatch="*", **options
         )
         return response is not None
+
+    def _checksum(self, content: BinaryIO) -> dict[str, Any]:
+        """Return a Content-MD5 option if boto3 is configured to send no checksum, because Object Lock requires one.
+
+        It is not sent in addition to boto3's checksum, because some servers reject a request that has two.
+        """
+        if getattr(self._s3.meta.config, "request_checksum_calculation", None) != "when_required":
+            return {}
+        content.seek(0)
+        md5 = hashlib.file_digest(content, lambda: hashlib.md5(usedforsecurity=False))  # type: ignore[arg-type] # all our files have readinto
+        return {"ContentMD5": b64encode(md5.digest()).decode()}
 
     def _call(self, method: str, path: str = "", *, tolerated: tuple[str, ...] = (), **options: object) -> Any:
         """Call a boto3 method on the bucket or an object. Return None if the resulting error is in ``tolerated``."""

@@ -74,6 +74,8 @@ class ArchiveService:
             self._printer,
             configured=lambda cluster: OrderBook(ErasureKeys(cluster, erasure_keys), legacy=legacy_orders),
         )
+        self._target = target
+        self._may_erase = bool(erasure_keys or legacy_orders)
         self._is_prepared = False
 
     def run(self) -> None:
@@ -146,6 +148,11 @@ class ArchiveService:
     def _prepare(self, consumer: Consumer) -> None:
         """Check the token and target, signal readiness to systemd, and warn if the archiving interval is too long."""
         self._archiver.prepare()
+        if self._may_erase:
+            try:
+                self._target.check_replaceable()
+            except TargetError as error:  # no reason to stop archiving
+                self._printer.warn(f"erasures will not reach the archive, because files cannot be replaced: {error}")
         self._is_prepared = True
         self._notifier.ready()
         every_s = self._schedule.every_s

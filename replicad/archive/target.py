@@ -16,8 +16,9 @@ from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Protocol
 
+from replicad.archive.layout import MARKERS
 from replicad.errors import TargetError, UnreadableFileError
-from replicad.files import is_dir, scratch_root, sync_directory
+from replicad.files import close_to_others, is_dir, scratch_root, sync_directory
 
 DRAFT = ".draft"  # suffix of hidden files that are still being written
 ASIDE = "_damaged"  # holds files removed from the archive; query engines ignore names that start with _
@@ -54,6 +55,9 @@ class Target(Protocol):
 
     def check_writable(self, directory: str) -> None:
         """Check that a write to this log directory succeeds, without adding a file to the archive."""
+
+    def check_replaceable(self) -> None:
+        """Check that :meth:`replace` works, long before an erasure needs it. Call :meth:`prepare` first."""
 
     def directories(self) -> Sequence[str]:
         """Return the names of all log directories without listing their files."""
@@ -137,6 +141,9 @@ class Directory:
             _make_directory(self._root)
             if not os.access(self._root, os.W_OK):
                 raise PermissionError("directory is not writable by the current user")
+        # This also protects files that were copied here, or that an earlier release wrote.
+        for directory in (*self._root.glob("log=*"), self._root / ASIDE, self._root / MARKERS):
+            close_to_others(directory)
         for draft in self._root.glob(f"log=*/.*{DRAFT}"):
             with suppress(OSError), draft.open("rb") as file:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails if the writer is still running
@@ -148,6 +155,10 @@ class Directory:
             if is_dir(self._root / directory):
                 with self._draft(directory, BytesIO(b"\0")):
                     pass
+
+    def check_replaceable(self) -> None:
+        with _as_target_error(self, "the file system must support locks"), _locked(self._root):
+            pass
 
     def directories(self) -> Sequence[str]:
         with _as_target_error(self):
@@ -192,16 +203,12 @@ class Directory:
 
     def replace(self, stored: StoredFile, content: BinaryIO) -> bool:
         final = self._root / stored.path
-        with _as_target_error(final), self._draft(stored.path, content) as draft:
-            directory = os.open(final.parent, os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                fcntl.flock(directory, fcntl.LOCK_EX)  # keeps other archivers out between the check and the rename
-                if _fingerprint_of(final) != stored.stamp:
-                    return False
-                draft.replace(final)
-                os.fsync(directory)
-            finally:
-                os.close(directory)
+        # The lock keeps other archivers out between the check and the rename.
+        with _as_target_error(final), self._draft(stored.path, content) as draft, _locked(final.parent) as directory:
+            if _fingerprint_of(final) != stored.stamp:
+                return False
+            draft.replace(final)
+            os.fsync(directory)
         return True
 
     @contextmanager
@@ -235,6 +242,17 @@ class Directory:
         return str(aside)
 
 
+@contextmanager
+def _locked(directory: Path) -> Iterator[int]:
+    """Lock a directory, and yield its descriptor."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
 def _fingerprint_of(file: Path) -> str:
     """Return a string that changes whenever the file is written to."""
     try:
@@ -248,7 +266,7 @@ def _make_directory(directory: Path) -> None:
     """Create a directory and its parents so that they survive a power failure."""
     if not is_dir(directory):
         _make_directory(directory.parent)
-        directory.mkdir(exist_ok=True)
+        directory.mkdir(mode=0o770, exist_ok=True)
         sync_directory(directory.parent)
 
 
@@ -267,7 +285,7 @@ def _files(path: Path, *, must_list: bool, depth: int = 1) -> Iterator[Path]:
 
 
 def _create_read_only(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o444)
+    return os.open(path, flags, 0o440)
 
 
 def _without_waiting(path: str, flags: int) -> int:

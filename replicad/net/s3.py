@@ -7,6 +7,7 @@ import re
 import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
+from http import HTTPStatus
 from typing import Any
 
 import boto3
@@ -20,6 +21,8 @@ from replicad.errors import ColdFileError, OperatorError, TargetError, Unreadabl
 #: Errors specific to one object version. Whoever uploads a version can cause them, for example by encrypting it with
 #: their own key.
 _VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchKey", "NoSuchVersion")
+#: How servers reject the trailing checksum that boto3 adds to an upload by default.
+_CHECKSUM_ERRORS = ("XAmzContentSHA256Mismatch", "MissingContentLength")
 _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
 
 
@@ -91,7 +94,27 @@ def as_target_error(url: str) -> Iterator[None]:
     try:
         yield
     except (BotoCoreError, ClientError, HTTPError) as exc:
-        raise TargetError(f"{url}: {_error_text(exc)}; {_REMEDY}") from exc
+        raise TargetError(f"{url}: {_error_text(exc)}; {_remedy_for(exc)}") from exc
+
+
+def is_not_implemented(error: BaseException | None) -> bool:
+    """Return whether the server lacks the requested operation, or one of its options."""
+    if not isinstance(error, ClientError):
+        return False
+    status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+    return error_code(error) == "NotImplemented" or status == HTTPStatus.NOT_IMPLEMENTED
+
+
+def _remedy_for(error: Exception) -> str:
+    if not isinstance(error, ClientError):
+        return _REMEDY
+    if error_code(error) in _CHECKSUM_ERRORS or "checksum" in str(error).lower():
+        return "if the server does not support boto3's checksums, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+    if is_not_implemented(error):
+        return f"the server lacks {error.operation_name} or an option of it that replicad needs; use another S3 server"
+    if "kms" in str(error).lower():
+        return "check the bucket's KMS key; writing needs kms:GenerateDataKey, and reading needs kms:Decrypt"
+    return _REMEDY
 
 
 def _error_text(error: Exception) -> str:
