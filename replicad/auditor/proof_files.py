@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from replicad.errors import KeyFileError, VerificationError
-from replicad.files import is_file
+from replicad.files import is_file, private_opener
 from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy, parse_policy
 from replicad.wire.evidence import MAX_LINE_BYTES
@@ -40,12 +40,12 @@ def evidence_lines(start: bytes, file: BinaryIO) -> Iterator[bytes]:
         yield line
 
 
-def write_file(path: Path, content: bytes) -> None:
-    """Write and fsync a file. Any OSError raised includes the file name."""
+def write_file(path: Path, content: bytes, *, is_public: bool = False) -> None:
+    """Write and fsync a file, which is closed to other users unless ``is_public``. An OSError names the file."""
     try:
         if _is_database(path):
             raise OSError(errno.EEXIST, "it is a backup or a log, so it was not overwritten; use another file name")
-        with path.open("wb") as file:
+        with open(path, "wb", opener=None if is_public else private_opener) as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())

@@ -88,7 +88,7 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
             )
         output.note(f"the backup has no checkpoint, so `restore` will need --unproved: {why_no_checkpoint}")
     elif checkpoint_out is not None:
-        write_file(checkpoint_out, backup.checkpoint.note.encode())
+        write_file(checkpoint_out, backup.checkpoint.note.encode(), is_public=True)
     if not temporary:
         try:
             record_backup(Path(config.data_dir), started_unix_s)

@@ -23,6 +23,7 @@ from replicad.cli.errors import Failure, output_failure
 from replicad.cli.options import Session, wants_color
 from replicad.cli.progress_line import ProgressLine
 from replicad.cli.tables import columns_text
+from replicad.files import close_to_others
 from replicad.process.streams import print_error
 from replicad.query.hints import Hint, hint_json
 from replicad.text.human import count_text, escape_payload, escape_text
@@ -60,6 +61,16 @@ class Output:
         self._progress = ProgressLine(None)
         if self.csv:
             self.as_utf8()
+        self._is_private = False
+        if session.evidence:
+            self.make_private()
+
+    def make_private(self) -> None:
+        """If the output is redirected to a file, close it to other users. Call this before printing records."""
+        if not self._is_private:
+            self._is_private = True
+            with contextlib.suppress(OSError, ValueError):  # the stream has no descriptor
+                close_to_others(self._stream.fileno())
 
     @property
     def is_utf8(self) -> bool:
@@ -145,6 +156,7 @@ class Output:
         self, records: Iterable[Record], *, summary: Callable[[Record], str] | None = None, zone: tzinfo | None = None
     ) -> None:
         """Print one record per line. On a terminal, a non-empty ``summary`` replaces the payload, headers and ID."""
+        self.make_private()
         render: Callable[[Record], str]
         if self.json:
             render = record_json

@@ -83,6 +83,7 @@ def show_receipt(output: Output, text: str, record: Record, payload_out: Path | 
         write_file(payload_out, record.payload)
     headers = None if bare or record.erased else dict(record.headers)
     fields = {"id": record.id, "offset": record.offset, "headers": headers, "erased": record.erased, "receipt": text}
+    output.make_private()
     output.document(text, fields)
 
 

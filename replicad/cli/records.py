@@ -70,6 +70,7 @@ class RecordPrinter:
         """``options`` holds the parsed filter options, and --order if the command has it."""
         if options["extract"] and not fields and not output.json:
             raise click.UsageError("--extract requires --fields with the names of its groups, or --output json")
+        output.make_private()
         self._output = output
         self._fields = fields
         self._order = options.get("order", "arrival")

@@ -100,6 +100,7 @@ def command(
 
 
 def _show_evidence(output: Output, evidence: Evidence) -> None:
+    output.make_private()
     """Print each record as it is verified, and then the verdict. Raises VerificationError."""
     columns = Columns(number_column=0)
     for record in evidence:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from replicad.config.model import Config
 from replicad.errors import KeyFileError
-from replicad.files import ROOT_UID, access_of_others, is_dir, sync_directory, unwritable
+from replicad.files import ROOT_UID, access_of_others, is_dir, private_opener, sync_directory, unwritable
 from replicad.log.erasure import Order, parse_order_file
 from replicad.log.order_book import MAX_BOOK_BYTES, ErasureKeys, OrderBook
 from replicad.security.key_files import read_file
@@ -23,7 +23,7 @@ Warn = Callable[[str], None]
 def save_orders(path: Path, orders: Iterable[Order]) -> None:
     """Append orders to a file, creating it if necessary, and sync it. Raises KeyFileError."""
     try:
-        with path.open("ab") as file:
+        with open(path, "ab", opener=private_opener) as file:
             # An interrupted write can have left an incomplete line, which must not swallow the next order.
             separator = b"\n" if file.tell() and not _ends_with_newline(path) else b""
             file.write(separator + b"".join(order.encode() + b"\n" for order in orders))

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tracemalloc
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from pathlib import Path
 
 import pytest
@@ -97,6 +97,17 @@ def test_a_backup_without_the_requested_checkpoint_is_kept_and_fails(config: Pat
     code, error = run_with_full_stdout(config, "backup", "--out", str(copy), "--checkpoint-out", str(note))
     assert f"{copy} is complete, but {note} was not written because the backup has no checkpoint" in error
     assert (code, copy.exists(), note.exists()) == (ExitCode.TRY_AGAIN, True, False)
+
+
+def test_a_quarantine_export_is_closed_to_other_users(config: Path, tmp_path: Path) -> None:
+    log = LogBuilder(NODE)
+    log.add_messages(messages("m-0"))
+    quarantine(tmp_path / "data", log.appends)
+    export = tmp_path / "lost.jsonl"
+    with export.open("w") as file, redirect_stdout(file):
+        export.chmod(0o644)
+        assert main(["quarantine", "show", "1-0-1-0", "--output", "json", "--config", str(config)]) == 0
+    assert export.stat().st_mode & 0o777 == 0o640
 
 
 @pytest.mark.slow
