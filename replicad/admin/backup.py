@@ -25,6 +25,7 @@ class BackupResult(NamedTuple):
 
     backup: Backup
     why_no_checkpoint: str  # "" if the backup includes a checkpoint
+    is_behind: bool  # the cluster has committed records that the backup lacks
 
 
 def back_up_node(config: Config, config_file: Path, target: Path, progress: ReportProgress) -> BackupResult:
@@ -39,14 +40,17 @@ def back_up_node(config: Config, config_file: Path, target: Path, progress: Repo
     if is_dir(target):
         target /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
     why_none = ""
+    has_cluster_answered = False
 
     def get_checkpoint() -> Checkpoint | None:
-        nonlocal why_none
+        nonlocal why_none, has_cluster_answered
+        has_cluster_answered = True
         why_none = "this node is missing records covered by the cluster's checkpoint"  # if the backup omits it
         try:
             return cluster_checkpoint(peer_config(config_file)).checkpoint
         except ReplicadError as error:
             why_none = str(error)
+            has_cluster_answered = False
             return None
 
     backup = back_up(
@@ -58,4 +62,6 @@ def back_up_node(config: Config, config_file: Path, target: Path, progress: Repo
         reserve_bytes=config.limits.disk_reserve,
         progress=progress,
     )
-    return BackupResult(backup, "" if backup.checkpoint else why_none)
+    if backup.checkpoint:
+        return BackupResult(backup, "", is_behind=False)
+    return BackupResult(backup, why_none, is_behind=has_cluster_answered)

@@ -6,12 +6,17 @@ node.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from replicad.config.model import Config
-from replicad.errors import CommandRejected, ExitCode
+from replicad.errors import CommandRejected, DataDirectoryError, ExitCode, StorageError
+from replicad.log.body import decode_records, encode_records
+from replicad.log.erasure import NO_ORDERS, Orders, erase_covered
 from replicad.security.keyring import keys_by_node
+from replicad.security.order_files import order_book_of
+from replicad.storage.data_dir import open_log
 from replicad.storage.quarantine import QuarantineEntry, entries, read_quarantine
 from replicad.wire.frames import decode_batch
 from replicad.wire.records import Record, body_records
@@ -41,12 +46,28 @@ def require_proven(entry: QuarantineEntry) -> None:
         raise CommandRejected(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see `replicad-cli quarantine list`")
 
 
-def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
-    """Yield a quarantine entry's records in batches. Raises CorruptionError if they do not match its manifest."""
+def trusted_orders(config: Config, warn: Callable[[str], None]) -> Orders:
+    """Return the local node's erasure orders that one of its keys has signed."""
+    book = order_book_of(config)
+    try:
+        with suppress(DataDirectoryError), open_log(Path(config.data_dir)) as log:  # the log may have been moved away
+            book = book.adding(log.stored_orders())
+    except StorageError as error:  # the quarantine must stay readable on a damaged node
+        warn(f"the output may contain erased content, because the erasure orders cannot be read: {error}")
+    return book.trusted
 
+
+def entry_batches(config: Config, entry: QuarantineEntry, orders: Orders = NO_ORDERS) -> Iterator[list[Record]]:
+    """Yield a quarantine entry's records in batches, without the content that ``orders`` cover.
+
+    Raises CorruptionError if the records do not match the entry's manifest.
+    """
     if entry.manifest is not None:
         for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
-            yield body_records(batch.body, commit_size=0)
+            body = batch.body
+            if list(orders.offsets_in(range(batch.first_offset, batch.end))):
+                body = encode_records(erase_covered(decode_records(body), orders, first_offset=batch.first_offset))
+            yield body_records(body, commit_size=0)
 
 
 def entry_messages(config: Config, entry: QuarantineEntry) -> Iterator[Record]:

@@ -60,13 +60,19 @@ def restore_node(
         The verification report. If it contains a fault, nothing was restored.
 
     Raises:
-        CommandRejected: A new log was requested, but a node in the cluster is running.
+        CommandRejected: A new log was requested, but its ID is not new or a node in the cluster is running.
         DataDirectoryError: The file is not a backup of this cluster, or the data directory is unusable.
         CorruptionError: The file is corrupt or incomplete.
     """
     new_log = None
     if log_id is not None:
-        check_source(backup, config.cluster)
+        if check_source(backup, config.cluster).log_id == log_id:
+            raise CommandRejected(
+                f"Nothing was restored: {log_id:016x} is the ID of the backup's own log, so surviving nodes would take "
+                "the restored log for theirs",
+                remedy="omit --log-id on the first node, and pass the ID that it prints to the others",
+                exit_code=ExitCode.USAGE,
+            )
         _require_stopped(config)
         new_log = NewLog(log_id, leads=config.role == "master")
     return restore(

@@ -45,7 +45,7 @@ class Conversion:
         with closing(self.output.progress_line()) as progress:
             reader = ArchiveReader(self.target, self.options, progress.show)
             archive, history = history_to_restore(reader, log=self._directory(reader), unproved=self.unproved)
-            book = reader.order_book(self.options.cluster, self.output.warn)
+            book = reader.order_book(self.options.cluster, self.output.warn, from_offset=history.begin)
         # This need not stop the restore, because the backup carries the orders to the nodes, which verify them.
         if untrusted := [order for order in book.orders if order not in book.trusted]:
             self.output.warn(unapplied_text(untrusted))

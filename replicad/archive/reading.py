@@ -128,8 +128,8 @@ class ArchiveReader:
         """Return the files that are marked as containing erasure records, ignoring ``before_offset``."""
         return [name for name in self._names_of(cluster) if name.marker_path in self._listed]
 
-    def order_book(self, cluster: str, warn: Callable[[str], None]) -> OrderBook:
-        """Return the orders of all histories, ignoring ``before_offset``."""
+    def order_book(self, cluster: str, warn: Callable[[str], None], *, from_offset: int = 0) -> OrderBook:
+        """Return all histories' orders, ignoring ``before_offset``. Those before ``from_offset`` may be missing."""
         orders = stored_orders(self.target, cluster, warn)
         marked = self.marked_names(cluster)
         self._read_files([name for name in marked if name not in self._entries], "reading erasure orders")
@@ -138,30 +138,38 @@ class ArchiveReader:
             if not entry.files:
                 warn(f"the erasure orders in {name.path} cannot be read: {entry.error}")
         orders += [erasure.order for file in self._files_read(cluster) for erasure in file.audit.erasures]
-        book = self.book_of(cluster, orders)
-        self.warn_if_orders_are_missing(cluster, book, warn)
-        return book
+        return self.with_lost_orders(cluster, self.book_of(cluster, orders), from_offset, warn)
 
-    def warn_if_orders_are_missing(self, cluster: str, book: OrderBook, warn: Callable[[str], None]) -> None:
-        """Compare the book with the number of orders that the log itself reports in its newest files.
+    def with_lost_orders(self, cluster: str, book: OrderBook, offset: int, warn: Callable[[str], None]) -> OrderBook:
+        """Add any orders for the records from ``offset`` onward that the log has, but the book lacks.
 
-        A listing without orders proves nothing, because a copy of the archive may lack that directory.
+        A listing without orders proves nothing, because a copy of the archive may lack that directory. The book is
+        therefore compared with the number of orders that the log itself reports in its newest files.
         """
         names = [name for name in self._names_of(cluster) if self._listed[name.path].current is not None]
         if not names:
-            return
+            return book
         directory = max(names, key=lambda name: (name.day, name.first)).directory
         newest = [name for name in names if name.directory == directory][-_NEWEST_FILES:]
         self._read_files([name for name in newest if name not in self._entries], "counting erasure orders")
         logged = max(map(_orders_logged, self._files_read(cluster)), default=0)
-        if logged > len(book.orders):
-            warn(
-                f"the log has {count_text(logged, 'erasure order')}, but {self.target}/{MARKERS} lacks "
-                f"{logged - len(book.orders)}, so the output may contain erased content; copy that directory from the "
-                "original archive, or run the archiver"
-            )
-        elif not any(self._entries[name].files for name in newest):
-            warn(f"erasure orders may be missing, because {newest[-1].path} cannot be read in order to count them")
+        if logged <= len(book.orders):
+            if not any(self._entries[name].files for name in newest):
+                warn(f"erasure orders may be missing, because {newest[-1].path} cannot be read in order to count them")
+            return book
+        warn(
+            f"the log has {count_text(logged, 'erasure order')}, but {self.target}/{MARKERS} lacks "
+            f"{logged - len(book.orders)}, so all later files are read to find them; to avoid that, copy the directory "
+            "from the original archive, or run the archiver"
+        )
+        # An erasure record follows the records that it covers.
+        later = {*self.names_newest_first(cluster, offset), *(name for name in names if name.first >= offset)}
+        self._read_files(sorted(later - self._entries.keys()), "reading erasure orders")
+        book = book.adding(erasure.order for file in self._files_read(cluster) for erasure in file.audit.erasures)
+        unread = sorted(name for name in later if not self._entries[name].files)
+        if unread and logged > len(book.orders):
+            warn(f"the output may contain erased content, because {unread[0].path} cannot be read")
+        return book
 
     def _names_of(self, cluster: str) -> list[FileName]:
         """Return all of a cluster's files in order, ignoring ``before_offset``."""

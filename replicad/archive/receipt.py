@@ -60,7 +60,8 @@ def receipt_of(
     failures: list[VerificationError | TargetError] = []
     # Keyed by leaf and origin to deduplicate copies of the same record.
     verified: dict[tuple[bytes, str], tuple[RecordProof, _Match]] = {}
-    books = {cluster: reader.order_book(cluster, warn) for cluster in reader.clusters}
+    from_offset = id_or_offset if isinstance(id_or_offset, int) else 0
+    books = {cluster: reader.order_book(cluster, warn, from_offset=from_offset) for cluster in reader.clusters}
     for file in _candidates(reader, id_or_offset):
         try:
             book = books[file.name.cluster]

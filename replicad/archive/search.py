@@ -121,8 +121,7 @@ class ArchiveSearch:
         coverage = FileSelection(reader, cluster, times=times, offsets=self._offsets, log=log, warn=warn).read()
         offsets = self.offsets_of(coverage)
         erased = {offset for link in coverage.history.links for offset, _ in link.file.audit.erased()}
-        full_book = book.adding(coverage.orders)
-        reader.warn_if_orders_are_missing(cluster, full_book, warn)
+        full_book = reader.with_lost_orders(cluster, book.adding(coverage.orders), offsets.start, warn)
         ignored = [order for order in full_book.orders if order not in applied]
         unfinished = [order for order in ignored if not erased.issuperset(Orders([order]).offsets_in(offsets))]
         if missed := {order for order in unfinished if order in full_book.signed or not can_judge}:

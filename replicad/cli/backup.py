@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 import click
 
 from replicad.auditor.proof_files import write_file
+from replicad.cli.errors import Failure
 from replicad.cli.options import OutputPath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
-from replicad.errors import Unavailable
+from replicad.errors import ExitCode, Unavailable
 from replicad.security.keyring import policy_of
 from replicad.server.node.missing_keys import require_keys
 from replicad.storage.last_backup import record_backup
@@ -55,15 +56,19 @@ Examples:
     metavar="FILE",
     help="Also write the backup's checkpoint to FILE, and fail if there is no checkpoint.",
 )
+@click.option("--allow-behind", is_flag=True, help="Succeed even if the node lacks records that the cluster has.")
 @click.option("--temporary", is_flag=True, help="Do not count this copy as a backup in the node's metrics.")
 @output_option
 @click.pass_obj
-def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: Path | None, temporary: bool) -> None:
+def command(
+    session: Session, *, config_file: Path, out: Path, checkpoint_out: Path | None, allow_behind: bool, temporary: bool
+) -> None:
     """Back up a running node's log to a file.
 
     Run this command on the node's host, as root or as the daemon user. The backup contains the records covered by the
     cluster's latest checkpoint. That checkpoint is stored in the backup and also printed; keep a copy of it elsewhere.
-    If no majority is available, the command backs up the local records without a checkpoint and prints a notice.
+    If no majority is available, the command backs up the local records without a checkpoint and prints a notice. If
+    the node does not catch up with the checkpoint, the command writes the file but exits with code 7.
 
     All records are verified in the copy. The file is created with mode 0600 and appears only once it is
     complete. It does not include quarantined records, keys or the config. To restore it, use replicad-cli restore.
@@ -79,7 +84,13 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     started = time.monotonic()
     started_unix_s = time.time()
     with closing(output.progress_line()) as progress:
-        backup, why_no_checkpoint = back_up_node(config, config_file, out, progress.show)
+        backup, why_no_checkpoint, is_behind = back_up_node(config, config_file, out, progress.show)
+    if is_behind and not allow_behind:
+        raise Failure(
+            f"backup {backup.file} was written, but it lacks acknowledged records: {why_no_checkpoint}",
+            exit_code=ExitCode.TRY_AGAIN,
+            remedy="back up a node that `replicad-cli status` shows as in sync, or pass --allow-behind",
+        )
     if backup.checkpoint is None:
         if checkpoint_out is not None:  # the file may still contain an earlier backup's checkpoint
             raise Unavailable(

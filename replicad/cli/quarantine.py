@@ -11,7 +11,14 @@ from pathlib import Path
 
 import click
 
-from replicad.admin.quarantine import entry_batches, entry_messages, entry_named, quarantine_entries, require_proven
+from replicad.admin.quarantine import (
+    entry_batches,
+    entry_messages,
+    entry_named,
+    quarantine_entries,
+    require_proven,
+    trusted_orders,
+)
 from replicad.cli.connect import find_encryption
 from replicad.cli.errors import Failure
 from replicad.cli.listing import KEY_FILE_HELP
@@ -116,13 +123,16 @@ Examples:
 @output_option
 @click.pass_obj
 def show(session: Session, *, name: str, config_file: Path, key_file: Path | None) -> None:
-    """Print the records in a quarantine entry, with their original offsets."""
+    """Print the records in a quarantine entry, with their original offsets.
+
+    A record that one of the node's erasure orders covers appears as erased, although the entry still contains it.
+    """
     output = Output(session)
     encryption = find_encryption(key_file)
     config = load_for_tool(config_file)
     entry = entry_named(config, name)
     try:
-        for records in entry_batches(config, entry):
+        for records in entry_batches(config, entry, trusted_orders(config, output.warn)):
             output.records(map(encryption.open, records) if encryption else records)
     except CorruptionError:
         require_proven(entry)  # report known corruption as a verification failure, not a disk error

@@ -13,13 +13,16 @@ from pathlib import Path
 
 import pytest
 
+from replicad.cli.main import main
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
+from replicad.dev.status import status_of
 from replicad.errors import ExitCode
 from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.seal import Part, Sealer
 from replicad.log.state import Membership
 from replicad.security.signing_key import load_signer
+from replicad.storage.last_backup import LAST_BACKUP_NAME
 from replicad.storage.sqlite import SqliteStore, offline
 from tests.support.builders import messages
 from tests.support.commandline import CommandLine
@@ -177,6 +180,20 @@ def test_checkpoint_never_overwrites_a_backup(cluster: DevCluster, cli: CommandL
     cli.succeeds("verify", "same", config)
 
 
+def test_a_backup_of_a_node_that_is_behind_fails(own: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
+    node = own.nodes[2]
+    own.stop(node.name)
+    CommandLine.of(own).objects("post", "acknowledged without it")
+    back_up = ("backup", f"--config={node.config_file}", "--out")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("replicad.storage.backup.CATCH_UP_S", 0)
+        patch.setenv("AUTH_TOKEN", own.layout.token)
+        assert main([*back_up, str(tmp_path / "behind")]) == 7
+        assert not (node.data_dir / LAST_BACKUP_NAME).exists()
+        assert main([*back_up, str(tmp_path / "accepted"), "--allow-behind"]) == 0
+    assert cli.run("verify", str(tmp_path / "behind"), f"--config={node.config_file}").code == 0
+
+
 def test_restore_needs_confirmation_and_rejects_while_the_cluster_runs(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
@@ -184,6 +201,8 @@ def test_restore_needs_confirmation_and_rejects_while_the_cluster_runs(
     cli.succeeds("backup", "--config", config, "--out", file)
     assert "pass --yes" in cli.fails(2, "restore", file, "--config", config)["message"]
     assert "16 hex digits" in cli.fails(2, "restore", file, "--config", config, "--log-id", "f" * 16)["message"]
+    old_id = f"--log-id={status_of(cluster.layout, cluster.master).log_id}"
+    assert "the backup's own log" in cli.fails(2, "restore", file, "--config", config, old_id, "--yes")["message"]
     assert "node-1 is listening at" in cli.fails(3, "restore", file, "--config", config, "--yes")["message"]
     assert "already exists" in cli.fails(3, "backup", "--config", config, "--out", file)["message"]
 

@@ -15,10 +15,12 @@ import pytest
 from replicad.cli.main import main
 from replicad.errors import ExitCode
 from replicad.log.batch import Append
+from replicad.log.erasure import make_order
 from replicad.storage.quarantine import write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import encode_batch
 from tests.support.builders import CLUSTER, LogBuilder, messages, signer
+from tests.support.erasure import KEY, OTHER_KEY
 from tests.support.programs import ROOT
 
 NODE = "n1"
@@ -97,6 +99,20 @@ def test_a_backup_without_the_requested_checkpoint_is_kept_and_fails(config: Pat
     code, error = run_with_full_stdout(config, "backup", "--out", str(copy), "--checkpoint-out", str(note))
     assert f"{copy} is complete, but {note} was not written because the backup has no checkpoint" in error
     assert (code, copy.exists(), note.exists()) == (ExitCode.TRY_AGAIN, True, False)
+
+
+def test_a_quarantine_entry_is_shown_without_erased_content(
+    config: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    config.write_text(f"{CONFIG}erasure_keys: [{KEY.public}]\n")
+    with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)) as store:
+        genuine, forged = (
+            make_order([(record.offset, record.time_ms)], by="admin", reason="request 17")
+            for record in store.records([1, 2])
+        )
+        store.store_orders([KEY.sign(genuine, CLUSTER), OTHER_KEY.sign(forged, CLUSTER)])
+    assert main(["quarantine", "show", "1-1-3-0", "--output", "json", "--config", str(config)]) == 0
+    assert [json.loads(line)["erased"] for line in capfd.readouterr().out.splitlines()] == [True, False]
 
 
 def test_a_quarantine_export_is_closed_to_other_users(config: Path, tmp_path: Path) -> None:

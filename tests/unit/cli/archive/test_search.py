@@ -337,7 +337,9 @@ def test_lost_erasure_orders_are_reported(days: Days, tmp_path: Path, kept_order
         ran = days.run(*arguments)
         assert (ran.code, "the log has 2 erasure orders" in ran.err) == (0, True), ran
 
-    # A restore reads the erasure records anyway, so it can obey them.
+    assert days.annas(*MIDDLE, key) == [6, 10]
+    assert days.run("receipt", "--offset=8", key).objects[0]["erased"]
+    assert days.run("count", *MIDDLE).code == 16
     assert days.run("restore", key, f"--out={tmp_path}/backup").code == 0
     assert verify_directory(tmp_path / "backup", cluster=CLUSTER, keyring=NoKeyring()).erased_records == 2
 
