@@ -154,7 +154,7 @@ def issue_server(
     The certificate and key are written to DIR/NAME.crt and DIR/NAME.key, where NAME must not be a node name. If the
     certificate already exists and is for the same hosts, it is left unchanged.
 
-    This is a server certificate, so it cannot be used to authenticate to nodes.
+    Nodes do not accept this certificate from a client, and replicad's clients do not accept it from a node.
     """
     _issue(session, directory, name, kind=pki.SERVER, hosts=hosts, days=days, force=force)
 

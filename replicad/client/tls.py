@@ -78,8 +78,12 @@ class ClientTls:
         self._use(pem)
 
     def _use(self, pem: Pem) -> None:
+        from replicad.security.gateway_name import excluding_gateways  # noqa: PLC0415 - only TLS needs its parser
+
         self._pem = pem
-        self.credentials = grpc.ssl_channel_credentials(pem.ca, pem.key or None, pem.certificate or None)
+        self.credentials = grpc.ssl_channel_credentials(
+            excluding_gateways(pem.ca), pem.key or None, pem.certificate or None
+        )
 
     @property
     def shows_certificate(self) -> bool:

@@ -22,6 +22,10 @@ class TlsFailure(Enum):
         "its certificate has expired",
         f"renew the node's certificate {HOW_TO_RENEW}",
     )
+    GATEWAY = (
+        "it presented a gateway's certificate; if this is the HTTP gateway, use a node's address instead",
+        "correct --address or REPLICAD_ADDRESS; nodes usually listen on port 50052",
+    )
     UNTRUSTED = (
         "its certificate is not from a CA in the bundle, or has expired",
         "pass the CA bundle for these nodes: --ca FILE or REPLICAD_CA",
@@ -57,13 +61,14 @@ class TlsFailure(Enum):
     @property
     def is_wrong_port(self) -> bool:
         """Whether the port serves another protocol."""
-        return self in (TlsFailure.PORT_WITHOUT_TLS, TlsFailure.PORT_WITHOUT_GRPC)
+        return self in (TlsFailure.GATEWAY, TlsFailure.PORT_WITHOUT_TLS, TlsFailure.PORT_WITHOUT_GRPC)
 
 
 #: The first match wins, because the message for an expired certificate also mentions failed verification.
 _GRPC_TEXTS = {
     TlsFailure.WRONG_NAME: ("is not in peer certificate", "Hostname Verification"),
     TlsFailure.EXPIRED: ("certificate has expired",),
+    TlsFailure.GATEWAY: ("excluded subtree violation",),
     TlsFailure.UNTRUSTED: ("CERTIFICATE_VERIFY_FAILED", "certificate verify failed"),
     TlsFailure.PORT_WITHOUT_TLS: ("WRONG_VERSION_NUMBER", "wrong version number"),
     TlsFailure.PORT_WITHOUT_GRPC: (

@@ -39,6 +39,7 @@ from replicad.config.values import is_name
 from replicad.errors import ExitCode, OperatorError
 from replicad.files import exists, replace_atomically, take_lock, unwritable
 from replicad.security import certificates
+from replicad.security.gateway_name import GATEWAY_NAME
 
 CA_DAYS = 3650  # long-lived, because rotating the CA affects every node
 CLIENT_DAYS = 365  # an expired client certificate stops only that client
@@ -55,7 +56,7 @@ SERVER = "server"
 CLIENT = "client"
 _USAGES = {
     NODE: (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),  # a node also connects to others
-    SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),  # for gateways; nodes reject it as a client certificate
+    SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),  # for gateways, which can pose as neither client nor node
     CLIENT: (ExtendedKeyUsageOID.CLIENT_AUTH,),
 }
 _LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?"  # no hyphen at either end
@@ -232,6 +233,8 @@ class Authority:
             OperatorError: A different or outdated certificate exists, or the files cannot be written.
         """
         _check_leaf_name(name)
+        if kind == NODE and name == GATEWAY_NAME:
+            raise BadName(f"clients reject a node named {name}, which is reserved for gateways; use another name")
         names = [x509.DNSName(name), *(_general_name(host) for host in hosts if host.lower() != name)]
         names = list(dict.fromkeys(names))  # deduplicate
         old = self.find(name)
@@ -339,8 +342,9 @@ class Authority:
                 f"the CA expired on {certificates.day(ca_end.timestamp())}; run `replicad-cli pki renew ca`"
             )
         ca_key_id = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        common_name = GATEWAY_NAME if kind == SERVER else name
         builder = (
-            _builder(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]), ca.subject, key)
+            _builder(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)]), ca.subject, key)
             .not_valid_before(now - BACKDATED)
             .not_valid_after(min(now + timedelta(days=days), ca_end))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)

@@ -27,6 +27,7 @@ from replicad.core.voters_text import not_listed
 from replicad.errors import Forbidden, PeerError, RateLimited, ServiceError, Unauthorized, Unavailable
 from replicad.net.dial import Dial, resolve_with_timeout, try_connect
 from replicad.security.certificates import Identity
+from replicad.security.gateway_name import excluding_gateways
 from replicad.server.transport.listeners import Targets
 from replicad.server.transport.peers.calls import token_metadata
 from replicad.wire import rpcs
@@ -159,7 +160,9 @@ class Prober:
         if self._config.tls is None:
             return Dial(address)
         if address == node.address:
-            return Dial(address, credentials=grpc.ssl_channel_credentials(ca_pem)) if ca_pem else None
+            return (
+                Dial(address, credentials=grpc.ssl_channel_credentials(excluding_gateways(ca_pem))) if ca_pem else None
+            )
         return _node_dial(node, identity) if identity else None
 
     async def _fetch_status(self, probe: Probe, channel: aio.Channel, method: str, *, with_token: bool) -> None:

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import os
+import ssl
+from contextlib import nullcontext
 from pathlib import Path
 
+import grpc
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from replicad.client import AsyncClient
 from replicad.client.connection import Connection, Connections
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.errors import ConfigError, Unavailable
-from tests.support.certificates import TlsIdentity, issue_client, new_ca
+from replicad.security import pki
+from replicad.security.gateway_name import GATEWAY_NAME
+from tests.support.certificates import HOSTS, TlsIdentity, issue_client, new_ca, now
+from tests.support.programs import ROOT
 
 
 @pytest.fixture
@@ -104,3 +111,33 @@ async def test_an_http_port_is_named_and_not_dialled_for_each_retry(shown: TlsId
             with pytest.raises(Unavailable, match=r"if this is the HTTP gateway, use a node's address instead$"):
                 await connection.ready()
     assert len(handshakes) == 1
+
+
+@pytest.mark.parametrize("sends_ca", [False, True])
+@pytest.mark.parametrize("kind", [pki.NODE, pki.SERVER])
+async def test_a_gateway_cannot_pose_as_the_node_on_its_host(tmp_path: Path, kind: str, sends_ca: bool) -> None:
+    authority = new_ca(tmp_path)
+    authority.issue("peer", kind=kind, hosts=HOSTS, days=1, now=now(), force=False)
+    authority.add_ca(days=1, now=now(), force=False)
+    ca = tmp_path / "ca.crt"
+    chain = (tmp_path / "peer.crt").read_bytes()
+    if sends_ca:  # which lacks the client's constraint
+        chain += authority.bundle[1].public_bytes(Encoding.PEM)
+    server = grpc.aio.server()
+    port = server.add_secure_port(
+        "127.0.0.1:0", grpc.ssl_server_credentials([((tmp_path / "peer.key").read_bytes(), chain)])
+    )
+    await server.start()
+    connection = Connection(f"127.0.0.1:{port}", "", ClientTls(TlsFiles(str(ca))))
+    try:
+        with pytest.raises(Unavailable, match="a gateway's certificate") if kind == pki.SERVER else nullcontext():
+            await connection.ready()
+        _, https = await asyncio.open_connection("127.0.0.1", port, ssl=ssl.create_default_context(cafile=ca))
+        https.transport.abort()
+    finally:
+        await connection.close()
+        await server.stop(None)
+
+
+def test_ansible_issues_gateway_certificates_under_the_excluded_name() -> None:
+    assert f"_common_name: {GATEWAY_NAME}\n" in (ROOT / "ansible/roles/replicad_gateway/tasks/tls.yml").read_text()
