@@ -62,7 +62,5 @@ replicad:
 
 # Optional: hosts that send their journals to a gateway. See "Journals" in README.md.
 # replicad_journals:
-#   vars:
-#     replicad_journal_stream: journal
 #   hosts:
 #     web-1: {ansible_host: web-1.example.org}

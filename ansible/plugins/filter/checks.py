@@ -9,7 +9,7 @@ from pathlib import PurePath
 
 from ..module_utils.cluster import Status
 from ..module_utils.shapes import Groups, HostVars, Json, Peer, Variables
-from .journals import JOURNAL_STREAM
+from .journals import JOURNAL_STREAM, is_unrestricted
 from .nodes import MASTER, WORKERS
 
 TOKEN_KEYS = (
@@ -145,14 +145,14 @@ def is_stream(value: object, *, form: str = STREAM_NAME) -> bool:
 
 
 def journal_problems(groups: Groups, hostvars: HostVars) -> list[str]:
-    """Check each journal host's stream setting, because a host without one can write to every stream."""
+    """Check each journal host's stream setting, because a mistake would send its entries to the wrong readers."""
     senders = groups.get("replicad_journals", [])
     # Include the nodes to catch a variable that was set on the replicad group, where other hosts cannot see it.
     uses_streams = any(JOURNAL_STREAM in hostvars[host] for host in [*groups.get("replicad", []), *senders])
     for host in senders:
         variables = hostvars[host]
         if JOURNAL_STREAM in variables:
-            if not is_stream(variables[JOURNAL_STREAM]):
+            if not (is_stream(variables[JOURNAL_STREAM]) or is_unrestricted(variables[JOURNAL_STREAM])):
                 return [f"{JOURNAL_STREAM} on {host} is {variables[JOURNAL_STREAM]!r}. Use one name of {STREAM_RULE}"]
         elif mistyped := get_close_matches(JOURNAL_STREAM, list(variables), cutoff=0.9):
             return [f"{host} has an unknown variable {mistyped[0]}. Use {JOURNAL_STREAM}"]

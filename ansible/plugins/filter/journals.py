@@ -11,7 +11,8 @@ from ..module_utils.shapes import HostVars, Json
 from .nodes import is_true
 
 NAME_CHARS = 64  # maximum length of a principal's name
-JOURNAL_STREAM = "replicad_journal_stream"  # the host variable that selects the stream
+JOURNAL_STREAM = "replicad_journal_stream"  # the host variable that selects the stream, or is false for none
+DEFAULT_STREAM = "journal"
 
 
 def journal_name(host: str) -> str:
@@ -30,6 +31,11 @@ def journal_token_file(host: str, fleet_dir: str | Path) -> str:
     return str(Path(fleet_dir) / "journals" / f"{journal_name(host)}.token")
 
 
+def is_unrestricted(stream: object) -> bool:
+    """Return whether a host's stream setting is false, which an INI inventory passes as text."""
+    return stream is False or stream in ("false", "False")
+
+
 def journal_principals(hosts: list[str], hostvars: HostVars, fleet_dir: str | Path) -> list[Json]:
     """Return a tokens file entry for each host with a token. The template reads ``file``, which may be encrypted."""
     principals = []
@@ -37,8 +43,9 @@ def journal_principals(hosts: list[str], hostvars: HostVars, fleet_dir: str | Pa
         file = journal_token_file(host, fleet_dir)
         if Path(file).exists():
             principal: Json = {"name": journal_name(host), "roles": ["writer"], "file": file}
-            if JOURNAL_STREAM in hostvars[host]:
-                principal["streams"] = [hostvars[host][JOURNAL_STREAM]]
+            stream = hostvars[host].get(JOURNAL_STREAM, DEFAULT_STREAM)
+            if not is_unrestricted(stream):
+                principal["streams"] = [stream]  # the gateway stores entries in a token's only stream
             if is_true(hostvars[host].get("replicad_journal_unrestrained", False)):
                 principal["unrestrained"] = True
             if is_true(hostvars[host].get("replicad_journal_intermittent", False)):

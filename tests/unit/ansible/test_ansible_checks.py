@@ -107,6 +107,7 @@ def test_inventory_rejects_the_streams_that_a_node_rejects(streams: object) -> N
     [
         ({}, {"replicad_journal_url": "", "replicad_journal_trust": {}}, ""),
         ({}, {STREAM: "journal.web"}, ""),
+        ({}, {STREAM: False}, ""),
         ({}, {STREAM: ""}, "Use one name"),
         ({}, {STREAM: None}, "Use one name"),
         ({}, {STREAM: "journal.*"}, "Use one name"),

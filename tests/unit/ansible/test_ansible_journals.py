@@ -22,7 +22,12 @@ def test_only_hosts_of_the_group_that_have_a_token_may_write(tmp_path: Path) -> 
     for host in ("web-1", "removed"):
         Path(FILTERS["journal_token_file"](host, tmp_path)).write_text(f"rpcd_{'a' * 43}\n")
     found = FILTERS["journal_principals"](["new", "web-1"], {"web-1": {}}, tmp_path)
-    assert found == [{"name": "journal-web-1", "roles": ["writer"], "file": f"{tmp_path}/journals/journal-web-1.token"}]
+    unrestricted = {"name": "journal-web-1", "roles": ["writer"], "file": f"{tmp_path}/journals/journal-web-1.token"}
+    assert found == [unrestricted | {"streams": ["journal"]}]
+    for off in (False, "false"):
+        assert FILTERS["journal_principals"](["web-1"], {"web-1": {"replicad_journal_stream": off}}, tmp_path) == [
+            unrestricted
+        ]
     limited = FILTERS["journal_principals"](["web-1"], {"web-1": {"replicad_journal_stream": "web"}}, tmp_path)
     assert limited == [found[0] | {"streams": ["web"]}]
     for value, exemption in (("yes", {"unrestrained": True}), ("false", {})):  # as in an INI inventory

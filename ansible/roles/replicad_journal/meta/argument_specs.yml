@@ -12,9 +12,9 @@ argument_specs:
       replicad_journal_stream:
         description: >-
           Stream in which to store the host's entries. The host's token is limited to this stream. Set it in the inventory
-          for either all or none of the replicad_journals hosts. By default, entries do not belong to a stream, and the token
-          can write to all streams.
-        type: str
+          for either all or none of the replicad_journals hosts. The default is `journal`. With false, entries belong to no
+          stream, and the token can write to all streams.
+        type: raw
       replicad_journal_unrestrained:
         description: Set this in the inventory to let the host keep writing at any rate when disk space is low.
         type: bool
