@@ -26,11 +26,6 @@ x-node: &node
 
 x-environment: &environment
   SHARED_TOKEN: ${AUTH_TOKEN:-}                 # optional token shared by all clients and nodes
-  # For replicad-cli in the containers:
-  REPLICAD_ADDRESS: localhost:50152
-  REPLICAD_CA: /etc/replicad/ca.crt
-  REPLICAD_CERTIFICATE: /etc/replicad/operator.crt
-  REPLICAD_KEY: /etc/replicad/operator.key
 
 services:
   setup:                                        # creates keys, certificates, configurations and the log
@@ -53,6 +48,7 @@ services:
       - worker1-data:/data/worker1
       - worker2-data:/data/worker2
       - gateway-config:/gateway
+      - operator-config:/operator
 
   master:                                       # the initial master; any node can be elected later
     <<: *node
@@ -90,6 +86,18 @@ services:
     ports: ["127.0.0.1:8080:8080"]
     volumes: ["gateway-config:/etc/replicad-gateway:ro"]
 
+  operator:                                     # for replicad-cli; the only service with the operator's key
+    <<: *node
+    command: sleep infinity
+    environment:
+      REPLICAD_ADDRESS: master:50152,worker1:50152,worker2:50152
+      REPLICAD_CA: /etc/replicad/ca.crt
+      REPLICAD_CERTIFICATE: /etc/replicad/operator.crt
+      REPLICAD_KEY: /etc/replicad/operator.key
+    healthcheck:
+      test: test -e /etc/replicad/operator.key
+    volumes: ["operator-config:/etc/replicad:ro"]
+
 volumes:
   admin:                                        # CA, ID and erasure keys, and token; not mounted by any node
   master-config:
@@ -99,3 +107,4 @@ volumes:
   worker2-config:
   worker2-data:
   gateway-config:                               # CA certificate and ID key
+  operator-config:                              # CA certificate, and the operator's certificate and key

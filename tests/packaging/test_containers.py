@@ -93,8 +93,10 @@ class Cluster:
         return self.sh(f"docker inspect --format '{{{{json {path}}}}}' $(docker compose ps --all --quiet {node})")
 
     def payloads(self, node: str = "worker2") -> list[str | None]:
-        """Return the messages that a node has, read in its container; None for an encrypted one."""
-        lines = self.sh(f"docker compose exec {node} replicad-cli list --output json --level linearizable")
+        """Return the messages that a node has; None for an encrypted one."""
+        lines = self.sh(
+            f"docker compose exec operator replicad-cli list --address {node}:50152 --output json --level linearizable"
+        )
         records = [json.loads(line) for line in lines.splitlines()]
         return [record.get("text") for record in records if not record["id"].startswith("replicad:")]
 
@@ -115,7 +117,7 @@ def test_messages_are_posted_and_read_in_the_containers(cluster: Cluster) -> Non
 
 
 def test_records_are_indexed_and_searched_in_the_containers(cluster: Cluster) -> None:
-    cli = "docker compose exec -T master replicad-cli"
+    cli = "docker compose exec -T operator replicad-cli"
     cluster.sh(f"seq --format 'needle %g' 200 | {cli} post --lines --write-concern all")
 
     def rows() -> list[dict[str, Any]]:
@@ -144,7 +146,7 @@ def test_clients_on_the_host_follow_the_master(cluster: Cluster) -> None:
     cluster.sh(enter)
     cluster.sh(f"{enter} replicad-cli switchover --to worker1; replicad-cli post 'after the switchover'")
     assert cluster.payloads()[-2:] == ["hello from outside", "after the switchover"]
-    cluster.sh("docker compose exec worker2 replicad-cli switchover --to master")
+    cluster.sh("docker compose exec operator replicad-cli switchover --to master")
 
 
 def test_curl_posts_through_the_gateway_whose_only_secret_is_the_id_key(cluster: Cluster) -> None:
@@ -167,7 +169,7 @@ def test_a_node_has_only_its_own_keys_and_can_write_only_its_log(cluster: Cluste
         assert cluster.sh(f"{say} touch /etc/replicad/x /tmp/x 2>&1 || true").count("Read-only") == 2
         cluster.sh(f"{say} sh -c '! grep --recursive --files-with-matches rpcd_ /etc/replicad'")
         found = cluster.sh(f"{say} find /etc/replicad /var/lib/replicad -name '*.key'")
-        assert set(found.split()) == {f"/etc/replicad/{name}.key" for name in ("node", "tls", "operator")}
+        assert set(found.split()) == {f"/etc/replicad/{name}.key" for name in ("node", "tls")}
         keys[node] = cluster.sh(f"{say} cat /etc/replicad/node.key /etc/replicad/tls.key")
         mounted = json.loads(cluster.inspect(node, ".Mounts"))
         assert sorted(mount["Name"] for mount in mounted) == [f"{PROJECT}_{node}-{part}" for part in ("config", "data")]
@@ -183,18 +185,20 @@ def test_no_node_has_the_encryption_key(cluster: Cluster) -> None:
 
 def test_a_killed_worker_returns_and_catches_up(cluster: Cluster) -> None:
     pid = cluster.inspect("worker2", ".State.Pid")
-    cluster.sh(f"kill -KILL {pid}; docker compose exec master replicad-cli post 'without worker2'")
+    cluster.sh(f"kill -KILL {pid}; docker compose exec operator replicad-cli post 'without worker2'")
     eventually_true(lambda: cluster.inspect("worker2", ".State.Pid") not in (pid, "0"), what="a restart of worker2")
-    cluster.sh("docker compose exec master replicad-cli post --write-concern all --timeout 60s 'on all nodes'")
+    cluster.sh("docker compose exec operator replicad-cli post --write-concern all --timeout 60s 'on all nodes'")
     assert cluster.payloads()[-2:] == ["without worker2", "on all nodes"]
 
 
 def test_a_master_that_lost_its_data_gets_the_log_from_the_others(cluster: Cluster) -> None:
-    cluster.sh("docker compose stop master; docker compose exec worker1 replicad-cli post 'without master'")
+    cluster.sh("docker compose stop master; docker compose exec operator replicad-cli post 'without master'")
     cluster.sh("docker compose run --rm setup sh -c 'rm -r /data/master/* /nodes/master/replicad.yaml'")
     cluster.sh("docker compose up --detach")
-    cluster.sh("docker compose exec worker1 replicad-cli post --write-concern all --timeout 60s 'with master'")
-    assert "with master" in cluster.sh("docker compose exec master replicad-cli list --level local")
+    cluster.sh("docker compose exec operator replicad-cli post --write-concern all --timeout 60s 'with master'")
+    assert "with master" in cluster.sh(
+        "docker compose exec operator replicad-cli list --address master:50152 --level local"
+    )
 
 
 def test_the_health_check_follows_the_node(cluster: Cluster) -> None:
@@ -252,7 +256,7 @@ def test_the_cluster_runs_with_the_podman_of_debian_12(tmp_path: Path) -> None:
         sh(documented("podman-compose"))
         sh(". replicad-client/env; replicad-cli post --write-concern all --timeout 60s 'on all nodes'")
         sh(f"{GATEWAY_IS_READY}; {documented('REPLICAD_HTTP')}")
-        listed = sh("podman exec replicad_worker2_1 replicad-cli list --level linearizable")
+        listed = sh("podman exec replicad_operator_1 replicad-cli list --level linearizable")
         assert all(text in listed for text in ("hello, Podman", "on all nodes", "hello over HTTP"))
         # This podman-compose turns a variable without a value into the word None.
         assert "TOKEN=None" not in sh("podman exec replicad_master_1 sh -c 'cat /proc/[0-9]*/environ'")
