@@ -3,7 +3,8 @@
 :mod:`replicad.config.diff` determines which settings are reloadable.
 
 The node's signing key (``signer``) is also reloaded, because a key rotation replaces the key file. If only the key file
-is rejected, the new config is still applied and the node keeps signing with its previous key.
+is rejected, the new config is still applied and the node keeps signing with its previous key. Likewise, a valid
+tokens file is applied even if the config is rejected.
 """
 
 from __future__ import annotations
@@ -74,9 +75,10 @@ class Reloader(Service):
                 files = await asyncio.to_thread(self._read)
                 await self._use(files)
             except ConfigError as exc:
-                self._reject(exc.faults)
+                self._reject(exc.faults, has_new_tokens=await self._reload_tokens())
             except KeyFileError as exc:
-                self._reject([f"{exc}; the node would be left without a signing key"])
+                fault = f"{exc}; the node would be left without a signing key"
+                self._reject([fault], has_new_tokens=await self._reload_tokens())
             self._supervision.reloaded()
 
     def problems(self) -> Iterator[Problem]:
@@ -114,6 +116,19 @@ class Reloader(Service):
         self._restart_keys = [change.key for change in plan.need_restart]
         self._report_key(former_signer, files.signer, files.key_fault)
 
+    async def _reload_tokens(self) -> bool:
+        """Reload only the tokens file, so that another error cannot delay a revocation. Return whether it is valid."""
+        if not self._config.tokens_file:
+            return False
+        try:
+            config = await asyncio.to_thread(tokens_file.with_principals, self._config)
+            if config.principals != self._config.principals:
+                await self._apply(config, self._signer)
+        except ConfigError:
+            return False
+        self._config = config
+        return True
+
     def _report_key(self, before: Signer, signer: Signer, fault: KeyFileError | None) -> None:
         """Report a rejected key file or a key change."""
         if fault is not None:
@@ -126,7 +141,7 @@ class Reloader(Service):
             text = f"the node now signs with key {signer.key_id} instead of {before.key_id}"
             self._log.info("rekeyed", text, key_id=signer.key_id, former_key_id=before.key_id)
 
-    def _reject(self, faults: list[str]) -> None:
+    def _reject(self, faults: list[str], *, has_new_tokens: bool) -> None:
         """Log the errors that caused a reload to be rejected, and report the rejection as a problem.
 
         The problem stays active until a reload succeeds. Otherwise the operator might wrongly assume that a change,
@@ -135,6 +150,12 @@ class Reloader(Service):
         for fault in faults:
             self._log.error("reload_refused", fault)
         count = "1 error" if len(faults) == 1 else f"{len(faults)} errors"
-        errors = f"reload rejected, nothing changed: {count}, starting with: {faults[0]}"
-        text = "the last reload was rejected, so the previous settings and tokens still apply, including revoked tokens"
+        if has_new_tokens:
+            outcome = "only the tokens file was applied"
+            effect = "the previous settings still apply, but with the current tokens file"
+        else:
+            outcome = "nothing changed"
+            effect = "the previous settings and tokens still apply, including revoked tokens"
+        text = f"the last reload was rejected, so {effect}"
+        errors = f"reload rejected, {outcome}: {count}, starting with: {faults[0]}"
         self._rejection = rejected_files(Reason.RELOAD_REFUSED, text, node=self._config.node, errors=errors)

@@ -317,6 +317,20 @@ async def test_an_invalid_tokens_file_is_reported_in_full_and_the_old_one_stays_
         await log.post(b"as before")
 
 
+async def test_an_error_in_the_config_does_not_delay_a_revocation(one_node: Make) -> None:
+    node = one_node()
+    config = node.config_file
+    good = config.read_text()
+    config.write_text(f"{good}colour: red\n")
+    tokens_file.remove(node.tokens, "writer")
+    await node.reload()
+    config.write_text(good)
+    assert " event=reload_refused " in node.log
+    async with RawLog(node.address, token=TOKENS["writer"]) as log:
+        with pytest.raises(Unauthorized):
+            await log.post(b"revoked")
+
+
 async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1, start=()) as cluster:
         config = cluster.master.config_file
