@@ -47,6 +47,7 @@ from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.text.units import parse_time
 
 TOKEN_PREFIX = "rpcd_"  # noqa: S105 - makes tokens recognizable to people and secret scanners
+TOKEN_PATTERN = TOKEN_PREFIX + "[A-Za-z0-9_-]{43,}"
 MAX_PRINCIPALS = 4096  # a file with this many entries is about 600 KiB
 MAX_BURST_S = 86_400
 MAX_TOKEN_CHARS = 16 << 10  # an ID token with 200 groups has about 12,000

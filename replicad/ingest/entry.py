@@ -20,7 +20,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from replicad.client.ids import PROCESS_IDS
-from replicad.config.principals import TOKEN_PREFIX
+from replicad.config.principals import TOKEN_PATTERN
 from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_ID_BYTES, PART_HEADER, TRUNCATED_HEADER
 from replicad.log.source_ids import HASH_CHARS, name_of
 from replicad.log.streams import id_in_stream, stream_of, without_stream
@@ -36,7 +36,7 @@ OWN_HEADERS = (PART_HEADER, TRUNCATED, UNRECOGNIZED)
 _CHAIN = b"\xfc"  # separates the sender's name from an entry's chain
 _SUBSTITUTE = re.compile(r"~(\d)$")
 _MAX_CHARACTER_BYTES = 4  # in UTF-8
-_TOKEN = re.compile(TOKEN_PREFIX.encode() + b"[A-Za-z0-9_-]{43,}")
+_TOKEN = re.compile(TOKEN_PATTERN.encode())
 _ENCODE = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
 
 

@@ -6,12 +6,14 @@ Clients control most of an entry's content, such as the search filter, so its fi
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
+from replicad.config.principals import TOKEN_PATTERN
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.server.transport.trace import FILTER_BYTES, ID_BYTES, Activity, Origin, filter_json, spanning
@@ -40,6 +42,8 @@ class EntryKey(NamedTuple):
 def key_of(activity: Activity, *, with_id: bool = False) -> EntryKey:
     """Return the key under which this activity is aggregated."""
     text = filter_json(activity.filter, activity.count_by, with_id=with_id)
+    # Someone who checks whether a token has leaked must not thereby disclose it to every reader.
+    text = re.sub(TOKEN_PATTERN, "[token]", text)
     if len(text) > FILTER_BYTES:
         text = to_json({"cut": _cut(text, CUT_BYTES)})
     return EntryKey(activity.method, activity.origin, text, is_denial=bool(activity.refused))

@@ -22,7 +22,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.process.logger import get_logger
 from replicad.query.filters import Filter
-from replicad.security.roles import hash_of
+from replicad.security.roles import hash_of, new_token
 from replicad.server.services.audit import reads
 from replicad.server.services.audit.events import PAYLOAD_BYTES
 from replicad.server.services.audit.queue import READS_BYTES, AuditQueue
@@ -415,3 +415,9 @@ def test_a_subject_gains_no_budget_by_changing_its_display(roomy_host: Host) -> 
     *greedy, other = roomy_host.next_round()
     assert [record["by"] for record in greedy] == ["portal#greedy"] * (reads.MAX_DISPLAYS + 1)
     assert other["entries"][0]["filter"] == {"query": "paid"}
+
+
+def test_a_token_among_the_search_terms_is_not_recorded(host: Host) -> None:
+    token = new_token()
+    host.read(1, query=f'"{token}" OR sudo', texts=(token,))
+    assert [entry["filter"] for entry in host.next_entries()] == [{"query": '"[token]" OR sudo', "text": ["[token]"]}]
