@@ -17,6 +17,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date
+from difflib import get_close_matches
 from functools import partial
 from typing import NamedTuple
 
@@ -248,10 +249,15 @@ def checked_options(
             values.append(value)
         elif name in known and name not in options:
             options[name] = value
-        elif name in known or not ignore_unknown:
+        elif name in known or not ignore_unknown or _resembles_stream_option(name):
             names = ", ".join(filter(None, (*known, repeatable)))
             raise BadRequest(f"option {name[:32]!r} is unknown or repeated; valid options: {names or 'none'}")
     return options, values
+
+
+def _resembles_stream_option(name: str) -> bool:
+    """Return whether a name is probably a typo. Ignoring it would store events where the wrong people can read them."""
+    return bool(get_close_matches(name[:32], ("stream", "stream_from"), cutoff=0.8))
 
 
 def header_pairs(texts: Iterable[str], separator: str = "=") -> dict[str, str]:

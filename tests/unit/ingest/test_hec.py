@@ -6,9 +6,12 @@ import json
 from functools import partial
 
 import pytest
+from multidict import MultiDict
 
+from replicad.errors import BadRequest
 from replicad.ingest.batch import Selection, parse_batch
 from replicad.ingest.entry import Entry, Flaw
+from replicad.ingest.options import hec_parser
 from replicad.ingest.stream import Stream
 from tests.fuzz.targets.sources import check_accepted
 from tests.support.sources import HEC, entries_of
@@ -119,3 +122,12 @@ def test_only_huge_bodies_are_stored_before_they_end(count: int, is_streamed: bo
 def test_envelope_with_an_oversized_name_is_stored_whole() -> None:
     envelope = b'{"event":"a","fields":{"%b":"b"}}' % (b"k" * 70_000)
     assert [(entry.payload, entry.flaw) for entry in entries_of(HEC, envelope)] == [(envelope, Flaw.NOT_JSON)]
+
+
+@pytest.mark.parametrize("typo", ["strem", "streams", "Stream", "stream_form", "stream-from"])
+def test_only_a_misspelled_stream_parameter_is_rejected(typo: str) -> None:
+    query = MultiDict({"channel": "1", "auto_extract_timestamp": "true", "sourceType": "shop"})
+    hec_parser(query, is_raw=False)
+    query[typo] = "billing"
+    with pytest.raises(BadRequest, match=typo):
+        hec_parser(query, is_raw=False)
