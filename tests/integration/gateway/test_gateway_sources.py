@@ -136,26 +136,29 @@ async def test_fluent_bit_recipe_stores_lines_once_although_offsets_repeat(stage
     credentials = b64encode(f"fluent-bit:{await stage.token('fluent-bit')}".encode()).decode()
     headers = {"Authorization": f"Basic {credentials}", "Content-Type": "application/x-ndjson"}
 
-    async def send(lines: list[str], *, host: str = "web-1", file: str = "auth.log", further: str = "") -> int:
+    async def send(
+        lines: list[str], *, host: str = "web-1", file: str = "auth.log", read_at: float = 0.0, uri: str = uri
+    ) -> int:
         body = ""
         offset = 0
         for line in lines:
-            record = {"date": time.time(), "offset": offset, "log": line, "host": host, "file": file}
+            record = {"date": read_at or time.time(), "offset": offset, "log": line, "host": host, "file": file}
             body += json.dumps(record, separators=(",", ":")) + "\n"
             offset += len(line) + 1
-        async with http.session.post(URL(uri + further), data=body.encode(), headers=headers) as response:
+        async with http.session.post(URL(uri), data=body.encode(), headers=headers) as response:
             result = await response.json()
         assert (response.status, result.get("unrecognized")) == (200, None), result
         return int(result["records"] - result["duplicates"])
 
     monday, tuesday = ([f"2025-03-{day}T09:30:00Z sshd[7]: hi"] * 2 + ["x" * 40_000 + day] for day in ("10", "11"))
-    assert await send(monday) == 3
-    assert await send(monday) == 0  # read again, at another time
+    assert await send(monday, read_at=1.5) == 3
+    assert await send(monday, read_at=1.5) == 0  # a retry
     assert await send(tuesday) == 3  # after a rotation
     assert await send(monday, host="web-2") == 3
     assert await send(monday, file="other.log") == 3
     assert [record.text for record in stage.records("fluent-bit")] == monday + tuesday + monday + monday
-    assert [await send(["no timestamp"], further="&id=/date") for _ in range(2)] == [1, 1]
+    assert [await send(["no timestamp"]) for _ in range(2)] == [1, 1]
+    assert [await send(tuesday, uri=uri.replace("&id=/date", "")) for _ in range(2)] == [3, 0]  # read again
 
 
 async def test_changed_settings_stop_an_import_but_not_a_shipper(stage: Stage, http: HttpClient) -> None:
@@ -238,7 +241,8 @@ async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_dupl
 ) -> None:
     token = await stage.token("upgraded")
     event = b'{"id": "ev-1", "host": "web-1"}'
-    stage.client.post(event, id="ev-1~4112731e648c367041506b2a", headers={"host": "web-1"})
+    with Client(stage.cluster.master.address, token=token, timeout_s=PATIENCE_S) as sender:
+        sender.post(event, id="ev-1~4112731e648c367041506b2a", headers={"host": "web-1"})
     answer = await http.call("POST", URL("/v1/batch?id=/id&header=host:/host"), token=token, data=event)
     assert answer.json == {"records": 1, "duplicates": 1}
     assert "event=no_id_key" in gateway.log_file.read_text()
@@ -247,12 +251,14 @@ async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_dupl
 async def test_events_that_an_older_gateway_stored_are_not_stored_again(stage: Stage, http: HttpClient) -> None:
     """The events have fields that suggest more headers. If this fails, correct the code, not the file."""
     token = await stage.token("earlier")
-    for request in json.loads((VECTORS / "stored-earlier.json").read_text()):
+    requests = json.loads((VECTORS / "stored-earlier.json").read_text())
+    for request in requests:
         record = request["record"]
-        stage.client.post(record["payload"], id=record["id"], headers=record["headers"])
+        with Client(stage.cluster.master.address, token=token, timeout_s=PATIENCE_S) as sender:
+            sender.post(record["payload"], id=record["id"], headers=record["headers"])
         answer = await http.call("POST", URL(request["target"]), token=token, data=request["body"].encode())
         assert answer.json == {"records": 1, "duplicates": 1}, request
-    assert stage.records("earlier") == []
+    assert len(stage.records("earlier")) == len(requests)
 
 
 async def test_gateway_needs_cluster_id_key_to_derive_ids(tmp_path: Path) -> None:
