@@ -85,6 +85,7 @@ _DEPLOY = Policy(
         rules.omitted_nodes,
         rules.omitted_journals,
         rules.unfit_additions,
+        rules.early_retention,
         rules.blank_nodes,
     ),
     warns=(rules.unsigned_orders, recovery.unfinished_recovery),

@@ -234,6 +234,22 @@ def changed_erasure_keys(site: Site) -> Iterator[str]:
             )
 
 
+def early_retention(site: Site) -> Iterator[str]:
+    """The nodes are configured first, and retention cannot wait for an archiver whose consumer does not exist yet."""
+    archivers = [host for host in site.group("archivers") if host in site.reached]
+    new_archivers = [host for host in archivers if not site.reached[host]["client_addresses"].get("archivers")]
+    for host, survey in site.configured.items():
+        retention = site.hostvars[host].get("replicad_retention") or {}
+        is_enabled_now = retention and not site.configs[host].get("retention")
+        if new_archivers and survey["log_id"] and is_enabled_now and "wait_for" not in retention:
+            yield (
+                f"This run would enable retention before it sets up the archiver on {listed(new_archivers)}, so old"
+                " records could be deleted unarchived. Run deploy without replicad_retention first, or list the"
+                " archiver's consumer in its wait_for"
+            )
+            return
+
+
 def undone_erasures(site: Site) -> Iterator[str]:
     """A restore needs the saved orders and their keys, or the content that was erased after the backup returns."""
     file = site.directory / erasure_key.ORDERS_FILE

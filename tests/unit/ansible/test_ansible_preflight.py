@@ -56,7 +56,7 @@ class Cluster:
         self.fleet = fleet_dir
         self.hosts = {name: Played(root / name) for name in names}
         self.groups = {"replicad": list(names), "replicad_master": ["n1"], "replicad_workers": list(names[1:])}
-        self.hostvars = {
+        self.hostvars: dict[str, dict[str, Any]] = {
             name: {"ansible_host": f"{name}.{root.name}", "inventory_dir": str(root)} for name in (*names, "web")
         }
         self.down: set[str] = set()
@@ -610,6 +610,21 @@ def test_erasure_key_is_generated_once_on_request_and_never_needed_again(cluster
         for erasure in (True, False):
             assert list(cluster.check(playbook, erasure=erasure, restore_without_orders=True).erasure_keys) == keys
     assert not file.exists()
+
+
+def test_retention_is_not_enabled_ahead_of_the_archiver(cluster: Cluster) -> None:
+    cluster.hostvars["n1"]["replicad_retention"] = {"keep": "1d"}
+    cluster.check("deploy")
+    cluster.groups["replicad_archivers"] = ["n2"]
+    cluster.rejects("deploy", "enable retention before it sets up the archiver on n2")
+    cluster.hostvars["n1"]["replicad_retention"] = {"keep": "1d", "wait_for": ["archive"]}
+    cluster.check("deploy")
+
+    cluster.hostvars["n1"]["replicad_retention"] = {"keep": "1d"}
+    settings = cluster.hosts["n2"].path("/etc/replicad-archive/environment")
+    settings.parent.mkdir()
+    settings.write_text(f"# Written by Ansible.\nREPLICAD_ADDRESS={cluster.site().nodes['n1']['address']}\n")
+    cluster.check("deploy")
 
 
 def test_restore_needs_the_saved_orders_and_their_keys(cluster: Cluster) -> None:
