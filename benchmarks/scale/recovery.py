@@ -69,7 +69,9 @@ class Recovery:
         self._cluster.stop()
         yield from self._timed("verify", "cli", "verify", "--config", node.config_file, self._file)
         shutil.rmtree(node.data_dir)
-        yield from self._timed("restore", "cli", "restore", "--config", node.config_file, "--yes", self._file)
+        yield from self._timed(
+            "restore", "cli", "restore", "--config", node.config_file, "--yes", "--no-orders", self._file
+        )
 
     def replace(self) -> Results:
         """Wipe a worker, seed it if the checkout can, and wait until it has the entire log."""

@@ -236,6 +236,10 @@ async def test_http_has_all_methods(cluster: DevCluster, admin: Client, tmp_path
             assert (await http.call("POST", "/v1/consumers/web/reset?to=start")).json["position"] == 0
             [listed] = (await http.get("/v1/consumers")).json["consumers"]
             assert (listed["owner"], listed["warn_after_ms"], listed["action"]) == ("owner", 9_000_000, "reset")
+            assert not listed["archiver"]
+            assert (await http.call("POST", "/v1/consumers/web/reset?archiver=true")).json["archiver"]
+            assert (await http.call("POST", "/v1/consumers/web/reset?archiver=true&plain=true")).status == 400
+            assert not (await http.call("POST", "/v1/consumers/web/reset?plain=true")).json["archiver"]
             assert (await http.get("/v1/consumers/web/remove")).status == 405
             assert (await http.call("POST", "/v1/consumers/web/remove")).status == 200
             assert [(await http.get(f"/v1/consumers/{each}")).status for each in ("web", "", "Web")] == [404, 400, 400]
