@@ -325,6 +325,7 @@ class ErrorVariant(StrEnum):
     EVENT_TIME_DIFFERS = "EVENT_TIME_DIFFERS"  # Unavailable: the nodes have different search.event_time settings
     STREAMS_DIFFER = "STREAMS_DIFFER"  # Unavailable: the token's streams changed partway through the results
     QUERY_VERSION_DIFFERS = "QUERY_VERSION_DIFFERS"  # Unavailable: a search reached a node with newer matching rules
+    UNCONFIRMED = "UNCONFIRMED"  # Unavailable or NotMaster: only a possibly stale read can succeed on this node
     NO_ISSUER_KEYS = "NO_ISSUER_KEYS"  # Unavailable: the node could not fetch the keys that verify a signed token
     UNGROUPABLE = "UNGROUPABLE"  # BadRequest: one record's values are too many or too ambiguous for a count's groups
     INVALID_QUERY = "INVALID_QUERY"  # BadRequest: ``offset`` is the character index of the error in the query

@@ -63,9 +63,8 @@ class Shell:
 
     def query(self, arguments: str) -> str:
         """Run a `replicad-cli` query, then print and return its table. Column headings require a terminal."""
-        # At the default read level, the query could be served by a worker that is still missing some events.
         # All three nodes are still indexing them, so a busy machine can exceed the default timeout.
-        return self.show(f"replicad-cli {arguments} --level linearizable --timeout 60s", on_terminal=True)
+        return self.show(f"replicad-cli {arguments} --timeout 60s", on_terminal=True)
 
     def show(self, command: str, *, exit_code: int = ExitCode.OK, on_terminal: bool = False) -> str:
         """Echo and run a command, then print and return its output. Raises TourError on an unexpected exit code."""
@@ -127,7 +126,7 @@ def _prove(shell: Shell, results: str) -> None:
     _heading("3. It changed a supplier's bank account. Export evidence, which anyone can verify with the public keys.")
     evidence = f"{results}/break-in.evidence"
     shell.show(f"replicad-cli policy >{results}/policy")
-    shell.show(f"replicad-cli list user:{SECOND_ACCOUNT} --level linearizable --output evidence >{evidence}")
+    shell.show(f"replicad-cli list user:{SECOND_ACCOUNT} --output evidence >{evidence}")
     verify = f"replicad-cli verify-receipt --policy {results}/policy"
     shell.show(f"{verify} {evidence}", on_terminal=True)
     _explain("If you alter the events to blame another account, verification fails.")

@@ -108,7 +108,6 @@ async def history(request: web.Request) -> web.Response:
             where={"actor": actor} if actor else None,
             newest_first=True,
             limit=PAGE_SIZE,
-            level="linearizable",  # include a refund that was made just before
         )
     except BadRequest as error:
         raise web.HTTPBadRequest(text=error.message) from error

@@ -49,7 +49,7 @@ async def test_a_token_reads_only_its_customers_stream(browser):
     await browser.post(f"/refunds/{uuid4()}/5.00", headers={"Customer": "other"})
     access = await (await browser.get("/token")).json()
     with Client(token=access["token"]) as client:
-        assert [record.stream for record in client.list(level="linearizable")] == ["customer.acme"]
+        assert [record.stream for record in client.list()] == ["customer.acme"]
         with pytest.raises(Forbidden):
             client.count(stream="customer.other")
 

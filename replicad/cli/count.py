@@ -12,13 +12,14 @@ from typing import Any
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
-from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
 from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
-from replicad.client.read.counting import COUNT_LEVELS, CountRow, Counts, counts_json, parse_every, result_periods
+from replicad.client.read.counting import CountRow, Counts, counts_json, parse_every, result_periods
 from replicad.errors import BadRequest
+from replicad.log.limits import COMMITTED_LEVELS
 from replicad.text.csv_text import csv_head, csv_line
 from replicad.text.human import escape_text
 from replicad.text.periods import Periods
@@ -121,14 +122,7 @@ Examples:
     ),
 )
 @count_options
-@click.option(
-    "--level",
-    type=click.Choice(COUNT_LEVELS),
-    default="committed",
-    show_default=True,
-    help="Consistency level. committed counts only records that cannot be lost; linearizable also confirms with the "
-    "master that the result is up to date.",
-)
+@level_option(COMMITTED_LEVELS)
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @click.option("--scan", is_flag=True, help="Bypass the search index; much slower, but authoritative.")
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")

@@ -206,12 +206,17 @@ def output_failure(exc: OSError) -> Failure:
 
 def service_failure(error: ServiceError) -> Failure:
     """Convert a service error to a Failure. For posts, use :func:`post_failure`."""
+    remedy = _remedy(error)
+    if error.variant == ErrorVariant.LIMITED:
+        remedy = _remedy_if_limited()
+    elif error.variant == ErrorVariant.UNCONFIRMED:
+        remedy = "check `replicad-cli status`; for a result that may lack the newest records, add --level committed"
     return Failure(
         error.message,
         exit_code=error.exit_code,
         name=error.name,
         code=error.code,
-        remedy=_remedy_if_limited() if error.variant == ErrorVariant.LIMITED else _remedy(error),
+        remedy=remedy,
         facts=_facts(error),
     )
 

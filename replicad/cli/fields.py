@@ -8,11 +8,12 @@ from typing import Any
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
-from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
 from replicad.cli.options import FORMATS, Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.tables import Columns, value_in_pipe, value_on_terminal
 from replicad.client.read.counting import RecentFields, fields_json
+from replicad.log.limits import COMMITTED_LEVELS
 from replicad.text.csv_text import csv_head, csv_line
 from replicad.text.human import count_text
 from replicad.wire.public import PAGE_RECORDS
@@ -44,6 +45,7 @@ Examples:
     metavar="N",
     help="Maximum number of records to examine.",
 )
+@level_option(COMMITTED_LEVELS)
 @filter_options
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @partial(common_options, formats=(*FORMATS, "csv"))

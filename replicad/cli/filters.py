@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
@@ -103,6 +103,17 @@ def _joined_query(_ctx: click.Context, _parameter: click.Parameter, arguments: t
                 "the whole query in single quotes and any phrases in double quotes"
             )
     return " ".join(parts) or None
+
+
+def level_option(levels: Sequence[str]) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return the --level option of a read that ends."""
+    text = (
+        "Consistency level. confirmed includes all that a majority has acknowledged; committed needs no master, but may"
+        " be stale; linearizable also waits for posts with a lower write concern"
+    )
+    if "local" in levels:
+        text += "; local returns everything on the node, including records that can still be lost"
+    return click.option("--level", type=click.Choice(levels), default=levels[0], show_default=True, help=f"{text}.")
 
 
 def filter_options(command: Callable[..., None], *, include_system: bool = False) -> Callable[..., None]:

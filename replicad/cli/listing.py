@@ -12,7 +12,7 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
 from replicad.cli.errors import service_failure
-from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
 from replicad.cli.options import (
     FORMATS,
     Session,
@@ -132,8 +132,8 @@ Examples:
   # Show records from the last two hours
   replicad-cli list --since 2h
 
-  # Read your own post at offset 12, whichever node responds
-  replicad-cli list --min-offset 12 -n 1
+  # Read what a node has while the cluster has no master
+  replicad-cli list --level committed -n 10
 
   # Show the last 20 audit records
   replicad-cli list --header replicad:type=audit -n 20
@@ -158,14 +158,7 @@ Examples:
     ),
 )
 @range_options
-@click.option(
-    "--level",
-    type=click.Choice(LEVELS),
-    default="committed",
-    show_default=True,
-    help="Consistency level. committed returns only records that cannot be lost; local returns everything on the node; "
-    "linearizable returns committed records and confirms with the master that they are up to date.",
-)
+@level_option(LEVELS)
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @filter_options
 @printing_options
@@ -179,8 +172,8 @@ def command(
 ) -> None:
     """Print records from the log.
 
-    Records are read from the first node that responds. That node may be a worker that lags behind the
-    master; see --level and --min-offset. With filters, --last and --limit apply to the matching records.
+    The result includes every record that a majority had acknowledged when the command began; see --level.
+    With filters, --last and --limit apply to the matching records.
     """
     # --from 0 does not exclude anything, so it is compatible with --last.
     if read_options["last"] is not None and read_options["from_offset"]:

@@ -33,6 +33,7 @@ from replicad.cli.output import Output, OutputClosed
 from replicad.cli.records import RecordPrinter, printing_options
 from replicad.client.nodes import OnOutage
 from replicad.errors import ServiceError
+from replicad.log.limits import TAIL_LEVELS
 
 
 def _start(text: str) -> int | Literal["end"]:
@@ -73,7 +74,7 @@ Examples:
 @click.option("-n", "--last", type=count, metavar="N", help="Start with the last N records.")
 @click.option(
     "--level",
-    type=click.Choice(("committed", "local")),
+    type=click.Choice(TAIL_LEVELS),
     default="committed",
     show_default=True,
     help="Consistency level. committed returns only records that cannot be lost; local returns everything on the node.",

@@ -76,7 +76,7 @@ from replicad.client.types import (
 )
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
-from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
+from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32, TAIL_LEVELS
 from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
 from replicad.log.streams import id_in_stream
@@ -89,7 +89,6 @@ from replicad.wire.timeline import ORDERS
 Results = list[PostResult]  # defined here because the `list` method shadows the builtin inside the class
 Consumers = list[Consumer]
 
-_TAIL_LEVELS = tuple(level for level in LEVELS if level != "linearizable")
 _cached_lane_key = lru_cache(LaneKey)  # every post needs a key, and most share the same one
 
 
@@ -459,7 +458,7 @@ class AsyncClient:
         *,
         last: int | None = None,
         limit: int | None = None,
-        level: str = "committed",
+        level: str = "confirmed",
         min_offset: int | None = None,
         before_offset: int | None = None,
         newest_first: bool = False,
@@ -476,10 +475,10 @@ class AsyncClient:
             from_offset: The offset to start at. Default: the oldest record that the node retains.
             last: Read the last N matching records instead of starting at ``from_offset``.
             limit: The maximum number of records to return.
-            level: "committed" reads only records that can no longer be lost, and "local" reads everything on the node.
-                "linearizable" is like "committed", but is guaranteed to include everything committed before the call.
-            min_offset: Wait until the node has the record at this offset. Pass the offset of your last post to read
-                your own writes from any node.
+            level: "confirmed" includes every record that a majority had acknowledged before the call, and fails if no
+                master confirms that. "committed" needs no master, but may lack the newest records. "linearizable" also
+                waits for posts with a lower write concern. "local" includes records that can still be lost.
+            min_offset: Wait until the node has the record at this offset.
             before_offset: Read only records below this offset.
             newest_first: Read backwards from the end of the log, or from ``before_offset``, down to ``from_offset``.
             order: "arrival" for offset order, or "event" to sort by event time and then by offset. ``newest_first``,
@@ -521,14 +520,14 @@ class AsyncClient:
             BadRequest: The query is invalid. The error's ``offset`` is the zero-based character position of the
                 problem.
             OffsetExpired: Retention has deleted the next record. You can resume at the error's ``offset``.
-            Unavailable: No node responded within the client's timeout, the token's stream permissions changed during
-                the read, or the next record is corrupt on all nodes. In the last case, you can resume at the error's
-                ``offset``.
+            Unavailable: No node responded or no master confirmed within the client's timeout, the token's stream
+                permissions changed during the read, or the next record is corrupt on all nodes. In the last case, you
+                can resume at the error's ``offset``.
             PeerError: A node skipped or repeated a record.
 
         Example:
             >>> posted = await client.post("anna logged in", headers={"app": "portal"})
-            >>> async for record in client.list(headers={"app": "portal"}, since="1h", min_offset=posted.offset):
+            >>> async for record in client.list(headers={"app": "portal"}, since="1h"):
             ...     print(record.text)
             anna logged in
         """
@@ -554,7 +553,7 @@ class AsyncClient:
         *,
         last: int | None = None,
         limit: int | None = None,
-        level: str = "committed",
+        level: str = "confirmed",
         min_offset: int | None = None,
         before_offset: int | None = None,
         newest_first: bool = False,
@@ -571,7 +570,7 @@ class AsyncClient:
             from_offset: The offset to start at. Default: the oldest record that the node retains.
             last: Read the last N matching records instead of starting at ``from_offset``.
             limit: The maximum total number of records to return.
-            level: "committed", "local" or "linearizable".
+            level: "confirmed", "committed", "linearizable" or "local".
             min_offset: Wait until the node has the record at this offset.
             before_offset: Read only records below this offset.
             newest_first: Read backwards from the end.
@@ -591,7 +590,7 @@ class AsyncClient:
 
         Example:
             >>> posted = await client.post("hello")
-            >>> async for records in client.list_batches(posted.offset, limit=1, min_offset=posted.offset):
+            >>> async for records in client.list_batches(posted.offset, limit=1):
             ...     print([record.text for record in records])
             ['hello']
         """
@@ -619,7 +618,7 @@ class AsyncClient:
         *,
         limit: int = 100,
         newest_first: bool = False,
-        level: str = "committed",
+        level: str = "confirmed",
         min_offset: int | None = None,
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
@@ -633,7 +632,7 @@ class AsyncClient:
             cursor: The previous page's ``next_cursor``. Default: the first page.
             limit: The maximum number of records to return.
             newest_first: Start with the latest event.
-            level: "committed" or "linearizable"; see :meth:`list`.
+            level: "confirmed", "committed" or "linearizable"; see :meth:`list`.
             min_offset: Wait until the node has the record at this offset.
             explained: See :meth:`list`.
             **filters: See :meth:`list`. Here, ``since`` and ``until`` refer to event time unless you pass ``clock``.
@@ -645,7 +644,7 @@ class AsyncClient:
         Example:
             >>> for day in ("2025-03-14", "2025-03-12"):
             ...     posted = await client.post({"time": day, "ship": "Ada"})
-            >>> first = await client.page(where={"ship": "Ada"}, limit=1, min_offset=posted.offset)
+            >>> first = await client.page(where={"ship": "Ada"}, limit=1)
             >>> second = await client.page(first.next_cursor, where={"ship": "Ada"}, limit=1)
             >>> first.records[0].event_time().day, second.records[0].event_time().day, second.next_cursor
             (12, 14, None)
@@ -775,7 +774,7 @@ class AsyncClient:
         """
         offset = checked_number("from_offset", from_offset) or 0
         from_begin = from_offset is None or last is not None
-        level = checked_level(level, _TAIL_LEVELS)
+        level = checked_level(level, TAIL_LEVELS)
         last = checked_last(last, offset)
         match = filter_of(filters, default_stream=self._stream)
         read_range = Range(offset, level, match, follow=True, from_begin=from_begin)
@@ -798,7 +797,7 @@ class AsyncClient:
         sum: str | None = None,
         top: int | None = None,
         rarest: int | None = None,
-        level: str = "committed",
+        level: str = "confirmed",
         from_offset: int | None = None,
         before_offset: int | None = None,
         min_offset: int | None = None,
@@ -820,7 +819,7 @@ class AsyncClient:
             sum: Also add up this field's numbers in each row, and rank the rows by the sum. Excludes ``distinct``.
             top: Return only the N most frequent values of ``by``, ranked across all buckets.
             rarest: Return only the N least frequent values. Cannot be combined with ``top``.
-            level: "committed" or "linearizable"; see :meth:`list`.
+            level: "confirmed", "committed" or "linearizable"; see :meth:`list`.
             from_offset: The offset to start at. Default: the oldest record that the node retains.
             before_offset: Count only records below this offset.
             min_offset: Wait until the node has the record at this offset.
@@ -837,7 +836,7 @@ class AsyncClient:
         Example:
             >>> for user in ("anna", "li", "anna"):
             ...     posted = await client.post({"verb": "shred", "user": user})
-            >>> counts = await client.count("verb:shred", by="user", min_offset=posted.offset)
+            >>> counts = await client.count("verb:shred", by="user")
             >>> counts.total, [(row.values, row.count) for row in counts.rows]
             (3, [(('anna',), 2), (('li',), 1)])
         """
@@ -867,6 +866,7 @@ class AsyncClient:
         *,
         limit: int = PAGE_RECORDS,
         timezone: str | None = None,
+        level: str = "confirmed",
         min_offset: int | None = None,
         all_notes: bool = False,
         **filters: Unpack[FilterOptions],
@@ -877,18 +877,19 @@ class AsyncClient:
             query: See :meth:`list`. Default: all records.
             limit: The maximum number of records to examine. The search stops early at 10,000 distinct fields.
             timezone: See :meth:`list`.
+            level: See :meth:`count`.
             min_offset: Wait until the node has the record at this offset.
             all_notes: See :meth:`count`.
             **filters: See :meth:`list`.
 
         Example:
             >>> posted = await client.post({"verb": "stamp", "user": {"name": "anna"}})
-            >>> recent = await client.fields("verb:stamp", min_offset=posted.offset)
+            >>> recent = await client.fields("verb:stamp")
             >>> [(field.name, field.example) for field in recent.fields]
             [('user.name', 'anna'), ('verb', 'stamp')]
         """
         match = filter_of({"query": query, "timezone": timezone, **filters}, default_stream=self._stream)
-        request = counting.fields_request(match, limit=limit, min_offset=min_offset)
+        request = counting.fields_request(match, limit=limit, level=level, min_offset=min_offset)
         recent = await counting.recent_fields(request, partial(self._nodes.search, rpcs.FIELDS))
         return await counting.with_further_hints(recent, match, self._nodes.page) if all_notes else recent
 
@@ -1213,7 +1214,7 @@ class AsyncClient:
         *,
         last: int | None = None,
         limit: int | None = None,
-        level: str = "committed",
+        level: str = "confirmed",
         min_offset: int | None = None,
         before_offset: int | None = None,
         newest_first: bool = False,
@@ -1232,7 +1233,7 @@ class AsyncClient:
             from_offset: The offset to start at. Default: the oldest record that the node retains.
             last: Read the last N matching records instead of starting at ``from_offset``.
             limit: The maximum total number of records to return.
-            level: "committed" or "linearizable".
+            level: "confirmed", "committed" or "linearizable".
             min_offset: Wait until the node has the record at this offset.
             before_offset: Read only records below this offset.
             newest_first: Read backwards from the end.

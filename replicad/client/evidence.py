@@ -42,7 +42,7 @@ def describe(read_range: Range, last: int | None = None) -> str:
     if match.extract:
         raise BadRequest("evidence contains only stored content; omit extract")
     if read_range.level == "local":
-        raise BadRequest("evidence contains only committed records; use the level committed or linearizable")
+        raise BadRequest("evidence contains only committed records; use a level other than local")
     options = {
         "id": match.id,
         "author": match.author,

@@ -250,7 +250,9 @@ async def may_miss_deleted(match: Filter, begin: int, read_page: ReadPage) -> bo
     ``begin`` is the log's start offset. Raises ServiceError.
     """
     if begin and match.since_ms and match.clock == "arrival":  # only arrival times are ordered by offset
-        request = pb.ListRequest(from_offset=begin, limit=1, filter=pb.Filter(include_system=True))
+        request = pb.ListRequest(
+            from_offset=begin, limit=1, level=pb.LEVEL_COMMITTED, filter=pb.Filter(include_system=True)
+        )
         with suppress(OffsetExpired):
             page = await read_page(request)
             if page.records:
@@ -376,6 +378,7 @@ async def _has_match(match: Filter, offsets: range, read_page: ReadPage) -> bool
                 from_offset=offsets.start or None,
                 before_offset=before_offset,
                 newest_first=True,
+                level=pb.LEVEL_COMMITTED,  # a hint must not wait for a master
                 limit=1,
             )
             page = await read_page(request)

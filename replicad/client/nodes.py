@@ -120,6 +120,7 @@ class Nodes:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self._timeout_s if timeout_s is None else timeout_s)
         last_node_error = ""  # the most recent error message sent by a node
+        unconfirmed: ServiceError | None = None
         while True:
             address = self.route.current
             candidates = self._candidates()
@@ -131,9 +132,12 @@ class Nodes:
             except ServiceError as error:
                 if not self._should_retry(error):
                     raise
+                unconfirmed = _unconfirmed(error, unconfirmed)
                 delay_s = self._choose_node_and_delay(error, address)
                 if loop.time() + delay_s >= deadline:
                     self._availability.failed(error)
+                    if unconfirmed:
+                        raise unconfirmed from None
                     # The last attempt may have had almost no time, so don't let its timeout hide the real cause.
                     if last_node_error and type(error) is Unavailable and not (error.from_node or error.variant):
                         raise Unavailable(f"{error.message} (last response: {last_node_error})") from error
@@ -389,7 +393,9 @@ class Nodes:
                     state.timeouts += 1
                 if state.heard:
                     state.give_up_at = loop.time() + self._timeout_s
-                await self._pause_or_raise(cursor, exc, address, state.give_up_at)
+                    state.unconfirmed = None
+                state.unconfirmed = _unconfirmed(exc, state.unconfirmed)
+                await self._pause_or_raise(cursor, exc, address, state)
                 outage.record_failure(exc, loop.time())
                 if cursor.waits_forever:
                     yield []
@@ -424,13 +430,14 @@ class Nodes:
         state.outage.record_response()
         return lists or [[]]
 
-    async def _pause_or_raise(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
+    async def _pause_or_raise(self, cursor: Cursor, error: ServiceError, tried: str, state: _ReadState) -> None:
         """Back off before retrying a failed read, or raise ServiceError if it cannot be retried."""
         now = asyncio.get_running_loop().time()
         if not self._should_retry(error):
             raise error
         delay_s = self._choose_node_and_delay(error, tried)
         waits_forever = cursor.waits_forever
+        give_up_at = state.give_up_at
         cursor.failed(error, now)
         if cursor.corruption is not None:  # allow one timeout for another node to supply the record, even in a tail
             error = cursor.corruption
@@ -440,7 +447,7 @@ class Nodes:
         attempt_s = LAST_ATTEMPT_S if error.from_node and delay_s else 0.0
         if not waits_forever and now + delay_s + attempt_s >= give_up_at:
             self._availability.failed(error)
-            raise error
+            raise cursor.corruption or state.unconfirmed or error
         await asyncio.sleep(delay_s)
 
     def _candidates(self) -> list[Connection]:
@@ -479,6 +486,7 @@ class _ReadState:
     give_up_at: float  # event loop time; extended by every RPC that receives a response
     timeouts: int = 0  # RPC timeouts since the last success
     heard: bool = False  # the current RPC has received a response
+    unconfirmed: ServiceError | None = None  # see _unconfirmed()
 
 
 class _StaleNodes:
@@ -543,6 +551,13 @@ class _Outage:
         if self._reported:
             self._reported = False
             self._on_outage(None)
+
+
+def _unconfirmed(error: ServiceError, earlier: ServiceError | None) -> ServiceError | None:
+    """Return the latest rejection that shows that a stale read would succeed. A node that is down must not hide it."""
+    if error.variant == ErrorVariant.UNCONFIRMED:
+        return error
+    return None if error.from_node and not isinstance(error, OutcomeUnknown) else earlier
 
 
 def _seconds_or_none(timeout_ms: int) -> float | None:

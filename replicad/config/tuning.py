@@ -76,6 +76,10 @@ class Tuning:
     read_bytes: int = 1 << 20
     #: How long a read waits for a required record, and for a majority to confirm the master.
     read_wait_s: float = 30.0
+    #: How long a confirmed read waits for the master and its majority. Clients allow more for an attempt by default.
+    confirm_s: float = 2.0
+    #: How long a worker then waits for the records, before it leaves the read to the master.
+    catch_up_wait_s: float = 0.5
 
     # --- proofs ---
     #: Maximum interval between the starts of cosigning rounds while callers are waiting. Cheap rounds repeat sooner.

@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from importlib.resources import files
-from itertools import chain
 from typing import Any, NamedTuple
 
 import yaml
@@ -42,6 +41,7 @@ from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.count_metrics import count_metrics
+from replicad.gateway.csv_results import send_csv_download, send_csv_page
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import Reservation, TokenLimits
@@ -59,10 +59,10 @@ from replicad.gateway.problems import (
 from replicad.gateway.progress import ProgressReporter
 from replicad.gateway.responses import in_chunks, send, send_json, send_metrics, text_response, write, write_all
 from replicad.gateway.search_results import (
+    BEGIN,
     RecordFormat,
     RecordPage,
     count_parts,
-    events_of,
     explanation_headers,
     fields_parts,
     page_explanation,
@@ -79,18 +79,13 @@ from replicad.limits.callers import is_subject
 from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.log.streams import Streams, id_in_stream
 from replicad.process import exposition
-from replicad.text.csv_text import csv_head, fields_csv
 from replicad.text.json_text import to_json
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.record_text import TimeView, record_parts
+from replicad.wire.record_text import record_parts
 from replicad.wire.records import Record
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 STATUS_TIMEOUT_S = 3.0  # short token verification timeout, so that status requests report outages quickly
-
-NEXT_OFFSET = "Replicad-Next-Offset"  # set on a CSV page if more records may follow
-NEXT_CURSOR = "Replicad-Next-Cursor"  # likewise, in event time order
-BEGIN = "Replicad-Begin"  # set on CSV pages and event streams if retention has deleted older records
 
 _RECORD = "/v1/records/"  # followed by a record ID
 _RECEIPT = "/v1/receipts/"  # followed by a record ID
@@ -284,16 +279,21 @@ class Api:
         return await send(request, hec.failure(Unavailable(why)) if why else hec.healthy())
 
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send one page of records, as JSON or CSV."""
+        """Send one page of records as JSON or CSV, or all of them as CSV."""
         token = requests.token_of(request)
-        query, is_csv, columns, with_fields, timeline, view = requests.list_options(request)
+        query, is_csv, columns, with_fields, timeline, view, download = requests.list_options(request)
+        if download:
+            async with self._limits.admitted(request, token, peer):
+                with self._limits.export(token, peer):
+                    sending = send_csv_download(request, self._cluster, token, download, columns=columns, view=view)
+                    return await self._limits.time_slice(token).run(sending)
 
         async def send_page() -> web.StreamResponse:
             response = await self._cluster.list_records(token, query)
             explanation = await page_explanation(query, response, partial(self._cluster.list_records, token))
             page = RecordPage.of(response, explanation)
             if is_csv:
-                return await _send_csv(request, page, columns, view)
+                return await send_csv_page(request, page, columns, view)
             return await send_json(request, _page_parts(page, with_fields=with_fields))
 
         if timeline is None:
@@ -306,7 +306,7 @@ class Api:
                 timeline_page(self._cluster, token, timeline, report=progress.report, reserve_memory=reserve)
             )
             if is_csv:
-                return await _send_csv(request, page, columns, view)
+                return await send_csv_page(request, page, columns, view)
             return await progress.send_result(_page_parts(page, with_fields=with_fields))
 
         return await self._run_long_query(request, token, peer, send_timeline)
@@ -549,34 +549,6 @@ def _route_of(path: str) -> str:
         if path.startswith(prefix):
             return prefix
     return hec.PATHS.get(path, path)
-
-
-async def _send_csv(
-    request: web.BaseRequest, page: RecordPage, columns: Sequence[str], view: TimeView
-) -> web.StreamResponse:
-    """Send a page of results as CSV. The page metadata goes in HTTP headers because CSV has no place for it."""
-    headers = {**HEADERS, **explanation_headers(page.explanation), "Content-Type": "text/csv; charset=utf-8"}
-    if page.begin:
-        headers[BEGIN] = str(page.begin)
-    if page.has_more:
-        headers[NEXT_OFFSET] = str(page.next_offset)
-    if page.next_cursor:
-        headers[NEXT_CURSOR] = page.next_cursor
-    response = web.StreamResponse(headers=headers)
-    if request.method != "HEAD":
-        await write_all(request, response, _csv_chunks(page, columns, view))
-    return await send(request, response)
-
-
-def _csv_chunks(page: RecordPage, columns: Sequence[str], view: TimeView) -> Iterator[bytes]:
-    """Return the CSV header and one row per record, restricted to ``columns`` if any are specified."""
-    # Other requests can only run between chunks. Even a short row can be slow to parse, so emit one chunk per row.
-    if not columns:
-        lines = (view.csv_line(record, page.explanation.event_time_fields) for record in page.records)
-        parts = chain([view.csv_head], lines)
-        return map(str.encode, parts) if view.is_event else in_chunks(parts)
-    field_lines = (fields_csv(event.cells(columns, view.zone)) for event in events_of(page))
-    return map(str.encode, chain([csv_head(columns)], field_lines))
 
 
 def _page_parts(page: RecordPage, *, with_fields: bool) -> Iterator[str]:

@@ -14,6 +14,7 @@ from replicad.address import is_local
 from replicad.admin.status import StatusResult, survey
 from replicad.client import availability, consumers, evidence, proofs
 from replicad.client.connection import Connection, Connections, first_ready
+from replicad.client.cursor import Cursor
 from replicad.client.nodes import Nodes
 from replicad.client.read.cursors import Search
 from replicad.client.read.reading import run_cursor
@@ -185,7 +186,7 @@ class ClusterClient:
         """Return a page of records. Raises ServiceError."""
         return await self._nodes.page(request, token=token)
 
-    def read(self, token: str, cursor: Search) -> RecordBatches:
+    def read(self, token: str, cursor: Cursor) -> RecordBatches:
         """Yield a batch of records, which may be empty, for each response to the cursor. Raises ServiceError."""
         return self._nodes.read(cursor, token=token)
 

@@ -148,7 +148,7 @@ class TokenLimits:
         return _held(self._streams, caller)
 
     def export(self, token: str, peer: str) -> AbstractContextManager[None]:
-        """Return a context manager that holds an evidence export slot. Raises RateLimited.
+        """Return a context manager that holds a slot for an evidence or CSV export. Raises RateLimited.
 
         An export can last for hours, so it would block posts and reads if it used the memory quota instead.
         """

@@ -288,8 +288,10 @@ paths:
         - name: format
           in: query
           description: >-
-            CSV responses include the Replicad-Next-Offset header if more records may follow, and the Replicad-Begin
-            header if retention has deleted older records.
+            Without `limit` and `cursor`, CSV contains all matches. If the download fails, its last row starts with
+            `ERROR:` and the connection is closed without completing the response. A CSV page has the
+            Replicad-Next-Offset header if more records may follow. Replicad-Begin is set if retention has deleted
+            older records.
           schema: {type: string, enum: [json, csv], default: json}
         - {name: fields, in: query, description: Up to 64 comma-separated fields to use as CSV columns., schema: {type: string, minLength: 1}}
         - name: field
@@ -301,9 +303,10 @@ paths:
         - name: level
           in: query
           description: >-
-            committed: records that one node knows to be committed, which may lag behind the master. linearizable:
-            includes every post that succeeded before the read. local: also includes records that may still be lost.
-          schema: {type: string, enum: [committed, linearizable, local], default: committed}
+            confirmed: includes every post that a majority had acknowledged before the read, or fails with 503.
+            committed: needs no master, but may lack the newest records. linearizable: also waits for posts with a
+            lower write concern. local: also includes records that may still be lost.
+          schema: {type: string, enum: [confirmed, committed, linearizable, local], default: confirmed}
         - $ref: "#/components/parameters/min_offset"
         - $ref: "#/components/parameters/q"
         - $ref: "#/components/parameters/streams"
@@ -381,7 +384,7 @@ paths:
             Choose the bucket width automatically (minimum one second) so that the matches span at most this many
             buckets. Cannot be combined with `every`, `timezone`, `by`, `distinct` or `sum`.
           schema: {type: integer, minimum: 2, maximum: 1000}
-        - {name: level, in: query, schema: {type: string, enum: [committed, linearizable], default: committed}}
+        - {name: level, in: query, schema: {type: string, enum: [confirmed, committed, linearizable], default: confirmed}}
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/before"
         - $ref: "#/components/parameters/scan"
@@ -414,6 +417,7 @@ paths:
       description: Requires the `reader` role. Fails with 503 if the query takes more than 30 s.
       parameters:
         - {name: limit, in: query, description: The maximum number of records to examine., schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+        - {name: level, in: query, schema: {type: string, enum: [confirmed, committed, linearizable], default: confirmed}}
         - $ref: "#/components/parameters/min_offset"
         - $ref: "#/components/parameters/q"
         - $ref: "#/components/parameters/streams"
@@ -499,7 +503,7 @@ paths:
         `{"error":"..."}` and the connection is closed without completing the response.
       parameters:
         - {name: limit, in: query, schema: {type: integer, minimum: 1}}
-        - {name: level, in: query, schema: {type: string, enum: [committed, linearizable], default: committed}}
+        - {name: level, in: query, schema: {type: string, enum: [confirmed, committed, linearizable], default: confirmed}}
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/before"
         - $ref: "#/components/parameters/scan"
@@ -1267,6 +1271,7 @@ components:
         detail: {type: string}
         offset: {type: integer, format: int64, description: "For posts, the offset of the record with this ID."}
         position: {type: integer, description: "For an invalid `q`, the 1-based position of the error in Unicode characters."}
+        unconfirmed: {type: boolean, description: "No master has confirmed the read. With level=committed, it would return a possibly stale result."}
     PostProblem:
       allOf:
         - $ref: "#/components/schemas/Problem"

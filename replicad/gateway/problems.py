@@ -84,6 +84,8 @@ def problem_json(error: ServiceError, *, is_post: bool = False) -> str:
         fields["applied"] = Applied.NO if error.applied is Applied.NOT_A_POST else error.applied
     if error.id:
         fields["id"] = error.id
+    if error.variant == ErrorVariant.UNCONFIRMED:
+        fields["unconfirmed"] = True
     if error.variant == ErrorVariant.INVALID_QUERY:
         fields["position"] = (error.offset or 0) + 1  # 1-based, as in the error message
     elif error.offset is not None:

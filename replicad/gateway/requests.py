@@ -36,7 +36,7 @@ from replicad.ingest.options import (
     timezone_option,
     without,
 )
-from replicad.log.limits import MAX_INT64
+from replicad.log.limits import COMMITTED_LEVELS, LEVELS, MAX_INT64
 from replicad.log.record import HISTORY_HEADER, id_fault
 from replicad.log.streams import SYSTEM_STREAM, id_in_stream
 from replicad.log.voters import MAX_VOTERS
@@ -86,6 +86,7 @@ class ListOptions(NamedTuple):
     with_fields: bool  # include each record's fields (JSON only)
     timeline: TimelineOptions | None  # replaces ``request`` if order=event
     view: TimeView  # CSV only
+    download: Range | None  # replaces both ``request`` and ``timeline`` if CSV is requested without a page
 
 
 class CountOptions(NamedTuple):
@@ -231,7 +232,7 @@ def list_options(request: web.BaseRequest) -> ListOptions:
     which = ("from", "before", "newest_first", "scan", "limit", "level", "min_offset", "order", "cursor")
     how = ("format", "fields", "with_fields", "progress")
     options, record_filter = _options_and_filter(request, *which, *how, repeatable=("field",))
-    level = LEVEL_NUMBERS.get(options.get("level", "committed"))
+    level = LEVEL_NUMBERS.get(options.get("level", "confirmed"))
     if level is None:
         raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(LEVEL_NUMBERS)}")
     page_format = options.get("format", "json")
@@ -255,7 +256,14 @@ def list_options(request: web.BaseRequest) -> ListOptions:
         raise BadRequest("CSV includes the groups of `extract` only as columns; list their names in `fields`")
     zone = zone_of(timezone_option(options)) if "timezone" in options else None
     view = TimeView.of(clock=record_filter.clock, order=options.get("order", "arrival"), zone=zone)
-    return ListOptions(query, page_format == "csv", columns, wants_fields(request), timeline, view)
+    download = None
+    if page_format == "csv" and "limit" not in options and "cursor" not in options:
+        download = replace(
+            _range(options, record_filter, levels=LEVELS),
+            order=options.get("order", "arrival"),
+            newest_first=query.newest_first,
+        )
+    return ListOptions(query, page_format == "csv", columns, wants_fields(request), timeline, view, download)
 
 
 def _timeline_options(request: web.BaseRequest, options: Mapping[str, str], match: Filter) -> TimelineOptions | None:
@@ -270,7 +278,7 @@ def _timeline_options(request: web.BaseRequest, options: Mapping[str, str], matc
     if "-1" in (options.get("from"), options.get("before")):
         raise BadRequest("order=event cannot continue from an offset; pass the page's `next_cursor` as `cursor`")
     read_range = replace(
-        _committed_range(options, match),
+        _range(options, match),
         order=order,
         newest_first=_flag(options, "newest_first"),
         limit=_number(options, "limit", least=1, most=PAGE_RECORDS) or PAGE_RECORDS,
@@ -332,15 +340,15 @@ def evidence_range(request: web.BaseRequest) -> Range:
     """Return the range of records to export as evidence."""
     _no_order(request)
     options, record_filter = _options_and_filter(request, "from", "before", "limit", "level", "min_offset", "scan")
-    return _committed_range(options, record_filter)
+    return _range(options, record_filter)
 
 
-def _committed_range(options: Mapping[str, str], record_filter: Filter) -> Range:
+def _range(options: Mapping[str, str], record_filter: Filter, *, levels: Sequence[str] = COMMITTED_LEVELS) -> Range:
     start = _number(options, "from")
     end = _number(options, "before")
     return Range(
         start or 0,
-        checked_level(options.get("level", "committed"), ("committed", "linearizable")),
+        checked_level(options.get("level", "confirmed"), levels),
         record_filter,
         limit=_number(options, "limit", least=1),
         min_offset=_number(options, "min_offset"),
@@ -391,7 +399,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         timezone=timezone_option(options),
         distinct=options.get("distinct"),
         sum=options.get("sum"),
-        level=options.get("level", "committed"),
+        level=options.get("level", "confirmed"),
         scan=_flag(options, "scan"),
         from_offset=_number(options, "from"),
         before_offset=_number(options, "before"),
@@ -410,9 +418,10 @@ def count_options(request: web.BaseRequest) -> CountOptions:
 
 def fields_request(request: web.BaseRequest) -> pb.FieldsRequest:
     """Build a request for the fields of the most recent matching records."""
-    options, record_filter = _options_and_filter(request, "limit", "min_offset")
+    options, record_filter = _options_and_filter(request, "limit", "level", "min_offset")
     limit = _number(options, "limit", least=1, most=PAGE_RECORDS) or PAGE_RECORDS
-    return counting.fields_request(record_filter, limit=limit, min_offset=_number(options, "min_offset"))
+    level = options.get("level", "confirmed")
+    return counting.fields_request(record_filter, limit=limit, level=level, min_offset=_number(options, "min_offset"))
 
 
 def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.ReceiptRequest:

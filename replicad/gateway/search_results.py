@@ -36,6 +36,7 @@ from replicad.wire.public import record_of
 from replicad.wire.record_text import record_parts
 from replicad.wire.records import Record
 
+BEGIN = "Replicad-Begin"  # set on CSV and event streams if retention has deleted older records
 MAX_VALUE_CHARS = 4_000_000  # total for all rows; below the client library's limit, as queries run concurrently
 HEADER_BYTES = 1400  # limit for each of the query and hint headers; nginx rejects response heads over 4 KiB
 
@@ -136,16 +137,6 @@ async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_
     is_empty = is_first and not page.has_more and not page.records
     hints = await further_hints(match, explanation, read_page, is_empty=is_empty, offsets=offsets)
     return with_hints(explanation, hints)
-
-
-def events_of(page: RecordPage) -> Iterator[Event]:
-    """Parse a page's records into events, using the same event time fields as the node.
-
-    Parsing can be slow, so callers should yield to the event loop after each event.
-    """
-    time_fields = time_fields_with(page.explanation.event_time_fields)
-    for record in page.records:
-        yield Event(record, time_fields)
 
 
 def record_format(explanation: Explanation | None, *, with_fields: bool) -> RecordFormat:

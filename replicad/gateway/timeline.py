@@ -115,7 +115,7 @@ async def timeline_page(
     if previous is None:
         is_empty = cursor.is_exhausted and not records
         read_page = probe_reader(cluster, token, report)
-        explanation = await _with_result_hints(explanation, read_range, read_page, is_empty=is_empty)
+        explanation = await with_result_hints(explanation, read_range, read_page, is_empty=is_empty)
     elif rules != previous.rules:
         raise BadRequest(
             "the cursor is no longer valid, because the token's streams, search.event_time or the nodes' release have"
@@ -139,9 +139,10 @@ async def timeline_page(
     )
 
 
-async def _with_result_hints(
+async def with_result_hints(
     explanation: Explanation, read_range: Range, read_page: ReadPage, *, is_empty: bool
 ) -> Explanation:
+    """Add the hints about the whole range, including the part that has not been returned yet."""
     offsets = range(read_range.from_offset, read_range.end)
     hints = await further_hints(read_range.filter, explanation, read_page, is_empty=is_empty, offsets=offsets)
     if read_range.from_begin and await may_miss_deleted(read_range.filter, offsets.start, read_page):

@@ -36,8 +36,13 @@ from replicad.wire.v1 import log_pb2 as internal
 MAX_SKIPPED_AUTHORS = 256  # each one adds a condition to the query
 PAGE_RECORDS = 1000  # the default if the request does not specify a limit
 
-LEVEL_NUMBERS = {"committed": pb.LEVEL_COMMITTED, "local": pb.LEVEL_LOCAL, "linearizable": pb.LEVEL_LINEARIZABLE}
-_LEVELS = {pb.LEVEL_UNSPECIFIED: "committed"} | {number: name for name, number in LEVEL_NUMBERS.items()}
+LEVEL_NUMBERS = {
+    "confirmed": pb.LEVEL_UNSPECIFIED,
+    "committed": pb.LEVEL_COMMITTED,
+    "local": pb.LEVEL_LOCAL,
+    "linearizable": pb.LEVEL_LINEARIZABLE,
+}
+_LEVELS = {number: name for name, number in LEVEL_NUMBERS.items()}
 _ROLES = {"master": pb.ROLE_MASTER, "worker": pb.ROLE_WORKER}
 
 
@@ -158,6 +163,7 @@ def decode_tail(data: bytes) -> ReadRequest:
     request = parse_request(pb.TailRequest, data)
     if request.level == pb.LEVEL_LINEARIZABLE:
         raise BadRequest("level: Tail does not support LEVEL_LINEARIZABLE; use LEVEL_COMMITTED")
+    request.level = request.level or pb.LEVEL_COMMITTED
     return _read_request(request)
 
 

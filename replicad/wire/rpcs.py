@@ -201,6 +201,9 @@ PEER_CHECKPOINT = Rpc(
     f"{_REPLICATION}/Checkpoint", replication.CheckpointRequest, replication.CheckpointResponse, _NODES
 )
 PEER_SIGHTINGS = Rpc(f"{_REPLICATION}/ExchangeSightings", replication.Sightings, replication.Sightings, _NODES)
+PEER_COMMIT_SIZE = Rpc(
+    f"{_REPLICATION}/CommitSize", replication.CommitSizeRequest, replication.CommitSizeResponse, _NODES
+)
 AUDIT = Rpc(f"{_REPLICATION}/Audit", replication.AuditRequest, replication.AuditResponse, _NODES)
 COSIGN = Rpc(f"{_REPLICATION}/Cosign", replication.CosignRequest, replication.CosignResponse, _NODES)
 

@@ -39,6 +39,7 @@ class History:
     committed: int = 0  # the commit size implied by acknowledgments and reads so far
     lowest_offsets: dict[str, int] = field(default_factory=dict)  # ``committed`` at the start of each post, by ID
     linearizable_reads: int = 0
+    default_counts: int = 0
     roots: set[tuple[int, bytes]] = field(default_factory=set)  # size and root of each cosigned checkpoint
     proofs: Counter[str] = field(default_factory=Counter)  # number of verified receipts and checkpoints
     searches: list[Search] = field(default_factory=list)
@@ -80,6 +81,12 @@ class History:
         self.linearizable_reads += 1
         for offset, message_id in ids.items():
             self.read(offset, message_id)
+
+    def counted(self, node: str, *, total: int, committed: int) -> None:
+        """Record a count at the default level that started at the last of ``committed`` records."""
+        if committed and not total:
+            raise Violation(f"a default count on {node} lacks offset {committed - 1}, which was committed before")
+        self.default_counts += 1
 
     def status(
         self, node: str, *, epoch: int, commit_size: int, is_open: bool, rss_mib: int = 0, disk: int = 0

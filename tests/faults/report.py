@@ -23,6 +23,7 @@ def lines(results: Sequence[Result]) -> Iterator[str]:
         yield f"{count:>8} posts {outcome}"
     yield f"{sum(len(each.seen) for each in histories):>8} offsets read as committed"
     yield f"{sum(each.linearizable_reads for each in histories):>8} linearizable reads"
+    yield f"{sum(each.default_counts for each in histories):>8} counts at the default level"
     rss_mib = max((mib for each in histories for mib in each.rss_mib.values()), default=0)
     yield f"{rss_mib:>8} MiB of memory at the most, of any node"
     outages = sum((result.tally.outages for result in results), Counter[str]())

@@ -301,5 +301,6 @@ def test_no_fault_loses_a_message(tmp_path: Path) -> None:
     assert result.tally.kills
     assert result.history.safe
     assert result.history.linearizable_reads
+    assert result.history.default_counts
     assert result.history.searches
     assert result.history.search_kills

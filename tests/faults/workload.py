@@ -16,7 +16,7 @@ from replicad.client.connection import Connections, read_response
 from replicad.core.health import Reason
 from replicad.errors import NotFound, OffsetExpired, OutcomeUnknown, ServiceError, VerificationError
 from replicad.log.receipt import parse_receipt
-from replicad.v1.log_pb2 import PostRequest, PostResponse
+from replicad.v1.log_pb2 import CountRequest, Filter, PostRequest, PostResponse
 from replicad.wire import rpcs
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
@@ -76,6 +76,7 @@ class Workload:
                     group.create_task(self._post_in_bursts(partial(self._post_unary, connections, concern)))
                 for name in self._cluster.names:
                     group.create_task(self._read_linearizably(connections, name))
+                    group.create_task(self._count_by_default(connections, name))
                 tail = group.create_task(self._tail(clients[0]))
                 group.create_task(self._prove(clients[1]))
                 group.create_task(self._read(own))
@@ -205,7 +206,7 @@ class Workload:
             name = self._rng.choice(list(own))
             start = max(0, self.history.commit_sizes.get((name, self._cluster.disk_numbers[name]), 0) - 30)
             try:
-                async for record in own[name].list(start, limit=100, include_system=True):
+                async for record in own[name].list(start, limit=100, level="committed", include_system=True):
                     self.history.read(record.offset, record.id)
             except ServiceError:
                 pass  # the node is unreachable, or its copy of these records is corrupt
@@ -231,6 +232,19 @@ class Workload:
                             _, bodies = decode_list_response(response)
                             ids |= {record.offset: record.id for records in bodies for record in records}
                 self.history.read_linearizably(name, ids, committed=committed)
+            await asyncio.sleep(next_at - loop.time())
+
+    async def _count_by_default(self, connections: Connections, name: str) -> None:
+        """Likewise keep counting on one node at the default level, starting at the newest acknowledged record."""
+        loop, address = asyncio.get_running_loop(), self._cluster.nodes[name].address
+        while not self._over.is_set():
+            committed, next_at = self.history.committed, loop.time() + READ_S
+            request = CountRequest(from_offset=max(0, committed - 1), filter=Filter(include_system=True))
+            with suppress(ServiceError, TimeoutError):
+                async with asyncio.timeout_at(next_at):
+                    connection = await connections.to(address).ready()
+                    response = await connection.call(rpcs.COUNT, request, timeout_s=READ_S)
+                self.history.counted(name, total=response.total, committed=committed)
             await asyncio.sleep(next_at - loop.time())
 
     async def _look(self, own: dict[str, AsyncClient]) -> None:

@@ -117,7 +117,7 @@ class RawLog:
         from_offset: int = 0,
         *,
         limit: int = 0,
-        level: str = "",
+        level: str = "committed",
         min_offset: int | None = None,
         since_ms: int | None = None,
         until_ms: int | None = None,

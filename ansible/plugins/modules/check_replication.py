@@ -63,7 +63,7 @@ def check_replication(
         return posted
 
     def check_node(name: str, offset: str) -> None:
-        arguments = ("list", "--from", offset, "--min-offset", offset, "--limit", "1")
+        arguments = ("list", "--from", offset, "--min-offset", offset, "--limit", "1", "--level", "committed")
         if [each.get("text") for each in cluster.call(*arguments, addresses=[nodes[name]])["objects"]] != [text]:
             raise ModuleError(f"{name} has a different record at offset {offset}")
 

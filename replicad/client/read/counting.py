@@ -40,7 +40,7 @@ from replicad.client.hints import (
 from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
 from replicad.errors import BadRequest, OffsetExpired, PeerError
-from replicad.log.limits import MAX_UINT32
+from replicad.log.limits import COMMITTED_LEVELS, MAX_UINT32
 from replicad.query.filters import Filter
 from replicad.query.hints import HintCode
 from replicad.text.periods import MONTH_MS, WEEK_MS, YEAR_MS, Periods, periods_of
@@ -56,7 +56,6 @@ MAX_VALUE_CHARS = 32_000_000  # total for all rows
 ENOUGH_FIELDS = 10_000
 
 RESTARTS = 2  # how many times a count restarts after retention deletes part of its range
-COUNT_LEVELS = ("committed", "linearizable")
 
 Values = tuple[str | None, ...]
 _CountCall = Callable[[pb.CountRequest], Awaitable[pb.CountResponse]]
@@ -98,7 +97,7 @@ class Counts:
         by: The field names that correspond to ``values``.
         every_ms: The bucket width, or 0 without ``every``. A month is represented as 31 days, and a year as 366.
         offsets: The offsets that were searched.
-        stale: Whether the node was out of sync with the master, in which case recent records may be missing.
+        stale: Whether recent records may be missing, which requires the level "committed".
         explanation: How the node interpreted the request.
         missing: The number of records that contain none of the ``by`` fields, even if their rows were excluded.
         distinct_field: The ``distinct`` argument, or "". If set, the rows are ranked by it instead of by frequency.
@@ -176,7 +175,7 @@ def count_request(
     timezone: str | None = None,
     distinct: str | None = None,
     sum: str | None = None,
-    level: str = "committed",
+    level: str = "confirmed",
     scan: bool = False,
     from_offset: int | None = None,
     before_offset: int | None = None,
@@ -185,7 +184,7 @@ def count_request(
     """Build a request from the arguments to :meth:`AsyncClient.count`. Raises BadRequest."""
     request = pb.CountRequest(
         filter=match.encode(),
-        level=LEVEL_NUMBERS[checked_level(level, COUNT_LEVELS)],
+        level=LEVEL_NUMBERS[checked_level(level, COMMITTED_LEVELS)],
         scan=scan,
         from_offset=checked_number("from_offset", from_offset),
         before_offset=checked_number("before_offset", before_offset),
@@ -231,12 +230,15 @@ def parse_every(every: timedelta | str) -> Periods:
     return Periods(every_ms)
 
 
-def fields_request(match: Filter, *, limit: int = PAGE_RECORDS, min_offset: int | None = None) -> pb.FieldsRequest:
+def fields_request(
+    match: Filter, *, limit: int = PAGE_RECORDS, level: str = "confirmed", min_offset: int | None = None
+) -> pb.FieldsRequest:
     """Build a request from the arguments to :meth:`AsyncClient.fields`. Raises BadRequest."""
     if not checked_number("limit", limit):
         raise BadRequest(f"limit must be at least 1, not {limit}")
     min_offset = checked_number("min_offset", min_offset)
-    return pb.FieldsRequest(filter=match.encode(), limit=min(limit, MAX_UINT32), min_offset=min_offset)
+    number = LEVEL_NUMBERS[checked_level(level, COMMITTED_LEVELS)]
+    return pb.FieldsRequest(filter=match.encode(), level=number, limit=min(limit, MAX_UINT32), min_offset=min_offset)
 
 
 async def count_all(

@@ -47,9 +47,8 @@ class BulkRead(Cursor):
         offset = self.next_offset
         if read_range.follow:
             return log_pb2.TailRequest(from_offset=offset, level=read_range.level, blocks=True).SerializeToString()
-        request = log_pb2.ListRequest(
-            from_offset=offset, level=read_range.level, min_offset=read_range.min_offset, blocks=True
-        )
+        level = "" if read_range.level == "confirmed" else read_range.level
+        request = log_pb2.ListRequest(from_offset=offset, level=level, min_offset=read_range.min_offset, blocks=True)
         if read_range.end < MAX_INT64:
             request.limit = read_range.end - offset
         elif read_range.limit and self.left:
@@ -61,7 +60,7 @@ class BulkRead(Cursor):
         if read_range.filter.has_times:
             request.since_ms = read_range.filter.since_ms
             request.until_ms = read_range.filter.until_ms
-        if self.commit_size > offset and read_range.level == "committed":
+        if self.commit_size > offset and read_range.level in ("confirmed", "committed"):
             # Failing over to a lagging node must not cut the list short, so make it wait for any requested records that
             # a previous node had. With a time filter, their end offset cannot be derived from the limit.
             needed_size = self.commit_size

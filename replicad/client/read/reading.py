@@ -180,7 +180,7 @@ async def _read_range(
                 read_range = replace(read_range, limit=limit, min_offset=existing.min_offset)
         else:
             # The matches could be anywhere. Collect them newest first, then restore log order.
-            backwards = _cursor_for(replace(existing, newest_first=True, limit=last), may_bulk_read=False)
+            backwards = cursor_for(replace(existing, newest_first=True, limit=last), may_bulk_read=False)
             matches = [record async for records in read(backwards) for record in records]
             matches.reverse()
             may_bulk_read = may_bulk_read and not backwards.streams
@@ -193,7 +193,7 @@ async def _read_range(
         # A search normally learns the log size from its first page. This extra request serves to redirect the client to
         # the master, because workers reject linearizable bulk reads. Otherwise a worker would forward every page.
         read_range = read_range.within(await _log_size(nodes, read_range, may_bulk_read=True))
-    cursor = _cursor_for(read_range, may_bulk_read=may_bulk_read)
+    cursor = cursor_for(read_range, may_bulk_read=may_bulk_read)
     if backwards is not None:
         cursor.explanation = backwards.explanation
         cursor.streams = backwards.streams
@@ -311,7 +311,7 @@ class Explainer:
             self._on_explained(explanation)
 
 
-def _cursor_for(read_range: Range, *, may_bulk_read: bool) -> Cursor:
+def cursor_for(read_range: Range, *, may_bulk_read: bool) -> Cursor:
     """Return the cheapest cursor that can read the range, following the rules in the module docstring."""
     if read_range.order == "event":
         return Timeline(read_range)

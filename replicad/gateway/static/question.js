@@ -10,6 +10,8 @@ import { Problem, gatewayNow, get, getCount, getCsv, getFields, getLines, getWit
 import { orderOf } from "./state.js";
 import { resolved } from "./times.js";
 
+const CSV_ROWS = 1000; // per page
+
 /** Convert an object to query parameter pairs, omitting null and "". Arrays become repeated parameters. */
 function pairsOf(parameters) {
   return Object.entries(parameters)
@@ -67,7 +69,7 @@ export class Question {
 
   /** Return a page of CSV; see getCsv(). */
   async csv(further, signal) {
-    const page = await getCsv("v1/records", this.#pinned({ newest_first: true, format: "csv", ...further }), signal);
+    const page = await getCsv("v1/records", this.#pinned({ newest_first: true, format: "csv", limit: CSV_ROWS, ...further }), signal);
     this.#checkStreams(page.streams);
     return page;
   }

@@ -27,6 +27,7 @@ from replicad.server.services.outcome import OutcomeService
 from replicad.server.services.post.service import PostService
 from replicad.server.services.proofs.service import ProofService
 from replicad.server.services.proofs.timestamps import TimestampService
+from replicad.server.services.reading.confirmation import ConfirmationService
 from replicad.server.services.reading.service import ReadingService
 from replicad.server.services.repair import RepairClient, RepairService
 from replicad.server.services.replication import ReplicationService
@@ -66,7 +67,8 @@ class Services:
         post = PostService(node, gate, restraint, silence)
         outcomes = OutcomeService(node)
         retention = RetentionService(node, written_ms=store.written_ms)
-        search = SearchService(node)
+        confirmation = ConfirmationService(node, peers)
+        search = SearchService(node, confirmation)
         self.keys = KeyService(node, signer)
         self.audit = AuditService(node, gate, self.keys)
         self.monitoring = Monitoring(node, gate, health)
@@ -90,7 +92,8 @@ class Services:
             ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),
             TimestampService(node),
-            ReadingService(node),
+            confirmation,
+            ReadingService(node, confirmation),
             RepairService(node, store, corruption, fetch=same_log_fetcher(node.config, node.tls, store)),
             ReplicationService(node, peers),
             search,

@@ -6,6 +6,16 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class CommitSizeRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class CommitSizeResponse(_message.Message):
+    __slots__ = ("size",)
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    size: int
+    def __init__(self, size: _Optional[int] = ...) -> None: ...
+
 class Sightings(_message.Message):
     __slots__ = ("clock_ms", "senders", "archivers")
     class SendersEntry(_message.Message):

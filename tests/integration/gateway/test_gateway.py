@@ -411,3 +411,22 @@ async def test_concurrent_posts_get_their_own_results(http: HttpClient, has_inva
     page = await http.get(f"/v1/records?from={min(offsets)}&level=linearizable")
     texts = {record["offset"]: record["text"] for record in page.json["records"]}
     assert [texts[offset] for offset in offsets] == list(map(str, range(40)))
+
+
+@pytest.mark.parametrize("order", ["", "&newest_first=true", "&order=event"])
+async def test_csv_without_a_limit_is_complete(http: HttpClient, order: str) -> None:
+    stream = f"csv-{new_id()}".lower()
+    lines = "".join(f'{{"n":{number}}}\n' for number in range(1200))
+    assert (await http.call("POST", f"/v1/batch?stream={stream}", data=lines)).status == 200
+    url = f"/v1/records?stream={stream}&format=csv&fields=n{order}"
+    headers = {"Authorization": f"Bearer {TOKEN}"}
+
+    async with http.session.get(url, headers=headers) as table:
+        numbers = [int(row.strip('"')) for row in (await table.text()).splitlines()[1:]]
+        assert numbers == sorted(range(1200), reverse="newest" in order)
+        assert "Replicad-Next-Offset" not in table.headers
+    async with http.session.get(f"{url}&limit=1000", headers=headers) as page:
+        assert len((await page.text()).splitlines()) <= 1001
+        assert "Replicad-Next-Offset" in page.headers
+    async with http.session.get(f"{url}&q=n:none&before=0", headers=headers) as empty:
+        assert len((await empty.text()).splitlines()) == 1

@@ -217,6 +217,22 @@ async def test_a_worker_with_a_full_disk_does_not_keep_readers_waiting(cluster: 
     await wait_in_sync(logs)
 
 
+@pytest.mark.parametrize("reserve", [0, "4MiB"])
+async def test_default_reads_are_complete_while_the_disks_are_full(cluster: DevCluster, logs: Logs) -> None:
+    posted = await logs["node-1"].post(b"the last one", w=3)
+    for name in ("node-1", "node-2"):
+        fill(cluster.node(name), left=0)
+    await post_until_full(logs["node-1"], Ledger())
+    for node in cluster.nodes:
+        async with AsyncClient(node.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+            assert (await client.count("last")).total == 1
+            for records in (client.list(posted.offset), client.list(query="last")):
+                first, *_ = [record async for record in records]
+                assert (first.offset, first.committed) == (posted.offset, True)
+    for name in ("node-1", "node-2"):
+        make_room(cluster.node(name))
+
+
 async def test_readers_do_not_see_a_commit_size_that_a_full_disk_did_not_store(cluster: DevCluster, logs: Logs) -> None:
     """A read with min_offset includes that offset or fails, and a tail does not spin."""
     node = cluster.node("node-2")

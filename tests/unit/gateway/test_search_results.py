@@ -14,14 +14,13 @@ import pytest
 
 from replicad.client.hints import Explanation, explanation_of
 from replicad.errors import BadRequest, ErrorVariant, RateLimited, Unavailable
-from replicad.gateway.api import _csv_chunks
 from replicad.gateway.buckets import count_in_buckets
 from replicad.gateway.cluster import should_retry
+from replicad.gateway.csv_results import _rows
 from replicad.gateway.limits import TokenLimits
 from replicad.gateway.requests import CountOptions
 from replicad.gateway.search_results import (
     MAX_VALUE_CHARS,
-    RecordPage,
     count_parts,
     explanation_headers,
     page_explanation,
@@ -122,8 +121,8 @@ def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:
     records = [pb.Record(payload=b'{"created": "2023-07-10"}'), pb.Record(payload=b"{}")]
     page = pb.ListResponse(records=records, explanation=pb.Explanation(query_version=3, event_time_fields=["created"]))
     for columns, view in ((["created"], TimeView()), ([], TimeView(is_event=True))):
-        chunks = _csv_chunks(RecordPage.of(page, explanation_of(page.explanation)), columns, view)
-        assert len(list(chunks)) == 1 + len(records)
+        chunks = _rows(map(record_of, records), explanation_of(page.explanation), columns, view)
+        assert len(list(chunks)) == len(records)
 
 
 @pytest.mark.parametrize("padding", [0, 200_000])
@@ -145,8 +144,8 @@ def test_a_record_has_its_fields_as_a_query_sees_them(padding: int) -> None:
 
 def test_the_column_with_the_payload_cannot_be_forged() -> None:
     page = pb.ListResponse(records=[pb.Record(payload=b'{"@payload":1}'), pb.Record(payload=b"\xff")])
-    chunks = _csv_chunks(RecordPage.of(page, Explanation("*", "arrival")), ["@payload"], TimeView())
-    assert list(chunks)[1:] == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
+    chunks = _rows(map(record_of, page.records), Explanation("*", "arrival"), ["@payload"], TimeView())
+    assert list(chunks) == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
 
 
 def test_a_stream_does_not_wait_for_nodes_that_differ_in_the_time_of_events() -> None:

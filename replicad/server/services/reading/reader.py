@@ -1,10 +1,12 @@
 """Read records on behalf of a caller, enforcing its read level and memory quota and translating errors.
 
-There are three read levels:
+There are four read levels:
 
 - ``local``: all records on this node's disk. A new master may still truncate the most recent ones.
 - ``committed``: the records that this node knows to be committed, which never change.
-- ``linearizable``: like ``committed``, but guaranteed to include every record acknowledged before the read started.
+- ``confirmed``: like ``committed``, but including all that a majority had acknowledged when the read started; see
+  :mod:`replicad.server.services.reading.confirmation`.
+- ``linearizable``: like ``confirmed``, but for any write concern, so it may have to wait for records to commit.
 
 A committed record becomes *visible* only after this node has also persisted the commit size, so that a restart cannot
 retract records that readers have already seen.
@@ -30,7 +32,6 @@ from replicad.limits.quota import Share
 from replicad.log.base import check_kept
 from replicad.log.batch import Batch
 from replicad.log.block import EncodedBlock, contents_bytes
-from replicad.log.limits import LEVELS
 from replicad.server.services.context import NodeContext
 from replicad.text.json_text import time_text
 
@@ -57,7 +58,7 @@ class LogReader:
 
     async def readable_size(self, level: str, min_size: int = 0) -> int:
         """Wait until at least ``min_size`` records are readable at this level, and return the readable size."""
-        level = self.checked_level(level, LEVELS)
+        level = self.checked_level(level, ("committed", "linearizable", "local"))
         if level == "linearizable":
             # Every record that this master has acknowledged, at any write concern, is on its disk.
             min_size = max(min_size, self._runtime.log.stored_size)
@@ -93,9 +94,9 @@ class LogReader:
         return size
 
     def is_stale(self, level: str) -> bool:
-        """Return whether other nodes may have more records. Raises Unavailable if the committed logs have forked."""
+        """Return whether the result may lack records. Raises Unavailable if the committed logs have forked."""
         self._runtime.check_readable(level)
-        return not self._runtime.is_in_sync
+        return level != "confirmed" and not self._runtime.is_in_sync
 
     async def check_kept(self, offset: int) -> None:
         """Raise OffsetExpired if retention has deleted the record on this node."""

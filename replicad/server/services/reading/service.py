@@ -16,12 +16,13 @@ from functools import partial
 from replicad.errors import BadRequest
 from replicad.log.batch import Batch
 from replicad.log.body import decode_body
-from replicad.log.limits import MAX_INT64
+from replicad.log.limits import MAX_INT64, TAIL_LEVELS
 from replicad.log.parsing import parse_request
 from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
 from replicad.log.tree import edge_of
 from replicad.query.filters import Filter
 from replicad.server.services.context import NodeContext
+from replicad.server.services.reading.confirmation import ConfirmationService
 from replicad.server.services.reading.parts import ALL_TIMES, Part, next_part, part_bytes
 from replicad.server.services.reading.reader import TAIL_HEARTBEAT_S, LogReader, bodies_bytes
 from replicad.server.services.service import Service
@@ -31,13 +32,12 @@ from replicad.wire.frames import encode_batch
 from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 
-TAIL_LEVELS = ("local", "committed")  # a tail is unbounded, so it cannot be linearizable
-
 
 class ReadingService(Service):
     """Sends records in their stored format. Every node serves reads from its own disk."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, confirmation: ConfirmationService) -> None:
+        self._confirmation = confirmation
         self._runtime = node.runtime
         self._reader = LogReader(node)
 
@@ -52,16 +52,19 @@ class ReadingService(Service):
         until_ms = min(request.until_ms, MAX_INT64) if request.HasField("until_ms") else MAX_INT64
         call.trace.set_filter(Filter(since_ms=since_ms, until_ms=until_ms))
         min_size = request.min_offset + 1 if request.HasField("min_offset") else 0
-        stop = await self._reader.readable_size(request.level, min_size)
-        commit_size = await self._runtime.visible_size("committed")
         records_left = request.limit or MAX_INT64
-
         # A time filter skips records. Without one, the exact offsets to send are known in advance.
         has_times = request.HasField("since_ms") or request.HasField("until_ms")
+        end = MAX_INT64 if has_times else request.from_offset + records_left
+        level = request.level or "confirmed"
+        if level == "confirmed":
+            commit_size = await self._confirmation.readable_size(min_size=min_size, end=end)
+            stop = min(commit_size, end)
+        else:
+            stop = min(await self._reader.readable_size(level, min_size), end)
+            commit_size = await self._runtime.visible_size("committed")
         if has_times:
             call.trace.searches(range(request.from_offset, stop))
-        else:
-            stop = min(stop, request.from_offset + records_left)
         read_from = partial(self._read, call, stop=stop, times=range(since_ms, until_ms))
 
         offset = request.from_offset
@@ -73,7 +76,7 @@ class ReadingService(Service):
             reading = asyncio.create_task(read_from(offset, limit=records_left))  # prefetch the next part
             reading.add_done_callback(_retrieve_exception)  # the client may disconnect in the meantime
             held_bytes = part_bytes(part)
-            response = self._response(request.level, commit_size, part)
+            response = self._response(level, commit_size, part)
             call.trace.returned(part.record_count, part.offsets, only_system=part.only_system)
             del part
             yield response
@@ -84,7 +87,7 @@ class ReadingService(Service):
         if not has_times and offset < stop:
             raise await self._reader.missing(call.share, offset)
         if not has_sent:
-            yield self._response(request.level, commit_size)  # an empty response still carries the commit size
+            yield self._response(level, commit_size)  # an empty response still carries the commit size
 
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Tail: send records as they arrive. While the log is idle, send an empty response periodically."""

@@ -23,6 +23,7 @@ from replicad.search.index.catalog import SearchIndex
 from replicad.search.index.splits import IndexLimits
 from replicad.search.process.pool import ProcessFailed, ProcessPool
 from replicad.server.services.context import NodeContext
+from replicad.server.services.reading.confirmation import ConfirmationService
 from replicad.server.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
 from replicad.server.services.search.indexer import Indexer
 from replicad.server.services.search.responder import SearchResponder
@@ -40,7 +41,7 @@ _Response = pb.ListResponse | pb.CountResponse | pb.FieldsResponse
 
 
 class SearchService(Service):
-    """Serves searches from this node's copy of the log. Only linearizable reads involve the master."""
+    """Serves searches from this node's copy of the log."""
 
     METRICS = (
         Metric("indexed_records", "Records in this node's search index. Searches scan any other committed records."),
@@ -51,7 +52,8 @@ class SearchService(Service):
         ),
     )
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, confirmation: ConfirmationService) -> None:
+        self._confirmation = confirmation
         self._runtime = node.runtime
         self._reader = LogReader(node)
         self._node = node
@@ -149,13 +151,7 @@ class SearchService(Service):
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter, count_by=[*request.by, *filter(None, [request.distinct, request.sum])])
         parsed = await self._responder.parse(request, call.principal, call.share)
-        try:
-            response.size = await self._reader.readable_size(request.level, request.min_size)
-        except NotMaster:
-            # This error forwards the request to the master, which ties up part of the caller's memory quota until the
-            # response arrives. Wait for ``min_size`` records here first, where waiting reserves no memory.
-            await self._reader.readable_size("committed", request.min_size)
-            raise
+        response.size = await self._readable_size(request)
         response.begin = self._runtime.store.begin
         start = response.begin if request.from_offset is None else request.from_offset
         await self._reader.check_kept(start)
@@ -175,6 +171,13 @@ class SearchService(Service):
             searched = range(start, response.next_offset)
         if isinstance(response, pb.ListResponse) and response.begin and request.before_offset == 0:
             response.retention = await self._reader.retention_hint(response.begin)
+        if (
+            isinstance(response, pb.ListResponse)
+            and self._runtime.commit_on_disk < stop
+            and request.level == "confirmed"
+        ):
+            for record in response.records:  # the search knows only the commit size on disk, and the disk is full
+                record.committed = True
         response.has_more = bool(unsearched)
         if not request.filter.checks_query_version and _is_part_of_result(request, response):
             self._check_same_query_version()
@@ -187,6 +190,17 @@ class SearchService(Service):
         else:  # the index counts records without reporting their offsets
             call.trace.returned(response.total, [searched], only_system=False)
         return response.SerializeToString()
+
+    async def _readable_size(self, request: public.ReadRequest) -> int:
+        try:
+            if request.level == "confirmed":
+                return await self._confirmation.readable_size(min_size=request.min_size, end=request.before_offset)
+            return await self._reader.readable_size(request.level, request.min_size)
+        except NotMaster:
+            # This error forwards the request to the master, which ties up part of the caller's memory quota until the
+            # response arrives. Wait for ``min_size`` records here first, where waiting reserves no memory.
+            await self._reader.readable_size("committed", request.min_size)
+            raise
 
     def _check_same_query_version(self) -> None:
         """Raise Unavailable if the client could combine this response with one that follows other matching rules."""

@@ -15,7 +15,7 @@ import random
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import cast
+from typing import Any, cast
 
 import grpc
 from grpc import aio
@@ -30,7 +30,7 @@ from replicad.core.messages import (
     Promise,
     Refused,
 )
-from replicad.errors import PeerError
+from replicad.errors import PeerError, Unavailable
 from replicad.net.backoff import backoff_s
 from replicad.net.calls import is_cancelled, next_message
 from replicad.process.logger import Logger
@@ -41,6 +41,7 @@ from replicad.server.transport.peers.outbox import BatchEncoder, Outbox
 from replicad.server.transport.peers.port_watch import PortWatch
 from replicad.server.transport.tls import NodeTls
 from replicad.wire import rpcs
+from replicad.wire.errors import error_of_call
 from replicad.wire.frames import decode_worker_frame, encode_master_frame
 
 RECONNECT_MIN_S = 0.1  # initial backoff, and the minimum delay even when the backoff is cut short
@@ -86,6 +87,7 @@ class Dialer:
         self._encode = encode
         self._port_watch = PortWatch(node, runtime, has_tls=tls is not None)
         self._outbox: Outbox | None = None  # while a stream is open
+        self._channel: aio.Channel | None = None  # likewise
         self._attempt: asyncio.Timeout | None = None  # set while connecting; giving it a deadline aborts the attempt
         self._must_redial = False  # whether redial() was called during the current attempt
         self._skip_wait = asyncio.Event()
@@ -110,6 +112,20 @@ class Dialer:
             self._skip_wait.set()
         if has_called and self._attempt is not None and self._attempt.when() is None:
             self._attempt.reschedule(asyncio.get_running_loop().time() + HURRIED_S)
+
+    async def call(self, rpc: rpcs.Rpc[Any, Any], request: bytes) -> bytes:
+        """Send a unary RPC over the stream's connection, which saves a handshake. Raises ServiceError."""
+        if self._channel is None:
+            raise Unavailable(f"there is no connection to {self.name}")
+        method: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(rpc.path)
+        try:
+            return await method(request, metadata=token_metadata(self._live.config))
+        except aio.AioRpcError as exc:
+            raise error_of_call(exc) or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
+        except asyncio.CancelledError:
+            if is_cancelled():  # this task, as opposed to only the RPC
+                raise
+            raise Unavailable(f"the connection to {self.name} was closed") from None
 
     async def run(self) -> None:
         """Keep reconnecting until canceled."""
@@ -194,6 +210,7 @@ class Dialer:
         call = replicate(aiter(outbox), metadata=token_metadata(self._live.config))
         outbox.on_hang_up = lambda: loop.call_later(HANG_UP_S, call.cancel)
         self._outbox = outbox
+        self._channel = channel
         self._runtime.peer_up(self.name, outbox)
         if self._must_redial:
             outbox.hang_up("the connection must be reestablished")
@@ -228,6 +245,7 @@ class Dialer:
         """Notify the runtime that the stream has closed or, if it never opened, that the peer is unreachable."""
         was_open = self._outbox is not None
         self._outbox = None
+        self._channel = None
         if was_open:
             outbox.hang_up(reason)
             self._runtime.peer_down(self.name, outbox, outbox.reason or reason)
@@ -255,6 +273,13 @@ class Peers:
             for node in config.nodes
             if node.name != config.node
         ]
+
+    async def call(self, name: str, rpc: rpcs.Rpc[Any, Any], request: bytes) -> bytes:
+        """Send a unary RPC to node ``name`` over the existing connection. Raises ServiceError."""
+        for dialer in self.dialers:
+            if dialer.name == name:
+                return await dialer.call(rpc, request)
+        raise Unavailable(f"{name} is not in this node's config")
 
     def redial(self, reason: str) -> None:
         """Reestablish all connections, one at a time so that posts can continue."""
