@@ -32,6 +32,7 @@ from replicad.query.event import HEADER_PREFIX, UNPARSED, Event, is_builtin_fiel
 from replicad.query.filters import Filter
 from replicad.query.mentions import any_mention, mentions_of
 from replicad.query.parser import parse_query, query_regexes
+from replicad.query.record import split_event_id
 from replicad.query.regexes import check_regexes
 from replicad.query.text import Contains, MailAddress, Payload, Words
 from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase
@@ -39,7 +40,6 @@ from replicad.query.values import ContainsWords, Equals, EqualsIgnoringCase
 Pair = tuple[int, int]  # a record's offset and time_ms
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_PART_ID = re.compile(r"(?P<event>.+)\.(?P<number>[0-9]{1,9})(?:~[0-9])?")
 _READ_GAP = 256  # reading this many unneeded records is cheaper than another request
 _COMPRESSED = (b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd", b"PK\x03\x04")  # gzip, zstd and zip
 _EXAMPLES = 10
@@ -128,8 +128,10 @@ class Terms:
                     f"case-sensitive, or a pattern such as {leaf.field}:*part*"
                 )
         if match.query:
-            check_regexes(query_regexes(match.query))
-        mentions = mentions_of(parse_query(match.query), condition=self._condition) if match.query else None
+            check_regexes(query_regexes(match.query, match.timezone))
+        mentions = (
+            mentions_of(parse_query(match.query, match.timezone), condition=self._condition) if match.query else None
+        )
         self._any_mention = any_mention(caveat.condition for caveat in mentions.caveats) if mentions else None
 
     def are_mentioned(self, candidate: Candidate) -> bool:
@@ -343,12 +345,12 @@ class Selection:
 
 def _event_key(record: Record) -> tuple[str, ...]:
     """Identify the event that the gateway split into this record and others. Return () if it is not such a part."""
-    number, _, count = record.headers.get(PART_HEADER, "").partition("/")
-    part_id = _PART_ID.fullmatch(record.id) if count else None
-    if part_id is None or part_id["number"] != number:
+    event_id = split_event_id(record)
+    if not event_id:
         return ()
+    _, _, count = record.headers[PART_HEADER].partition("/")
     # Long part IDs are trimmed at the start. The author keeps other writers from attaching their own records.
-    return (record.author, record.stream, part_id["event"][-HASH_CHARS:], count)
+    return (record.author, record.stream, event_id[-HASH_CHARS:], count)
 
 
 def _queries_in(read_record: Record) -> str:

@@ -30,7 +30,7 @@ from replicad.files import exists
 from replicad.log.checkpoint import is_of_log
 from replicad.progress import Progress, ReportProgress
 from replicad.search.index.catalog import DRAFT_NAME
-from replicad.search.index.splits import SPLIT_NAME, delete, disk_bytes
+from replicad.search.index.splits import SEALED_NS, SPLIT_NAME, delete, disk_bytes, mark_sealed
 from replicad.security.keyring import keyring_of
 from replicad.server.node.missing_keys import missing_keys
 from replicad.server.services.search.indexer import EVICT_BELOW_BYTES
@@ -111,6 +111,8 @@ def _send_splits(link: SeedLink, index: Path, room_bytes: int, progress: ReportP
                 files = {path.name: stack.enter_context(path.open("rb")) for path in split.iterdir()}
             except OSError:
                 continue
+            if any(os.fstat(file.fileno()).st_mtime_ns != SEALED_NS for file in files.values()):
+                continue  # the receiver would use it before hashing it
             link.send_header(split.name, len(files))
             for name, file in files.items():
                 link.send_file(name, file, transfer.advance)
@@ -217,6 +219,7 @@ def read_files(link: SeedLink, draft: Path, *, room_bytes: int, progress: Report
             if transfer.done_bytes + size_bytes > room_bytes:
                 raise link.failure(f"its search index exceeds the {room_bytes >> 20} MiB that there is room for")
             link.receive_content(unfinished / file_name, size_bytes, transfer.advance)
+            mark_sealed(unfinished / file_name)
         unfinished.rename(index / name)
         splits += 1
     _room_after_log(draft.parent, number)  # it may be larger than announced

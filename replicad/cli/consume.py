@@ -58,7 +58,7 @@ Examples:
     metavar="N",
     help="Maximum number of records per invocation of CMD.",
 )
-@partial(filter_options, include_system=True)
+@partial(filter_options, include_system=True, include_undecided=True)
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the first response. After that, consume waits indefinitely.")
 @common_options

@@ -66,8 +66,7 @@ def count_options(command: Callable[..., None]) -> Callable[..., None]:
             "--every",
             type=_checked_period,
             metavar="PERIOD",
-            help="Group by time period, such as 10m, 1d, 1w (ISO weeks), 1mo (calendar months) or 1y. With "
-            "--timezone, it must be whole days.",
+            help="Group by time period, such as 10m, 1d, 1w (ISO weeks), 1mo (calendar months) or 1y.",
         ),
         filter_options,
         click.option("--from", "from_offset", type=offset, metavar="N", help="Only records at or after this offset."),
@@ -98,9 +97,10 @@ Without --by or --every, text output is just the total. Otherwise, piped
   output has one tab-separated line per row: the start of the period, the
   values (- if the field is missing), and the count. --distinct and --sum
   add a last column, or replace the total.
-JSON output is one object: total, by, every_ms, rows (time, values, count),
-  groups (also as distinct), missing, from_offset, before_offset, stale,
-  explanation, and every_months and timezone if they apply.
+JSON output is one object: total, undecided, by, every_ms, rows (time,
+  values, count), groups (also as distinct), missing, from_offset,
+  before_offset, stale, explanation, and every_months and timezone if they
+  apply.
   --distinct adds distinct_field, total_distinct and rows[].distinct; --sum
   adds sum_field, not_numbers and rows[].sum, a string that stays exact.""",
         """\
@@ -153,6 +153,7 @@ def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
 
     ``cut`` is "top" or "rarest", depending on whether the most or least frequent values were requested.
     """
+    output.make_private()
     has_rows = counts.by or counts.every_ms
     rows = counts.rows if has_rows or counts.rows else [CountRow(None, (), counts.total)]
     measure = _measure_title(counts)

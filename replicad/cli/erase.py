@@ -93,7 +93,7 @@ Examples:
   replicad-cli erase --orders erasure.orders""",
     ),
 )
-@filter_options
+@partial(filter_options, include_undecided=None)
 @click.option("--offset", "offsets", type=offset, multiple=True, metavar="N", help="Select a record; can be repeated.")
 @click.option(
     "--records",

@@ -70,6 +70,7 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
 
 def print_fields(output: Output, recent: RecentFields) -> None:
     """Print the fields in the selected output format."""
+    output.make_private()
     fields = recent.fields
     examined = f"the newest {count_text(recent.total, 'matching record')}"
     if output.json:

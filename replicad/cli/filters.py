@@ -116,11 +116,21 @@ def level_option(levels: Sequence[str]) -> Callable[[Callable[..., None]], Calla
     return click.option("--level", type=click.Choice(levels), default=levels[0], show_default=True, help=f"{text}.")
 
 
-def filter_options(command: Callable[..., None], *, include_system: bool = False) -> Callable[..., None]:
+def filter_options(
+    command: Callable[..., None], *, include_system: bool = False, include_undecided: bool | None = False
+) -> Callable[..., None]:
     """Add the query argument and the filter options to a :class:`QueryCommand`.
 
-    The parameter names match the client library's keyword arguments.
+    The parameter names match the client library's keyword arguments. The other arguments are defaults, where None omits
+    the option.
     """
+    if include_undecided is not None:
+        command = click.option(
+            "--include-undecided/--no-include-undecided",
+            default=include_undecided,
+            help="Include records that may match, but whose event is too large to evaluate. JSON output marks them as "
+            f"undecided.  [default: {'yes' if include_undecided else 'no, only count them'}]",
+        )(command)
     options = (
         click.argument("query", nargs=-1, metavar="[QUERY]", callback=_joined_query),
         click.option(
@@ -152,7 +162,7 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
             "time.",
         ),
         click.option("--until", type=timestamp, metavar="TIME", help="Only records before this time."),
-        timezone_option("--since, --until and the times of results, but not for dates in QUERY"),
+        timezone_option("QUERY, --since, --until and the times of results"),
         click.option(
             "--clock",
             type=click.Choice(("arrival", "event")),
@@ -196,8 +206,12 @@ class HintPrinter:
     def show(self, explanation: Explanation | None) -> None:
         """Store the explanation and immediately print any new hints."""
         self.explanation = explanation
-        for hint in self._hints_of(explanation) if explanation else ():
-            if hint not in self._printed:
+        self._print()
+
+    def _print(self, *, except_if_printed: str = "") -> None:
+        skipped_codes = {hint.code for hint in self._printed} & {except_if_printed}
+        for hint in self._hints_of(self.explanation) if self.explanation else ():
+            if hint not in self._printed and hint.code not in skipped_codes:
                 self._printed.add(hint)
                 self._output.search_hint(hint)
 
@@ -218,7 +232,7 @@ class HintPrinter:
         On a terminal, hints are printed after the results instead.
         """
         if not self._output.terminal:
-            self.show(self.explanation)
+            self._print(except_if_printed=HintCode.UNDECIDED)  # its number grows with every page
 
     @contextmanager
     def around_results(self, explanation: Explanation, *, is_empty: bool) -> Iterator[None]:

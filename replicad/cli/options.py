@@ -269,13 +269,12 @@ def count(text: str) -> int:
     return offset(text, "a count")
 
 
-def timezone_option(applies_to: str, *, expose_value: bool = True) -> Callable[[_Function], _Function]:
+def timezone_option(applies_to: str) -> Callable[[_Function], _Function]:
     """Add --timezone to a command that reads."""
     return click.option(
         "--timezone",
         metavar="ZONE",
         is_eager=True,
-        expose_value=expose_value,
         callback=_use_timezone,
         help=f"Time zone, such as America/New_York, for {applies_to}.  [default: UTC]",
     )

@@ -80,7 +80,7 @@ def period_options(function: Callable[..., None]) -> Callable[..., None]:
         click.option(
             "--until", type=timestamp, metavar="TIME", help="The end of the period.  [default: --max-gap before now]"
         ),
-        timezone_option("--since, --until and --accept-gap; the report is in UTC", expose_value=False),
+        timezone_option("--since, --until, --accept-gap and --all-matching; the report is in UTC"),
         click.option(
             "--max-gap",
             "max_gap_s",
@@ -139,6 +139,7 @@ def period_options_of(
     tsa_ca: Path | None,
     since: datetime | None,
     until: datetime | None,
+    timezone: str | None,
     max_gap_s: float | None,
     gaps: Sequence[Gap],
     origins: Sequence[str],
@@ -168,7 +169,7 @@ def period_options_of(
 
         if not any(proof.is_evidence for proof in proofs):
             raise click.UsageError("--all-matching requires --proof with the output of `list --output evidence`")
-        match = Filter.of(query=query.strip(), stream=streams or None, include_system=False)
+        match = Filter.of(query=query.strip(), stream=streams or None, include_system=False, timezone=timezone)
         selection = Selection(replace(match, since_ms=since_ms, until_ms=until_ms), event_time)
         parse_selection(selection)  # report a mistake before an archive is verified, which can take hours
     return PeriodOptions(

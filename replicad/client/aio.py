@@ -241,7 +241,8 @@ class AsyncClient:
             WriteConcernTimeout: The message is in the log, but on too few nodes.
             OutcomeUnknown: No response arrived in time. The message may be in the log.
             IdConflict: The log contains a different message with this ID. It may be an earlier attempt with another
-                timestamp, so use a new ID only for a different event.
+                timestamp, so use a new ID only for a different event. Without the reader role, this is also raised
+                if another author has posted the same message.
             Erased: The record with this ID has been erased.
             SizeMismatch: The log size differs from ``expected_size``.
             TooLarge: The payload exceeds the cluster's ``limits.payload``.
@@ -491,9 +492,8 @@ class AsyncClient:
                 * ``query``: For example, ``verb:(delete OR patch) NOT user.name:system:*`` (docs/use/search.md). Pass
                   untrusted values through the other filters, which treat every character literally.
                 * ``where``: Matches records in which every field in this dict has exactly this value, as with
-                  ``field:="value"``. Values are compared as :meth:`post` would store them, so ``7`` matches ``"7"``
-                  but not ``7.0``. A ``Decimal`` matches every equal number. None, lists and built-in fields are
-                  rejected.
+                  ``field:="value"``. Values are compared as :meth:`post` would store them, so ``7`` matches ``"7"``.
+                  A number matches every equal one, such as ``7.0``. None, lists and built-in fields are rejected.
                 * ``stream``: A name, ``NAME.*`` for all streams under a name, or a list of these. A single name is also
                   prefixed to ``id``. False reads everything the token can access. Default: the client's stream, if any.
                 * ``id``: Matches the record with this ID. If there is none, matches log shipper events that are stored
@@ -504,11 +504,13 @@ class AsyncClient:
                   list, every string must match. Encrypted payloads never match.
                 * ``since``, ``until``: The inclusive start and exclusive end of a time range. Pass a timezone-aware
                   datetime, a date, or a string in command-line syntax, such as "1h" (ago) or "2027-01-31".
-                * ``timezone``: The zone for dates, "today", "yesterday" and strings without an offset in ``since`` and
-                  ``until``, such as "Asia/Shanghai". Default: UTC.
+                * ``timezone``: The zone for dates, "today", "yesterday" and times without an offset in ``query``,
+                  ``since`` and ``until``, such as "Asia/Shanghai". Default: UTC.
                 * ``clock``: Whether ``since`` and ``until`` refer to "arrival" time (the default) or "event" time.
                 * ``include_system``: Include replicad's system records; without them, offsets have gaps. Filtering on
                   a "replicad:" ID or header, or on a "node:" author, always includes them.
+                * ``include_undecided``: Include the records that may match, but whose event is too large to evaluate,
+                  with ``Record.undecided`` set. Otherwise, ``Explanation.undecided`` counts them.
                 * ``extract``: An RE2 regular expression to apply to the text of each match. Its named groups are
                   returned in ``Record.extracted``, and :meth:`count` can group by them.
 
@@ -813,8 +815,7 @@ class AsyncClient:
             by: The field to group by, or a list of two fields. A record is counted once per distinct value.
             every: The time bucket width, such as "1h" or "1mo". Weeks start on Monday, months and years follow the
                 calendar, and other buckets start at multiples of their width since 1970.
-            timezone: The zone in which days begin, such as "Asia/Shanghai", for buckets of whole days and for ``since``
-                and ``until``. Default: UTC.
+            timezone: The zone for the buckets and the filters, such as "Asia/Shanghai". Default: UTC.
             distinct: Also count this field's distinct values in each row, and rank the rows by that number.
             sum: Also add up this field's numbers in each row, and rank the rows by the sum. Excludes ``distinct``.
             top: Return only the N most frequent values of ``by``, ranked across all buckets.
@@ -956,8 +957,8 @@ class AsyncClient:
             max_records: The maximum number of records per list.
             waits: See :meth:`tail_batches`.
             explained: See :meth:`list`.
-            **filters: See :meth:`list`, except that ``include_system`` defaults to true. The position also advances
-                past non-matching records. Position records and timestamp records never match.
+            **filters: See :meth:`list`, except that ``include_system`` and ``include_undecided`` default to true. The
+                position also advances past non-matching records. Position records and timestamp records never match.
 
         Returns:
             A subscription that yields lists of records. The errors below are raised by the subscription, not by this
@@ -981,7 +982,7 @@ class AsyncClient:
         if not checked_number("max_records", max_records):
             raise BadRequest("max_records must be at least 1")
         name = checked_name(name)
-        match = filter_of(filters, default_stream=self._stream, include_system=True)
+        match = filter_of({"include_undecided": True, **filters}, default_stream=self._stream, include_system=True)
         return AsyncSubscription(
             self._nodes,
             name,

@@ -51,6 +51,8 @@ def describe(read_range: Range, last: int | None = None) -> str:
         "streams": match.streams.patterns,
         "since": time_text(match.since_ms) if match.since_ms else None,
         "until": time_text(match.until_ms) if match.until_ms != MAX_INT64 else None,
+        "timezone": match.timezone,
+        "include_undecided": match.include_undecided,
         "clock": match.clock if match.has_times else None,
         "from": read_range.from_offset,
         "before": read_range.end if read_range.end != MAX_INT64 else None,

@@ -8,6 +8,7 @@ search for a single record.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -19,6 +20,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.query.filters import CLOCKS, Filter
 from replicad.query.hints import REFUTABLE_CODES, Hint, HintCode, hint_json, hints_in
+from replicad.text.human import count_text
 from replicad.v1 import log_pb2 as pb
 
 if TYPE_CHECKING:
@@ -35,6 +37,7 @@ Probe = Callable[[Filter], Awaitable[bool | None]]
 ERASED_QUERY = "@erased:true"
 ENCRYPTED_QUERY = "@encrypted:true"
 
+_YEAR = re.compile(r"[0-9]{4}")  # a query without one has no time that could depend on the zone
 _STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
 _UNDATED = HintCode.UNDATED.hint(
     "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
@@ -70,6 +73,7 @@ class Explanation:
         hints: Advice on what the result may be missing, with machine-readable codes and values.
         query_version: Identifies the node's rules for matching and field extraction.
         has_erasures: Whether the log has had any erasure, even outside the result's range and streams.
+        undecided: The number of records left out so far that may match, but whose event is too large to evaluate.
     """
 
     query: str
@@ -82,6 +86,7 @@ class Explanation:
     hints: tuple[Hint, ...] = ()
     query_version: int = 0
     has_erasures: bool = False
+    undecided: int = 0
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -121,7 +126,19 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
             variant=ErrorVariant.EVENT_TIME_DIFFERS,
         )
     hints = _merge(explanation.hints, _hints_of(message))
-    return replace(explanation, hints=hints, has_erasures=explanation.has_erasures or message.has_erasures)
+    undecided = explanation.undecided + message.undecided
+    if message.undecided:
+        hints = (_undecided_hint(undecided), *(hint for hint in hints if hint.code != HintCode.UNDECIDED))
+    has_erasures = explanation.has_erasures or message.has_erasures
+    return replace(explanation, hints=hints, has_erasures=has_erasures, undecided=undecided)
+
+
+def _undecided_hint(count: int) -> Hint:
+    text = (
+        f"left out {count_text(count, 'undecided record')}, too large to evaluate but possibly matching; to include"
+        " such records, add --include-undecided, or include_undecided in an API"
+    )
+    return HintCode.UNDECIDED.hint(text, count=count)
 
 
 def _decode(message: pb.Explanation) -> Explanation:
@@ -216,6 +233,7 @@ def explanation_json(explanation: Explanation) -> dict[str, object]:
         "hints": list(map(hint_json, explanation.hints)),
         "unknown_fields": list(explanation.unknown_fields),
         "has_undated": explanation.has_undated,
+        "undecided": explanation.undecided,
         "streams": list(explanation.streams),
     }
 
@@ -229,6 +247,8 @@ def check_explained(match: pb.Filter, response: Response) -> None:
     is_plain_tail = isinstance(response, pb.TailResponse) and not Filter.decode(match).inspects_payloads
     if response.explanation.query_version < (2 if is_plain_tail else 3):
         raise old_release_error()
+    if match.timezone and response.explanation.query_version < 4 and _YEAR.search(match.query):
+        raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
 
@@ -239,7 +259,7 @@ def old_release_error() -> Unavailable:
     The error is retryable, because another node may already have been upgraded.
     """
     return Unavailable(
-        "the node or its master runs a release older than 0.8, which matches queries differently; upgrade the nodes",
+        "the node or its master runs an older release, which matches queries differently; upgrade the nodes",
         variant=ErrorVariant.OLD_RELEASE,
     )
 

@@ -45,6 +45,7 @@ class FilterOptions(TypedDict, total=False):
     until: date | str | None
     clock: str
     include_system: bool
+    include_undecided: bool
     extract: str | None
 
 

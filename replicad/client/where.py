@@ -59,6 +59,6 @@ def _condition(name: str, value: object) -> str:
             f"where[{name!r:.100}] must be a single value, not {type(value).__name__}; omit the field to match any "
             "value, or use a query for missing fields and alternatives"
         )
-    if isinstance(value, Decimal):  # 9.90 is stored with its zero, and only a range compares numbers
+    if isinstance(value, int | float | Decimal) and not isinstance(value, bool):  # only a range equates 9.9 and 9.90
         return f"{quote_field(name)}:[{stored} TO {stored}]"
     return f"{quote_field(name)}:={in_quotes(stored)}"

@@ -13,7 +13,7 @@ from replicad.config.model import Config
 
 EVENT_TIME_GROUP = "search.event_time"
 QUERY_VERSION_GROUP = "query_version"
-QUERY_VERSION = 3  # see Explanation.query_version in log.proto
+QUERY_VERSION = 4  # see Explanation.query_version in log.proto
 
 
 def digests_of(config: Config) -> tuple[str, ...]:

@@ -25,6 +25,9 @@ HASH_DIGITS = 16
 
 METRICS = (
     Metric("count_records", "Records that match the query, including those in omitted groups."),
+    Metric(
+        "count_undecided", "Other records that may match, but are too large to evaluate. Absent with `skip_costly`."
+    ),
     Metric("count_group_records", "Matching records with these values in the `by` fields.", label="value,second_value"),
     Metric("count_value", "The sum of the `sum` field across all groups, including omitted ones."),
     Metric("count_group_value", "The sum of the `sum` field in this group.", label="value,second_value"),
@@ -66,6 +69,7 @@ async def count_metrics(
 def _scrape_of(counts: Counts) -> Scrape:
     is_truncated = counts.distinct > len(counts.rows)
     scrape = Scrape(counts.total, float(counts.total_sum), is_stale=counts.stale, is_truncated=is_truncated)
+    scrape.undecided = counts.undecided
     if counts.by:
         for row in counts.rows:
             value, second_value = (text or "" for text in (*row.values, None)[:2])
@@ -79,6 +83,7 @@ def _values(scrape: Scrape, options: CountOptions) -> Values:
     has_sum = bool(options.request.sum)
     return {
         "count_records": scrape.total,
+        "count_undecided": scrape.undecided,
         "count_group_records": {labels[group]: records for group, records in scrape.records.items()},
         "count_value": scrape.total_sum if has_sum else None,
         "count_group_value": {labels[group]: value for group, value in scrape.sums.items()} if has_sum else None,

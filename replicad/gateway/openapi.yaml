@@ -197,7 +197,14 @@ paths:
           content:
             application/json: {schema: {type: object}}
             application/x-protobuf: {schema: {type: string, format: binary}}
-        default: {$ref: "#/components/responses/Refused"}
+        default:
+          description: >-
+            The request failed, but some log records may have been stored. Retry on 429 or 503. The body is a
+            google.rpc.Status in the request's encoding, or a Problem if that encoding is not supported.
+          content:
+            application/json: {schema: {type: object}}
+            application/x-protobuf: {schema: {type: string, format: binary}}
+            application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
 
   /upload:
     post:
@@ -320,6 +327,7 @@ paths:
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
+        - $ref: "#/components/parameters/include_undecided"
       responses:
         "200":
           description: The records that match all filters, in the requested order.
@@ -401,6 +409,7 @@ paths:
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
+        - $ref: "#/components/parameters/include_undecided"
       responses:
         "200":
           description: The counts.
@@ -431,6 +440,7 @@ paths:
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
+        - $ref: "#/components/parameters/include_undecided"
       responses:
         "200":
           description: The payload and header fields.
@@ -519,6 +529,7 @@ paths:
         - $ref: "#/components/parameters/read_timezone"
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/include_system"
+        - $ref: "#/components/parameters/include_undecided"
       responses:
         "200":
           description: An evidence file for `replicad-cli verify-receipt` or verify.html.
@@ -673,11 +684,13 @@ paths:
         - $ref: "#/components/parameters/clock"
         - $ref: "#/components/parameters/extract"
         - $ref: "#/components/parameters/include_system"
+        - $ref: "#/components/parameters/include_undecided"
       responses:
         "200":
           description: >-
             Server-sent events in which `id` is the offset and `data` is a Record. An idle stream sends a comment about
-            once per second. On error, the stream ends with a `problem` event whose `data` is a Problem. If the stream
+            once per second, which is `:no-posts` while the cluster does not accept posts.
+            On error, the stream ends with a `problem` event whose `data` is a Problem. If the stream
             skips records that retention has deleted, the Replicad-Begin header contains the start offset. With `q`,
             `clock` or `stream`, an `explanation` event containing an Explanation is sent first and whenever the
             explanation changes.
@@ -888,9 +901,16 @@ components:
       name: timezone
       in: query
       description: >-
-        The zone for `since`, `until`, buckets of whole days and CSV. Without `fields`, CSV gains an `event_time` column
+        The zone for `q`, `since`, `until`, buckets and CSV. Without `fields`, CSV gains an `event_time` column
         if `clock` or `order` is `event`, or else a `local_time` column if this is set.
       schema: {type: string, default: UTC}
+    include_undecided:
+      name: include_undecided
+      in: query
+      description: >-
+        Include the records that may match, but whose event is too large to evaluate, and mark them as `undecided`.
+        Otherwise, they are only counted. Set this if you raise alerts.
+      schema: {type: boolean, default: false}
     include_system:
       name: include_system
       in: query
@@ -1064,6 +1084,8 @@ components:
             minItems: 2
             maxItems: 2
             items: {oneOf: [{type: string}, {type: array, items: {type: string}}]}
+        has_more_fields: {type: boolean, description: "Present if `fields` omits some, because the record has too many or too long names."}
+        undecided: {type: boolean, description: Present if the record only may match; see `include_undecided`.}
         extracted_names:
           type: array
           description: >-
@@ -1089,7 +1111,7 @@ components:
     Explanation:
       type: object
       description: How the node interpreted the filters.
-      required: [query, clock, notes, hints, unknown_fields, has_undated, streams]
+      required: [query, clock, notes, hints, unknown_fields, has_undated, undecided, streams]
       properties:
         query: {type: string, description: All filters combined into one fully parenthesized query.}
         clock: {type: string, enum: [arrival, event]}
@@ -1106,6 +1128,7 @@ components:
               values: {type: object, additionalProperties: {type: string}, description: Details that depend on the code.}
         unknown_fields: {type: array, items: {type: string}, description: Requested fields that do not occur in any recent record.}
         has_undated: {type: boolean, description: True if the arrival time was used for records that have no event time.}
+        undecided: {type: integer, format: int64, description: The number of records left out that may match; see `include_undecided`.}
         streams:
           type: array
           items: {type: string}
@@ -1114,9 +1137,10 @@ components:
             streams.
     Counts:
       type: object
-      required: [total, by, every_ms, rows, groups, distinct, missing, from_offset, before_offset, since, until, stale, explanation]
+      required: [total, undecided, by, every_ms, rows, groups, distinct, missing, from_offset, before_offset, since, until, stale, explanation]
       properties:
         total: {type: integer, format: int64, description: The number of matching records. A record with several values is counted in several rows.}
+        undecided: {type: integer, format: int64, description: The number of other records that may match; see `include_undecided`.}
         by: {type: array, items: {type: string}}
         every_ms: {type: integer, format: int64, description: "The bucket width, or 0 without buckets. A month is reported as 31 days, and a year as 366."}
         every_months: {type: integer, description: "The bucket width, if it is in months."}

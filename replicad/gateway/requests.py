@@ -65,7 +65,10 @@ _OURS = re.compile("replicad-", re.IGNORECASE)
 _HEADER_NAME = re.compile("[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.1
 _SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]+")
-_FILTERS = ("q", "stream", "id", "author", "text", "since", "until", "timezone", "clock", "include_system", "extract")
+_FILTERS = (
+    *("q", "stream", "id", "author", "text", "since", "until", "timezone", "clock", "extract"),
+    *("include_system", "include_undecided"),
+)
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
 
 
@@ -576,7 +579,9 @@ def _options_and_filter(
         until=_time(options, "until"),
         extract=options.get("extract"),
         clock=options.get("clock", "arrival")[:32],
+        timezone=timezone_option(options),
         include_system=_flag(options, "include_system"),
+        include_undecided=_flag(options, "include_undecided"),
     )
     check_texts(match.texts)
     return options, match

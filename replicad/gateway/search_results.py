@@ -151,7 +151,7 @@ def _parts_with_fields(record: Record, explanation: Explanation | None) -> Itera
     written to the chunk, the chunk size limits this delay.
     """
     event = Event(record, time_fields_with(explanation.event_time_fields if explanation else ()))
-    fields = dict(event.fields)
+    fields = dict(event.listed_fields())
     if "false" in fields[UNDATED]:
         fields[EVENT_TIME] = (time_text(event.time_ms(EVENT_TIME)),)
     parts = record_parts(record)
@@ -161,7 +161,9 @@ def _parts_with_fields(record: Record, explanation: Explanation | None) -> Itera
         last = part
     yield last.removesuffix("}") + ',"fields":'
     yield from _JSON.iterencode(list(fields.items()))
-    yield f',"extracted_names":{_JSON.encode(list(event.extracted))}}}'
+    if event.is_wide:
+        yield ',"has_more_fields":true'
+    yield f',"extracted_names":{_JSON.encode(list(filter(fields.__contains__, event.extracted)))}}}'
 
 
 def explanation_headers(explanation: Explanation | None) -> dict[str, str]:

@@ -51,6 +51,7 @@ class Scrape:
     total_sum: float = 0.0
     records: Counter[Group] = field(default_factory=Counter)
     sums: defaultdict[Group, float] = field(default_factory=lambda: defaultdict(float))
+    undecided: int | None = None
     is_stale: bool = False
     is_truncated: bool = False  # groups are missing
     is_cut_off: bool = False  # the newest records of all authors are missing

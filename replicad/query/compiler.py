@@ -58,7 +58,7 @@ def condition_of(match: Filter) -> Condition:
         parts.append(HasValue(HEADER_PREFIX + key, Equals(value)))
     parts.extend(map(_text_condition, match.texts))
     if match.query:
-        parts.append(parse_query(match.query))
+        parts.append(parse_query(match.query, match.timezone))
     if match.has_times:
         parts.append(During(CLOCK_FIELDS[match.clock], match.since_ms, match.until_ms))
     includes_system = match.include_system or SYSTEM_STREAM in match.streams.patterns
@@ -121,7 +121,7 @@ def filter_hints(match: Filter) -> list[Hint]:
         )
         hints.append(HintCode.LITERAL_OPERATOR.hint(text, operator=operator))
     if match.query:
-        hints.extend(query_hints(match.query))
+        hints.extend(query_hints(match.query, match.timezone))
     return hints
 
 

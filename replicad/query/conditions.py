@@ -53,6 +53,7 @@ class HasField:
     def matches(self, event: Event) -> bool:
         if event.values(self.field):
             return True
+        end_step()  # a record can have 100,000 fields
         may_be_nested = f"{self.field}." in "".join(event.fields)  # much faster than testing each name
         return may_be_nested and any(map(self.covers, event.fields))
 

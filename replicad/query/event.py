@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import tzinfo
-from itertools import product
+from itertools import islice, product
 from typing import NamedTuple
 
 from replicad.log.record import (
@@ -25,7 +25,7 @@ from replicad.log.record import (
     TRUNCATED_HEADER,
     YEAR_HEADER,
 )
-from replicad.query.formats.json_objects import JSON, element_fields, parse_json
+from replicad.query.formats.json_objects import JSON, MAX_DEPTH, element_fields, parse_json
 from replicad.query.formats.layers import (
     MESSAGE_FIELDS,
     MESSAGE_PREFIXES,
@@ -45,7 +45,7 @@ from replicad.query.formats.parsed import (
     values_from,
 )
 from replicad.query.formats.signatures import AUTHENTICATION_PROGRAMS
-from replicad.query.record import RecordData
+from replicad.query.record import RecordData, split_event_id
 from replicad.query.text import Payload
 from replicad.query.times import RecordTime, record_time
 from replicad.text.json_text import time_text
@@ -60,6 +60,9 @@ MAYBE_PROGRAM = "@maybe_program"  # the programs whose authentication messages a
 ARRAYS = "@arrays"  # the paths of JSON arrays with several objects
 ASSUMED_YEAR = "@assumed_year"  # present only if neither the event's timestamp nor a header states the year
 LINE_TIME = "@line_time"  # the event's own timestamp, present only if its shipper stated a different time
+OVERSIZED = "@oversized"  # SPLIT or CUT; present only if the event's size has put some of its content out of reach
+SPLIT = "split"  # the gateway has stored other parts of the event in other records
+CUT = "cut"  # the text is all in this record, but its fields are not all known
 TIME = "@time"  # arrival time
 EVENT_TIME = "@event_time"
 TIME_FIELDS = (TIME, EVENT_TIME)  # numeric, and not included in Event.fields
@@ -72,7 +75,20 @@ UNDATED = "@undated"  # no event time was found
 FLAGS = (SYSTEM, ENCRYPTED, ERASED, UNPARSED, UNDATED)  # always present, as "true" or "false"
 
 BUILTIN_FIELDS = frozenset(
-    {AUTHOR, ID, STREAM, FORMAT, PROGRAM, MAYBE_PROGRAM, ARRAYS, ASSUMED_YEAR, LINE_TIME, *TIME_FIELDS, *FLAGS}
+    {
+        AUTHOR,
+        ID,
+        STREAM,
+        FORMAT,
+        PROGRAM,
+        MAYBE_PROGRAM,
+        ARRAYS,
+        ASSUMED_YEAR,
+        LINE_TIME,
+        OVERSIZED,
+        *TIME_FIELDS,
+        *FLAGS,
+    }
 )
 # These two are output columns only and cannot be queried.
 OFFSET_COLUMN = "@offset"
@@ -121,12 +137,20 @@ _UTC_TIME_FIELDS = ("UtcTime", "CreationTime")  # defined as UTC, although their
 _READ_TIME_FIELDS = ("observed_time",)  # when OpenTelemetry read the line, so any time in the line is more accurate
 _JOURNAL_TIME_FIELD = "__REALTIME_TIMESTAMP"  # when the line was written, rather than when a shipper read it
 
+#: Shippers cut lines only beyond this size, rsyslog's 8,096 bytes being the lowest. A shorter one is just malformed.
+OVERSIZED_BYTES = 8000
+
 _FLAG_VALUES = {True: ("true",), False: ("false",)}
 
 
 def is_builtin_field(name: str) -> bool:
     """Return whether the name is reserved for a field that the node sets."""
     return name in BUILTIN_FIELDS or name.startswith(HEADER_PREFIX)
+
+
+def may_be_cut(payload: bytes) -> bool:
+    """Return False if the payload is too small for its record to be CUT, without parsing it."""
+    return len(payload) >= OVERSIZED_BYTES or payload.count(b"{") + payload.count(b"[") > MAX_DEPTH
 
 
 def time_fields_with(configured: Iterable[str] = ()) -> tuple[str, ...]:
@@ -147,13 +171,14 @@ class Measurement(NamedTuple):
 class Event:
     """A searchable view of a record. The payload is parsed lazily and at most once."""
 
-    __slots__ = ("_arrays", "_event_ms", "_extracted", "_fields", "_payload", "_time_fields", "record")
+    __slots__ = ("_arrays", "_event_ms", "_extracted", "_fields", "_oversized", "_payload", "_time_fields", "record")
 
     def __init__(self, record: RecordData, time_fields: Sequence[str] = _DEFAULT_TIME_FIELDS) -> None:
         self.record = record
         self._time_fields = time_fields
         self._payload: Payload | None = None
         self._fields: Fields | None = None
+        self._oversized: Values | None = None
         self._extracted: Fields = {}
         self._arrays: list[ObjectArray] = []
         self._event_ms = record.time_ms
@@ -177,21 +202,37 @@ class Event:
             self._parse()
         return self._extracted
 
+    @property
+    def is_wide(self) -> bool:
+        """Whether the record exceeds MAX_FIELDS or MAX_NAME_CHARS."""
+        fields = self.fields
+        if len(fields) > MAX_FIELDS or len(fields.get(ARRAYS, ())) > MAX_FIELDS:
+            return True
+        return max(map(len, fields)) > MAX_NAME_CHARS + len(HEADER_PREFIX)
+
+    def listed_fields(self) -> Fields:
+        """Return ``fields``, or for a wide record, as many of them as a response has room for."""
+        if not self.is_wide:
+            return self.fields
+        names = (name for name in self.fields if len(name) <= MAX_NAME_CHARS and not is_builtin_field(name))
+        listed = {*islice(names, MAX_FIELDS), *self.record.headers}
+        return {name: values for name, values in self.fields.items() if name in listed or is_builtin_field(name)}
+
     def values(self, name: str) -> Values:
         """Return the values of a field, if any."""
         # These fields do not require parsing the payload.
         record = self.record
         if name == SYSTEM:
             return _FLAG_VALUES[record.is_system]
-        if name == AUTHOR:
-            return (record.author,)
-        if name == ID:
-            return (record.id,)
+        if name in (AUTHOR, ID):
+            return (record.id if name == ID else record.author,)
         if name == STREAM:
             return (record.stream,) if record.stream else ()
         if name.startswith(HEADER_PREFIX):
             value = record.headers.get(name.removeprefix(HEADER_PREFIX))
             return () if value is None else (value,)
+        if name == OVERSIZED:
+            return self._oversized_values()
         return (record.extracted[name],) if name in record.extracted else self.fields.get(name, ())
 
     def texts(self) -> list[str]:
@@ -293,6 +334,14 @@ class Event:
         is_secret = self.record.encrypted and not self.record.decrypted
         return "(encrypted)" if is_secret else self.record.payload.decode(errors="backslashreplace")
 
+    def _oversized_values(self) -> Values:
+        """Return the values of OVERSIZED, if possible without parsing the payload."""
+        if self._oversized is None:
+            self._oversized = _oversized_by_headers(self.record)
+            if not self._oversized and (self._fields or may_be_cut(self.record.payload)):
+                self._oversized = self.fields.get(OVERSIZED, ())
+        return self._oversized
+
     def _readable_payload(self) -> bytes:
         record = self.record
         if record.id.startswith(TIMESTAMP_PREFIX):  # kilobytes of base64, in which short words would match by chance
@@ -313,12 +362,7 @@ class Event:
             if parsed.arrays:
                 self._arrays += [ObjectArray(prefix + path, items) for path, items in parsed.arrays]
         if self._arrays:
-            paths = tuple(dict.fromkeys(array.path for array in self._arrays))
-            if len(paths) > MAX_FIELDS:
-                self._arrays = []
-                is_complete = False
-            else:
-                fields[ARRAYS] = paths
+            fields[ARRAYS] = tuple(dict.fromkeys(array.path for array in self._arrays))
         if not record.erased and (record.decrypted or not record.encrypted):
             fields[FORMAT] = (outermost_format,)
         return is_complete
@@ -357,6 +401,10 @@ class Event:
             fields[MAYBE_PROGRAM] = AUTHENTICATION_PROGRAMS
         elif not is_complete and (programs := possible_programs(payload, layers, program=program)):
             fields[MAYBE_PROGRAM] = programs
+        if not is_complete:
+            is_cut = any(layer.parsed.is_cut for layer in layers) and may_be_cut(payload)
+            if oversized := _oversized_by_headers(record) or ((CUT,) if is_cut else ()):
+                fields[OVERSIZED] = oversized
         fields[AUTHOR] = (record.author,)
         fields[ID] = (record.id,)
         if stream := record.stream:
@@ -440,6 +488,12 @@ def shared_parents(names: Sequence[str]) -> list[str]:
     first = names[0][:MAX_NAME_CHARS]
     parents = [first[:index] for index, character in enumerate(first) if character == "."]
     return [parent for parent in parents if all(name.startswith(f"{parent}.") for name in names)]
+
+
+def _oversized_by_headers(record: RecordData) -> Values:
+    if PART_HEADER in record.headers and split_event_id(record):
+        return (SPLIT,)
+    return (CUT,) if record.headers.get(TRUNCATED_HEADER, "").isdigit() else ()
 
 
 def _product(columns: Iterable[Iterable[str]]) -> Iterator[tuple[str | None, ...]]:

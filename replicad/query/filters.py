@@ -48,6 +48,8 @@ class Filter:
     clock: str = "arrival"  # or "event"
     streams: Streams = ALL_STREAMS
     extract: str = ""  # adds fields to the matches instead of selecting them
+    timezone: str = ""  # for the times in ``query`` that state none
+    include_undecided: bool = False  # see replicad.query.undecided
     checks_query_version: bool = field(default=True, compare=False)  # false for some stock gRPC clients
 
     @property
@@ -71,19 +73,21 @@ class Filter:
         include_system: bool = True,
         extract: str | None = None,
         timezone: str | None = None,
+        include_undecided: bool = False,
     ) -> Self:
         """Build a filter from user-supplied arguments. Raises BadRequest.
 
         If exactly one stream is specified, the stream's ``NAME:`` prefix is prepended to ``id``. ``timezone``
-        applies to ``since`` and ``until`` strings that do not state a zone.
+        applies to the times in ``since``, ``until`` and ``query`` that do not state a zone.
         """
         for name, value in (("query", query), ("id", id), ("author", author), ("extract", extract)):
             if value == "":  # probably an unset variable; it would match all records
                 raise BadRequest(f"the {name} filter is empty; specify a value or omit the filter")
         if clock not in CLOCKS.values():
             raise BadRequest(f"clock must be 'arrival' or 'event', not {clock!r}")
-        if not isinstance(include_system, bool):
-            raise BadRequest(f"include_system must be True or False, not {include_system!r}")
+        for name, flag in (("include_system", include_system), ("include_undecided", include_undecided)):
+            if not isinstance(flag, bool):
+                raise BadRequest(f"{name} must be True or False, not {flag!r}")
         now = datetime.now(UTC)
         zone = zone_of(timezone)
         since = _time_of("since", since, now=now, zone=zone)
@@ -105,6 +109,8 @@ class Filter:
                 until=_timestamp(until),
                 include_system=include_system,
                 extract=extract,
+                timezone=timezone,
+                include_undecided=include_undecided,
                 checks_query_version=True,
             )
         except (TypeError, ValueError, AttributeError) as exc:
@@ -125,6 +131,7 @@ class Filter:
             raise BadRequest(f"filter.headers: too many headers; a record can have at most {MAX_HEADERS}")
         if message.clock not in CLOCKS:
             raise BadRequest(f"filter.clock: unknown value {message.clock}; use a value from the Clock enum")
+        zone_of(message.timezone or None)
         return cls(
             id=message.id,
             author=message.author,
@@ -137,6 +144,8 @@ class Filter:
             clock=CLOCKS[message.clock],
             streams=_streams_of(message),
             extract=message.extract,
+            timezone=message.timezone,
+            include_undecided=message.include_undecided,
             checks_query_version=message.checks_query_version,
         )
 
@@ -147,6 +156,8 @@ class Filter:
         )
         message.query = self.query
         message.extract = self.extract
+        message.timezone = self.timezone
+        message.include_undecided = self.include_undecided
         message.checks_query_version = self.checks_query_version
         message.streams.extend(self.streams.patterns)
         message.clock = CLOCK_NUMBERS[self.clock]

@@ -56,6 +56,7 @@ class HintCode(StrEnum):
     RECORDS_DELETED = "records_deleted"
     STALE = "stale"
     UNDATED = "undated"
+    UNDECIDED = "undecided"
     UNKNOWN_FIELD = "unknown_field"
     UNSEARCHABLE = "unsearchable"
     WHOLE_WORDS = "whole_words"

@@ -44,8 +44,8 @@ class _Parsed(NamedTuple):
     regexes: tuple[tuple[int, str], ...]
 
 
-def parse_query(query: str) -> Condition:
-    """Compile a query into a condition tree. Thread-safe.
+def parse_query(query: str, timezone: str = "") -> Condition:
+    """Compile a query into a condition tree, with ``timezone`` for times that state none. Thread-safe.
 
     Before evaluating the tree, pass :func:`query_regexes` to :func:`replicad.query.regexes.check_regexes`.
 
@@ -53,24 +53,24 @@ def parse_query(query: str) -> Condition:
         BadRequest: The query is invalid. The variant is INVALID_QUERY, and ``offset`` is the zero-based character
             position of the error.
     """
-    return _parsed(query).condition
+    return _parsed(query, timezone).condition
 
 
-def query_hints(query: str) -> tuple[Hint, ...]:
+def query_hints(query: str, timezone: str = "") -> tuple[Hint, ...]:
     """Return hints about parts of a query that are valid but often unintended. Raises BadRequest."""
-    return _parsed(query).hints
+    return _parsed(query, timezone).hints
 
 
-def query_regexes(query: str) -> tuple[tuple[int, str], ...]:
+def query_regexes(query: str, timezone: str = "") -> tuple[tuple[int, str], ...]:
     """Return the position and text of each regex that the query uses. Raises BadRequest."""
-    return _parsed(query).regexes
+    return _parsed(query, timezone).regexes
 
 
 @lru_cache(maxsize=64)  # the request for each page repeats the query
-def _parsed(query: str) -> _Parsed:
+def _parsed(query: str, timezone: str) -> _Parsed:
     if len(query) > MAX_QUERY_CHARS:
         raise invalid_query(MAX_QUERY_CHARS, f"the query has more than {MAX_QUERY_CHARS} characters; split the query")
-    walk = _Walk()
+    walk = _Walk(timezone)
     condition = walk.alternatives(syntax_tree(query), field=None, level=0)
     return _Parsed(condition, tuple(dict.fromkeys(walk.hints)), tuple(walk.regexes))
 
@@ -78,7 +78,8 @@ def _parsed(query: str) -> _Parsed:
 class _Walk:
     """Compiles one syntax tree. In each method, ``field`` is the FIELD token that applies to the node, if any."""
 
-    def __init__(self) -> None:
+    def __init__(self, timezone: str) -> None:
+        self._timezone = timezone
         self.hints: list[Hint] = []
         self._leaves = 0
         self.regexes: list[tuple[int, str]] = []
@@ -128,7 +129,7 @@ class _Walk:
         self._leaves += 1
         if self._leaves > MAX_CONDITIONS:
             raise invalid_query(token.start, f"the query has more than {MAX_CONDITIONS} conditions; split the query")
-        leaf = _leaf(node, field)
+        leaf = _leaf(node, field, self._timezone)
         if isinstance(leaf, HasText | HasValue) and isinstance(leaf.test, Regex | MatchesRegex):
             self.regexes.append((token.start, leaf.test.regex))
         if len(self.regexes) > MAX_REGEXES:
@@ -145,7 +146,7 @@ def _next_level(level: int, token: Token) -> int:
     return level + 1
 
 
-def _leaf(node: Node, field: Token | None) -> Condition:
+def _leaf(node: Node, field: Token | None, timezone: str) -> Condition:
     """Compile a term, comparison or range."""
     token = node.tokens[0]
     if field is None and node.rule == "regex":
@@ -159,26 +160,26 @@ def _leaf(node: Node, field: Token | None) -> Condition:
             return text_condition(token)
         check_field_name(token)
         return field_condition(token.text, token)
-    return _field_leaf(field.text.removesuffix(":"), node)
+    return _field_leaf(field.text.removesuffix(":"), node, timezone)
 
 
-def _field_leaf(name: str, node: Node) -> Condition:
+def _field_leaf(name: str, node: Node, timezone: str) -> Condition:
     token = node.tokens[0]
     if node.rule in ("term", "exact"):
-        return value_condition(name, node.tokens[-1], is_exact=node.rule == "exact")
+        return value_condition(name, node.tokens[-1], is_exact=node.rule == "exact", timezone=timezone)
     check_no_flag(name, token)
     if node.rule == "regex":
         return regex_condition(name, token)
     if node.rule == "comparison":
         low = node.tokens[1] if token.source.startswith(">") else None
         high = node.tokens[1] if token.source.startswith("<") else None
-        return range_condition(name, low=low, high=high, is_inclusive=token.source.endswith("="))
+        return range_condition(name, low=low, high=high, is_inclusive=token.source.endswith("="), timezone=timezone)
     _, first, _, last, _ = node.tokens
     low = None if first.source == "*" else first
     high = None if last.source == "*" else last
     if low is None and high is None:
         return field_condition(name, token)
-    return range_condition(name, low=low, high=high, is_inclusive=True)
+    return range_condition(name, low=low, high=high, is_inclusive=True, timezone=timezone)
 
 
 def _with_colon_as_text(clause: Node, field: Token | None) -> Node:

@@ -1,7 +1,7 @@
 """Compile comparisons and ranges over numbers and times.
 
-A date represents an entire UTC day, so ``<=2026-12-01`` includes that day and ``>2026-12-01`` starts after it. Any
-other time represents an instant.
+A date represents an entire day, so ``<=2026-12-01`` includes that day and ``>2026-12-01`` starts after it. Any
+other time represents an instant. ``timezone`` applies to those that state none, and is empty for UTC.
 """
 
 from __future__ import annotations
@@ -12,18 +12,19 @@ from decimal import Decimal
 from replicad.log.limits import MAX_INT64
 from replicad.query.conditions import Condition, During, HasValue
 from replicad.query.event import EVENT_TIME, TIME_FIELDS
-from replicad.query.times import NS_PER_MS, NS_PER_S, is_date, time_ns
+from replicad.query.times import NS_PER_MS, is_date, lacks_zone, time_ns
 from replicad.query.tokens import Token, excerpt, invalid_query
 from replicad.query.values import MAX_BOUND_EXPONENT, NumberRange, TimeRange, number_of
 
-_DAY_NS = 86_400 * NS_PER_S
 _END_NS = MAX_INT64 * NS_PER_MS  # later than any valid time
 _INFINITY = Decimal("Infinity")
 _FAR_TIME = re.compile(r"([0-9]{15,19})ms")  # the canonical form of a time after the year 9999
 _RELATIVE_TIME = re.compile(r"now.*|today|yesterday", re.IGNORECASE)
 
 
-def range_condition(field: str, *, low: Token | None, high: Token | None, is_inclusive: bool) -> Condition:
+def range_condition(
+    field: str, *, low: Token | None, high: Token | None, is_inclusive: bool, timezone: str
+) -> Condition:
     """Return a condition that matches values between the bounds. Raises BadRequest.
 
     At least one bound is required. If both are present, ``is_inclusive`` must be true.
@@ -41,13 +42,15 @@ def range_condition(field: str, *, low: Token | None, high: Token | None, is_inc
         is_reversed = least > greatest
         condition = HasValue(field, NumberRange(text, least, greatest, is_inclusive))
     else:
-        since_ns = _border_ns(field, low, is_after=not is_inclusive) if low else -_END_NS
-        until_ns = _border_ns(field, high, is_after=is_inclusive) if high else _END_NS
+        since_ns = _border_ns(field, low, timezone, is_after=not is_inclusive) if low else -_END_NS
+        until_ns = _border_ns(field, high, timezone, is_after=is_inclusive) if high else _END_NS
         is_reversed = since_ns >= until_ns
         if field in TIME_FIELDS:
             condition = During(field, _ms_rounded_up(since_ns), _ms_rounded_up(until_ns))
         else:
-            condition = HasValue(field, TimeRange(text, since_ns, until_ns))
+            # A value without a zone must compare with a bound without one as it is written.
+            of_values = timezone if any(lacks_zone(bound.text) for bound in bounds) else ""
+            condition = HasValue(field, TimeRange(text, since_ns, until_ns, of_values))
 
     if low and high and is_reversed:
         raise invalid_query(
@@ -58,9 +61,9 @@ def range_condition(field: str, *, low: Token | None, high: Token | None, is_inc
     return condition
 
 
-def at_time(field: str, time: Token) -> Condition:
+def at_time(field: str, time: Token, timezone: str) -> Condition:
     """Return a condition that matches times within the given day or millisecond. Raises BadRequest."""
-    condition = range_condition(field, low=time, high=time, is_inclusive=True)
+    condition = range_condition(field, low=time, high=time, is_inclusive=True, timezone=timezone)
     if not is_date(time.text) and not re.search(r"\.\d{3}", time.text):
         remedy = f"write {field}:>={excerpt(time.source)}, {field}:[FROM TO UNTIL], or a date for a whole day"
         raise invalid_query(time.start, f"an exact time would match only one millisecond; {remedy}")
@@ -78,21 +81,20 @@ def _number(bound: Token) -> Decimal:
     return number
 
 
-def _border_ns(field: str, bound: Token, *, is_after: bool) -> int:
+def _border_ns(field: str, bound: Token, timezone: str, *, is_after: bool) -> int:
     """Convert a date or time bound to Unix nanoseconds.
 
     By default, return the given instant or the start of the given day. If ``is_after`` is set, return the first
     nanosecond after that instant or day.
     """
     far_time = _FAR_TIME.fullmatch(bound.text)
-    start_ns = int(far_time[1]) * NS_PER_MS if far_time else time_ns(bound.text)
+    days_later = 1 if is_after and is_date(bound.text) else 0
+    start_ns = int(far_time[1]) * NS_PER_MS if far_time else time_ns(bound.text, timezone, days_later=days_later)
     if start_ns is None:
         raise invalid_query(bound.start, _invalid_bound_message(field, bound))
     if field == EVENT_TIME:  # event times are rounded down, and a time copied from an event must match it
         start_ns -= start_ns % NS_PER_MS
-    if is_after:
-        return start_ns + (_DAY_NS if is_date(bound.text) else 1)
-    return start_ns
+    return start_ns + 1 if is_after and not days_later else start_ns
 
 
 def _invalid_bound_message(field: str, bound: Token) -> str:

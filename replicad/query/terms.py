@@ -83,7 +83,7 @@ def regex_condition(field: str | None, token: Token) -> Condition:
     return HasText(Regex(token.source, regex)) if field is None else HasValue(field, MatchesRegex(token.source, regex))
 
 
-def value_condition(field: str, term: Token, *, is_exact: bool = False) -> Condition:
+def value_condition(field: str, term: Token, *, is_exact: bool, timezone: str) -> Condition:
     """Return the condition for ``field:term`` or ``field:=term``. Raises BadRequest."""
     pieces = term.pieces
     if pieces == _ONLY_A_WILDCARD:
@@ -93,26 +93,26 @@ def value_condition(field: str, term: Token, *, is_exact: bool = False) -> Condi
     if not term.is_quoted:
         check_value(term, prefix=f"{excerpt(quote_field(field))}:")
     if field in TIME_FIELDS:
-        return at_time(field, term)
+        return at_time(field, term, timezone)
     is_pattern = len(pieces) > 1 or term.has_single_wildcard
     if field == ID and not is_pattern:
         return HasId(term.text)
     if field in MESSAGE_FIELDS and not (is_pattern or is_exact) and words_in(term.text):
         return HasValue(field, ContainsWords(_text_test(term)))
-    if not (is_pattern or is_exact or term.is_quoted) and (condition := _typed_condition(field, term)):
+    if not (is_pattern or is_exact or term.is_quoted) and (condition := _typed_condition(field, term, timezone)):
         return condition
     ignores_case = not is_exact and not is_builtin_field(field) and has_case(term.text)
     return HasValue(field, _string_test(term, is_exact=is_exact, ignores_case=ignores_case))
 
 
-def _typed_condition(field: str, term: Token) -> Condition | None:
+def _typed_condition(field: str, term: Token, timezone: str) -> Condition | None:
     """Compile an unquoted value that denotes an IP address, network or date, or return None if it does not."""
     if network := network_of(term):
         return HasValue(field, InNetwork(term.text, network))
     if ":" not in term.text and parse_address(term.text) and field not in (AUTHOR, STREAM):
         return HasValue(field, EqualsAddress(term.text))
     if is_date(term.source) and time_ns(term.source) is not None:
-        return at_time(field, term)
+        return at_time(field, term, timezone)
     return None
 
 

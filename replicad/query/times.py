@@ -2,7 +2,7 @@
 
 Ambiguous formats are not recognized: dates such as ``01/02/2026``, and times with only a zone abbreviation such as
 ``CST``. Only :func:`record_time` accepts dates without a year, and applies the zone and year in a record's headers.
-Otherwise, a timestamp without a time zone is taken as UTC.
+Otherwise, a timestamp without a time zone is taken as UTC, or as in the zone of the request.
 
 The search index stores the results, so increment FORMAT in search/index/splits.py if you change them.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -156,10 +157,27 @@ def _iso_text(year: str, month: str, day: str, time_of_day: str) -> str:
     return f"{year}-{MONTHS.index(month) + 1:02}-{day:0>2}T{time_of_day}"
 
 
-def time_ns(value: str) -> int | None:
-    """Parse a timestamp as Unix nanoseconds, or return None. A date yields the start of that day."""
+def time_ns(value: str, timezone: str = "", *, days_later: int = 0) -> int | None:
+    """Parse a timestamp as Unix nanoseconds, or return None. A date yields the start of that day.
+
+    ``timezone`` applies if the value states none, and is the one in which ``days_later`` are counted.
+    """
     parsed = _parse(value) if len(value) <= _MAX_CHARS else None
-    return parsed[0] if parsed else None
+    if parsed is None:
+        return None
+    exact_ns, has_zone = parsed
+    exact_ns += days_later * _DAY_MS * NS_PER_MS
+    if timezone and not has_zone:
+        local_ms, rest_ns = divmod(exact_ns, NS_PER_MS)
+        with suppress(OverflowError):  # the day after the last one in the year 9999
+            return _in_zone(local_ms, timezone, arrival_ms=0) * NS_PER_MS + rest_ns
+    return exact_ns
+
+
+def lacks_zone(value: str) -> bool:
+    """Return whether the value is a timestamp that does not state its time zone."""
+    parsed = _parse(value) if len(value) <= _MAX_CHARS else None
+    return parsed is not None and not parsed[1]
 
 
 def _parse(value: str) -> tuple[int, bool] | None:

@@ -178,6 +178,22 @@ class NumberRange(ValueTest):
             return False
         return self.low <= number <= self.high if self.is_inclusive else self.low < number < self.high
 
+    def spellings(self) -> tuple[str, str] | None:
+        """Return regexes for the accepted values without an exponent, and for a superset of those with one.
+
+        Return None unless the range is a single number of a usual size, other than 0.
+        """
+        number = self.low
+        if number != self.high or not number or max(abs(number.adjusted()), len(number.as_tuple().digits)) > 40:
+            return None
+        whole, _, fraction = f"{number.copy_abs():f}".partition(".")
+        whole = whole.lstrip("0")
+        fraction = fraction.rstrip("0")
+        sign = "-" if number < 0 else r"\+?"
+        plain = rf"{sign}0*{whole}\.{fraction}0*" if fraction else rf"{sign}0*{whole}(\.0+)?"
+        digits = r"\.?".join((whole + fraction).strip("0"))
+        return plain, f"{sign}[0.]*{digits}[0.]*[eE].*"
+
 
 @dataclass(frozen=True)
 class TimeRange(ValueTest):
@@ -186,9 +202,10 @@ class TimeRange(ValueTest):
     text: str  # in query syntax, such as "<2026-12-01"
     since_ns: int
     until_ns: int  # exclusive
+    timezone: str = ""  # for values that state none
 
     def accepts(self, value: str) -> bool:
-        value_ns = time_ns(value)
+        value_ns = time_ns(value, self.timezone)
         return value_ns is not None and self.since_ns <= value_ns < self.until_ns
 
 

@@ -30,6 +30,7 @@ from replicad.query.mentions import Mentions, mentions_of
 from replicad.query.parser import parse_query
 from replicad.query.preconditions import Precondition, has_any_value, preconditions_of
 from replicad.query.tokens import excerpt
+from replicad.query.undecided import outcomes_of
 from replicad.query.values import Equals
 from replicad.search.engine.collectors import (
     Grouping,
@@ -57,6 +58,19 @@ class ParsedRequest:
     may_read_all: bool  # the principal is not stream-limited
     caveats: tuple[Caveat, ...] = ()
     mentions: Mentions | None = None
+    #: Matches the undecided records, if there can be any. Whether ``condition`` does too depends on the filter.
+    undecided: Condition | None = None
+
+    @property
+    def omitted_undecided(self) -> Condition | None:
+        """Matches the undecided records that the result has to count, because it does not include them."""
+        request = self.request
+        return None if request.filter.include_undecided or request.offsets or request.skip_costly else self.undecided
+
+    @property
+    def included_undecided(self) -> Condition | None:
+        """Matches the records that the result has to mark as undecided."""
+        return self.undecided if self.request.filter.include_undecided else None
 
     @property
     def inspects_log(self) -> bool:
@@ -88,7 +102,7 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
         if grouping.by:
             grouping = replace(grouping, by=(*grouping.by, AUTHOR), ends_with_author=True)
 
-    query = parse_query(match.query) if match.query else EVERYTHING
+    query = parse_query(match.query, match.timezone) if match.query else EVERYTHING
     query_leaves = list(leaves_of(query))
     hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
     extracted = group_names(match.extract)
@@ -103,7 +117,10 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
     may_read_all = not principal.streams.is_limited
-    parsed = ParsedRequest(request, streams, condition, grouping, canonical, [], [], None, query_leaves, may_read_all)
+    outcomes = outcomes_of(condition)
+    selected = outcomes.maybe if match.include_undecided else outcomes.sure
+    parsed = ParsedRequest(request, streams, selected, grouping, canonical, [], [], None, query_leaves, may_read_all)
+    parsed = replace(parsed, undecided=outcomes.undecided)
     # The search that found the offsets has already produced the hints, and searches for hints skip no costly records.
     if request.offsets or request.skip_costly or request.skip_hints:
         return parsed

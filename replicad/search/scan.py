@@ -48,12 +48,14 @@ class Observations:
     """What a scan has noticed besides its matches."""
 
     records: int = 0  # in the requested streams
+    undecided: int = 0  # not counting those that the filter includes among the matches
     has_skipped: bool = False  # the prefilter ruled out records, so they were not parsed
     met: set[Condition] = field(default_factory=set)  # the probes that some record satisfies
     names: set[str] = field(default_factory=set)  # a sample of field names, to suggest for a misspelled one
 
     def merge(self, other: Observations) -> None:
         self.records += other.records
+        self.undecided += other.undecided
         self.has_skipped |= other.has_skipped
         self.met |= other.met
         self.names.update(sorted(other.names - self.names)[: COMPARED_NAMES - len(self.names)])
@@ -65,7 +67,7 @@ def parse_scan(request: ReadRequest) -> ParsedRequest:
     check_texts(match.texts)
     parsed = parse_search(request)
     if match.query:
-        check_regexes(query_regexes(match.query))
+        check_regexes(query_regexes(match.query, match.timezone))
     if match.extract:
         check_extract(match.extract)
     return parsed
@@ -94,7 +96,10 @@ class RecordScan:
         self._parsed = parsed
         self._event_time = event_time
         self._times = arrival_times(parsed.condition)
-        self._matcher = Matcher(parsed.condition, extract=match.extract, event_time=event_time)
+        self._matcher = Matcher(
+            parsed.condition, extract=match.extract, event_time=event_time, undecided=parsed.included_undecided
+        )
+        self._undecided = parsed.omitted_undecided
         self._prefilter = prefilter_of(all_of([]) if parsed.request.scan else parsed.condition)
         without_content = replace(match, query="", texts=(), headers={}, since_ms=0, until_ms=MAX_INT64)
         scope = [condition_of(without_content), During(TIME, self._times.start, self._times.stop)]
@@ -149,6 +154,10 @@ class RecordScan:
         def event_at(index: int) -> Event:
             return self._matcher.event_of(records.get(index) or content.records([index], MAX_INT64)[0])
 
+        if self._undecided:
+            seen.undecided += sum(
+                map(self._undecided.matches, map(event_at, content.maybe_oversized(content.included)))
+            )
         for probe, prefilter in list(self._probes.items()):
             if any(probe.matches(event_at(index)) for index in prefilter(content, content.included)):
                 seen.met.add(probe)
@@ -185,7 +194,7 @@ class RecordScan:
         similar: dict[str, list[str]] = {need.field: [] for need in needs}
         for name in list(similar)[:COMPARED_FIELDS]:
             similar[name] = similar_names(name, sorted(seen.names))
-        explanation = pb.Explanation(has_undated=parsed.undated in seen.met)
+        explanation = pb.Explanation(has_undated=parsed.undated in seen.met, undecided=seen.undecided)
         describe(explanation, parsed, event_time=self._event_time, has_erasures=self.erased in seen.met)
         unmet = UnmetPreconditions(needs, seen.records, similar)
         write_hints(explanation, replace(parsed, hints=hints), unmet, shown=set())

@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
+from math import gcd
 
 from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S, WEEK_S, YEAR_S
@@ -22,6 +23,7 @@ MAX_MONTHS = 360
 _EPOCH = date(1970, 1, 1)
 _EPOCH_TIME = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
+_HOUR_MS = 3_600_000
 _MONDAY_MS = -3 * DAY_MS
 _ZONE_STEP_MS = 15 * 60_000  # all UTC offsets in use today are multiples of this
 # The calendar repeats every 400 years, which lets us handle times from a faulty clock beyond datetime's year 9999.
@@ -38,7 +40,7 @@ class Periods:
         every_ms: The positive width of a period. Multiples of YEAR_MS are calendar years, and other multiples of
             WEEK_MS are ISO weeks.
         every_months: If not 0, periods consist of this many calendar months instead.
-        timezone: The zone in which days start at midnight, or "" for UTC. See :func:`parse_zone`.
+        timezone: The zone to whose clocks the periods are aligned, or "" for UTC. See :func:`parse_zone`.
     """
 
     every_ms: int
@@ -50,8 +52,8 @@ class Periods:
             raise ValueError(f"a period cannot exceed {MAX_MONTHS} months")
         if self.timezone:
             parse_zone(self.timezone)
-            if not self.every_ms or self.every_ms % DAY_MS:
-                raise ValueError("timezone requires periods of whole days; set every to a value such as 1d, 1w or 1mo")
+            if not self.every_ms:
+                raise ValueError("timezone applies to periods; set every to a value such as 1h, 1d or 1mo")
 
     @property
     def bucket_ms(self) -> int:
@@ -61,7 +63,7 @@ class Periods:
         node adds up smaller ones.
         """
         if self.timezone:
-            return _ZONE_STEP_MS
+            return gcd(self.every_ms, _ZONE_STEP_MS)
         return DAY_MS if self._months or self._origin_ms else self.every_ms
 
     @property
@@ -81,7 +83,7 @@ class Periods:
     def number_at(self, time_ms: int) -> int:
         """Return the number of the period that contains this time."""
         if self.timezone:
-            time_ms += self._local(time_ms).utcoffset() // _MILLISECOND  # type: ignore[operator]
+            time_ms += self._shift_ms(self._local(time_ms))
         if not self._months:
             return (time_ms - self._origin_ms) // self.every_ms
         cycles, days = divmod(time_ms // DAY_MS, _CYCLE_DAYS)
@@ -97,14 +99,18 @@ class Periods:
         else:
             start_ms = self._origin_ms + number * self.every_ms
         if self.timezone:
-            midnight = _datetime_of(max(-DAY_MS, start_ms)).replace(tzinfo=parse_zone(self.timezone))
-            start_ms -= midnight.utcoffset() // _MILLISECOND  # type: ignore[operator]
+            start_ms -= self._shift_ms(_datetime_of(max(-DAY_MS, start_ms)).replace(tzinfo=parse_zone(self.timezone)))
         return max(0, start_ms)
 
     def start_text(self, start_ms: int) -> str:
         """Format a period's start in ISO 8601, with the zone's UTC offset if there is a zone."""
         is_local = self.timezone and start_ms <= _LAST_ZONE_MS
         return time_text(start_ms, parse_zone(self.timezone) if is_local else None)
+
+    def _shift_ms(self, local: datetime) -> int:
+        """Return the UTC offset. Short periods ignore its whole hours, so that a repeated hour has its own."""
+        offset_ms = (local.utcoffset() or timedelta()) // _MILLISECOND
+        return offset_ms if _HOUR_MS % self.every_ms else offset_ms % self.every_ms
 
     def _local(self, time_ms: int) -> datetime:
         return _datetime_of(time_ms).astimezone(parse_zone(self.timezone))

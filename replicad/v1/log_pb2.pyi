@@ -128,7 +128,7 @@ class PostResult(_message.Message):
     def __init__(self, posted: _Optional[_Union[PostResponse, _Mapping]] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class Record(_message.Message):
-    __slots__ = ("offset", "id", "time", "author", "headers", "payload", "committed", "epoch", "extracted")
+    __slots__ = ("offset", "id", "time", "author", "headers", "payload", "committed", "epoch", "extracted", "undecided")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +152,7 @@ class Record(_message.Message):
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     EXTRACTED_FIELD_NUMBER: _ClassVar[int]
+    UNDECIDED_FIELD_NUMBER: _ClassVar[int]
     offset: int
     id: str
     time: _timestamp_pb2.Timestamp
@@ -161,10 +162,11 @@ class Record(_message.Message):
     committed: bool
     epoch: int
     extracted: _containers.ScalarMap[str, str]
-    def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: bool = ..., epoch: _Optional[int] = ..., extracted: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    undecided: bool
+    def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: bool = ..., epoch: _Optional[int] = ..., extracted: _Optional[_Mapping[str, str]] = ..., undecided: bool = ...) -> None: ...
 
 class Filter(_message.Message):
-    __slots__ = ("id", "author", "headers", "since", "until", "include_system", "text", "query", "clock", "streams", "extract", "checks_query_version")
+    __slots__ = ("id", "author", "headers", "since", "until", "include_system", "text", "query", "clock", "streams", "extract", "checks_query_version", "timezone", "include_undecided")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -184,6 +186,8 @@ class Filter(_message.Message):
     STREAMS_FIELD_NUMBER: _ClassVar[int]
     EXTRACT_FIELD_NUMBER: _ClassVar[int]
     CHECKS_QUERY_VERSION_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
+    INCLUDE_UNDECIDED_FIELD_NUMBER: _ClassVar[int]
     id: str
     author: str
     headers: _containers.ScalarMap[str, str]
@@ -196,10 +200,12 @@ class Filter(_message.Message):
     streams: _containers.RepeatedScalarFieldContainer[str]
     extract: str
     checks_query_version: bool
-    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: bool = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: bool = ...) -> None: ...
+    timezone: str
+    include_undecided: bool
+    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: bool = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ..., extract: _Optional[str] = ..., checks_query_version: bool = ..., timezone: _Optional[str] = ..., include_undecided: bool = ...) -> None: ...
 
 class Explanation(_message.Message):
-    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "streams", "hints", "query_version", "has_erasures")
+    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "streams", "hints", "query_version", "has_erasures", "undecided")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -214,6 +220,7 @@ class Explanation(_message.Message):
     HINTS_FIELD_NUMBER: _ClassVar[int]
     QUERY_VERSION_FIELD_NUMBER: _ClassVar[int]
     HAS_ERASURES_FIELD_NUMBER: _ClassVar[int]
+    UNDECIDED_FIELD_NUMBER: _ClassVar[int]
     query: str
     clock: Clock
     fields: _containers.RepeatedScalarFieldContainer[str]
@@ -228,7 +235,8 @@ class Explanation(_message.Message):
     hints: _containers.RepeatedCompositeFieldContainer[Hint]
     query_version: int
     has_erasures: bool
-    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: bool = ..., has_words: bool = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: bool = ..., has_exact_values: bool = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: bool = ...) -> None: ...
+    undecided: int
+    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: bool = ..., has_words: bool = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: bool = ..., has_exact_values: bool = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ..., query_version: _Optional[int] = ..., has_erasures: bool = ..., undecided: _Optional[int] = ...) -> None: ...
 
 class Hint(_message.Message):
     __slots__ = ("code", "text", "values")

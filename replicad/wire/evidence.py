@@ -56,6 +56,7 @@ HINT_TEXTS: dict[str, str] = {
     HintCode.STALE: "the node was not in sync, so the newest records may be missing",
     HintCode.STREAM_LIMIT: "the exporter's token limited the search to certain streams",
     HintCode.UNDATED: "some records have no event time, so their arrival time was used",
+    HintCode.UNDECIDED: "some records are too large to evaluate, so they were left out although they might match",
     HintCode.UNKNOWN_FIELD: "a queried field was not found in recent records, so it may be misspelled",
     HintCode.UNREADABLE_VALUES: "some values of a queried field have the wrong type, so they could not match",
     HintCode.UNSEARCHABLE: "the range contains encrypted or unparsed records, which could not be searched",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from replicad.query.record import RecordData
 from replicad.v1 import log_pb2 as pb
 
-PAGE_BYTES = (4 << 20) - 48  # space for records in a response: gRPC's default limit minus the other fields
+PAGE_BYTES = (4 << 20) - 64  # space for records in a response: gRPC's default limit minus the other fields
 
 Page = pb.ListResponse | pb.TailResponse
 
@@ -20,6 +20,8 @@ def set_record(message: pb.Record, record: RecordData) -> None:
     message.committed = record.committed
     if record.headers:
         message.headers.update(record.headers)
+    if record.undecided:
+        message.undecided = True
     if record.extracted:
         message.extracted.update(record.extracted)
     message.time.FromMilliseconds(record.time_ms)

@@ -235,6 +235,7 @@ def record_of(record: pb.Record) -> Record:
         committed=record.committed,
         encrypted=ENCRYPTION_HEADER in headers,
         extracted=dict(sorted(record.extracted.items())),
+        undecided=record.undecided,
     )
 
 

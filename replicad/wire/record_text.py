@@ -87,10 +87,11 @@ def record_json(record: Record) -> str:
     text_field = "" if text is None else f',"text":{to_json(text)}'
     headers = to_json(dict(record.headers)) if record.headers else "{}"
     extracted = f'"extracted":{to_json(dict(record.extracted))},' if record.extracted else ""
+    undecided = '"undecided":true,' if record.undecided else ""
     return (
         f'{{"offset":{record.offset},"epoch":{record.epoch},"time":"{time_text(record.time_ms)}",'
         f'"id":{to_json(record.id)},"stream":"{record.stream}","author":{to_json(record.author)},'
-        f'"headers":{headers},{extracted}"committed":{_FLAG[record.committed]},'
+        f'"headers":{headers},{extracted}{undecided}"committed":{_FLAG[record.committed]},'
         f'"encrypted":{_FLAG[record.encrypted]},"decrypted":{_FLAG[record.decrypted]},"erased":{_FLAG[record.erased]},'
         f'"payload":"{b2a_base64(record.payload, newline=False).decode()}"{text_field}}}'
     )

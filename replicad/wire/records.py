@@ -42,6 +42,7 @@ class Record(RecordData):
         encrypted: Whether the record is stored encrypted.
         decrypted: Whether the client decrypted the record, restoring the original payload and headers.
         extracted: The named groups that the read's ``extract`` expression matched in this record.
+        undecided: True if the record only may match the query, because its event is too large to evaluate.
 
     Example:
         >>> posted = await client.post({"total": 42}, headers={"kind": "order"})
@@ -218,7 +219,8 @@ def _zip_records(
         committed = repeat(offsets[-1] < commit_size)
     decoded_headers, encrypted = _headers_of(headers)
     not_decrypted = repeat(False)
-    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, repeat(EMPTY), strict=False)
+    of_query = (repeat(EMPTY), repeat(False))  # extracted and undecided
+    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, *of_query, strict=False)
     return list(map(_make_record, rows))
 
 

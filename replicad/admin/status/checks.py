@@ -348,9 +348,9 @@ def _no_failover(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
     versions = sorted({status.version for status in statuses_of(rows)})
-    if old := [version for version in versions if re.match(r"0\.[0-7]\.", version)]:
+    if old := [version for version in versions if re.match(r"0\.[0-8]\.", version)]:
         summary = f"Release {', '.join(old)} is no longer supported, so this status may be incomplete"
-        return Verdict(Condition.WARNING, "unsupported_version", summary, "upgrade the older nodes to 0.8 first")
+        return Verdict(Condition.WARNING, "unsupported_version", summary, "upgrade the older nodes to 0.9 first")
     if len(versions) == 1:
         return None
     summary = f"The nodes run different versions ({', '.join(versions)}): {_STILL_ACCEPTS}"

@@ -65,6 +65,7 @@ class Evaluation:
         self._times = range(selection.filter.since_ms, selection.filter.until_ms)
         self._scan = RecordScan(parsed, event_time=selection.event_time)
         self._probes = set(_named_sources(parsed, selection))  # that no record has satisfied yet
+        self._unsearchable = ({"undecided": parsed.undecided} if parsed.undecided else {}) | _UNSEARCHABLE
         self._skips_system = NOT_SYSTEM in required_parts(parsed.condition)
 
     def matches(self, block: Block) -> Matches:
@@ -80,7 +81,7 @@ class Evaluation:
                 if self._scan.match(event):
                     offsets.append(event.record.offset)
                 elif not self._skips_system or NOT_SYSTEM.matches(event):
-                    reasons = (reason for reason, condition in _UNSEARCHABLE.items() if condition.matches(event))
+                    reasons = (reason for reason, condition in self._unsearchable.items() if condition.matches(event))
                     if reason := next(reasons, None):
                         unsearchable[reason].append(event.record.offset)
         return Matches(offsets, unsearchable, self._scan.observations)
@@ -103,7 +104,7 @@ class ExportCheck:
         self._scan = RecordScan(self._parsed, event_time=selection.event_time)
         self._probes = _named_sources(self._parsed, selection)
         self._exported = {offset for proof in proofs if proof.is_evidence for offset in proof.leaf_hashes}
-        self._result = Completeness(unsearchable={reason: OffsetSample() for reason in _UNSEARCHABLE})
+        self._result = Completeness(unsearchable={reason: OffsetSample() for reason in ("undecided", *_UNSEARCHABLE)})
 
     def add(self, matches: Matches) -> None:
         result = self._result
@@ -124,6 +125,7 @@ class ExportCheck:
         message = self._scan.explanation()
         unknown = [unknown_field_hint(field, which="period's") for field in message.unknown_fields]
         message.ClearField("unknown_fields")
+        message.ClearField("undecided")  # the result lists those that are not exported
         result.query = message.query
         result.query_version = message.query_version
         result.extra = len(self._exported) - (result.matches - result.omitted.count)

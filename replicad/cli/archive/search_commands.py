@@ -50,7 +50,19 @@ from replicad.wire.timeline import FirstKeys
 if TYPE_CHECKING:  # needs pyarrow
     from replicad.archive.search import ArchiveSearch
 
-_FILTERS = ("query", "id", "author", "headers", "text", "since", "until", "clock", "extract", "include_system")
+_FILTERS: tuple[str, ...] = (
+    "query",
+    "id",
+    "author",
+    "headers",
+    "text",
+    "since",
+    "until",
+    "timezone",
+    "clock",
+    "extract",
+)
+_FILTERS += ("include_system", "include_undecided")
 _RESULT_HELP = """\
 The output formats are those of replicad-cli. A note on standard error states
   what was covered; in JSON, its `searched` object has log, from_offset,

@@ -131,6 +131,11 @@ class Counts:
         """The number of different ``values``, including those excluded by ``top`` or ``rarest``."""
         return self.distinct
 
+    @property
+    def undecided(self) -> int:
+        """The number of records that are not in ``total`` and may match, but whose event is too large to evaluate."""
+        return self.explanation.undecided
+
 
 @dataclass(frozen=True, slots=True)
 class Field:
@@ -296,13 +301,13 @@ async def _count_once(
         check_advance(response, range(counted_to, offsets.stop))
         counted_to = response.next_offset
         sums.add(response)
-        explanation = explanation_of(response.explanation, explanation)
         if not response.has_more:
             break
         on_progress((counted_to - offsets.start) / len(offsets))
         following = following_request(request, size=first.size, before_offset=offsets.stop)
         following.from_offset = counted_to
         response = await call(following)
+        explanation = explanation_of(response.explanation, explanation)
     ranking = sums.ranking()
     await asyncio.sleep(0)  # yield to other tasks, because both steps are slow with many rows
     return sums.counts(ranking, kept, offsets=offsets, stale=first.stale, explanation=explanation)
@@ -500,12 +505,12 @@ async def recent_fields(
         for field in response.fields:
             counts[field.name] += field.count
             examples.setdefault(field.name, field.example)
-        explanation = explanation_of(response.explanation, explanation)
         if not response.has_more or total >= limit or len(counts) >= ENOUGH_FIELDS:
             break
         following = following_request(request, size=first.size, before_offset=searched_from)
         following.limit = limit - total
         response = await call(following)
+        explanation = explanation_of(response.explanation, explanation)
     fields = tuple(Field(name, counts[name], examples[name]) for name in sorted(counts))
     return RecentFields(total, fields, range(searched_from, end), explanation)
 
@@ -541,6 +546,7 @@ def counts_json(counts: Counts) -> dict[str, object]:
         measure = {"sum_field": counts.sum_field, "not_numbers": counts.not_numbers}
     return {
         "total": counts.total,
+        "undecided": counts.undecided,
         "by": list(counts.by),
         "every_ms": counts.every_ms,
         **{name: value for name, value in calendar.items() if value},

@@ -73,6 +73,7 @@ class Timeline(Search):
             return False
         self.range = replace(self.range, from_offset=begin)
         self.skipped = error
+        self.explanation = None
         self._unfetched = []
         self._is_last_pass = False
         self._start_pass()
@@ -83,6 +84,12 @@ class Timeline(Search):
             return [self._add_records(self._parse(data))]
         self._add_keys(cast(pb.ListResponse, self._accept(data)))
         return []
+
+    def _parse(self, data: bytes) -> Page:
+        page = super()._parse(data)
+        if self.last_key != self._after:  # the first pass has already counted them
+            page.explanation.undecided = 0
+        return page
 
     def _remaining(self) -> range:
         if self.range.newest_first:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from replicad.query.formats.parsed import MAX_FIELDS, Parsed, unique_fields
+from replicad.query.formats.parsed import Parsed, unique_fields
 
 CEF = "cef"
 
@@ -22,7 +22,7 @@ def parse_cef(line: str) -> Parsed | None:
     header = _HEADER.match(line)
     if header is None:
         return Parsed(CEF, is_complete=False) if _START.match(line) else None
-    before_keys, *parts = _KEY.split(line[header.end() :].strip(" "), MAX_FIELDS + 1)
+    before_keys, *parts = _KEY.split(line[header.end() :].strip(" "))
     fields, is_complete = unique_fields(zip(parts[::2], map(_unescape, parts[1::2]), strict=True))
     parsed = Parsed(CEF, standard=fields, is_complete=is_complete and not before_keys)
     parsed.timestamp = next((fields[key][0] for key in _TIME_KEYS if key in fields), "")

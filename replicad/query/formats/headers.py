@@ -68,9 +68,9 @@ def parse_header(line: str) -> Parsed | None:
     if match := _CRI.match(line):
         timestamp, stream, tag = match.groups()
         parsed = Parsed("cri", standard={"stream": (stream,)}, timestamp=timestamp)
-        parsed.is_complete = tag == "F"  # the runtime splits long lines, and tags all but the last part with P
-        if parsed.is_complete:
-            parsed.body = line[match.end() :]
+        if tag != "F":  # the runtime splits long lines, and tags all but the last part with P
+            return parsed.mark_cut()
+        parsed.body = line[match.end() :]
         return parsed
     if match := _RFC_5424.match(line):
         parsed = _syslog(match)
@@ -109,8 +109,7 @@ def _syslog(header: re.Match[str]) -> Parsed:
     parsed = _repetition(body) or Parsed("syslog", body=body)
     parsed.standard |= fields_from(values, absent="-")
     parsed.timestamp = header["time"]
-    parsed.is_complete &= len(header.string.encode()) not in _TRUNCATED_LINE_BYTES
-    return parsed
+    return parsed.mark_cut() if len(header.string.encode()) in _TRUNCATED_LINE_BYTES else parsed
 
 
 def _structured_data(text: str) -> Iterator[tuple[str, str]]:

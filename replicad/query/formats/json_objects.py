@@ -34,12 +34,16 @@ MAX_DEPTH = 100
 #: Maximum number of objects and arrays. A payload could hold half a million, which would occupy the parser and the
 #: garbage collector long enough to delay heartbeats.
 MAX_CONTAINERS = 1 << 16
+#: Nested names repeat their prefix, so a small payload could expand to gigabytes. This bounds those of a wide record,
+#: and is more than a payload below OVERSIZED_BYTES can reach.
+MAX_WIDE_NAMES_CHARS = 8 << 20
 #: Objects with more keys are processed last, so that user-defined labels cannot crowd out the event's other fields.
 WIDE_OBJECT_KEYS = 128
 
 _BOOLEANS = {True: "true", False: "false"}
 #: Prefixes that loggers add to an object: whitespace, byte order marks, the RFC 7464 separator and the CEE cookie.
 _BEFORE_OBJECT = re.compile(rb"(?>(?:[\s\x1e]+|%b|@cee:){0,8})(?=\{)" % BOM_UTF8)
+_OBJECT_START = re.compile(r'\{\s*+"')  # unlike text in braces
 _INNER_OBJECT = re.compile(rb'\{\s*+"[^"{]*+"\s*+:')
 #: journalctl encodes values that contain control characters, such as color codes, as byte arrays. Treat them as text.
 _JOURNAL_BYTES = re.compile(r'"([A-Z0-9_]++)": ?\[\s*+[0-9]')
@@ -56,22 +60,24 @@ def parse_json(payload: bytes) -> Parsed | None:
     if start is None:
         return None
     if len(payload) > MAX_PARSED_BYTES:
-        return Parsed(JSON, is_complete=False)
+        return Parsed(JSON).mark_cut()
     if len(payload) > MAX_CONTAINERS and _count_containers(payload) > MAX_CONTAINERS:
-        return Parsed(JSON, is_complete=False)
+        return Parsed(JSON).mark_cut()
     # Loggers copy invalid UTF-8 into their JSON, which must not make the other fields unsearchable.
     text = payload[start.end() :].decode(errors="replace")
     walk = _Walk(may_have_surrogates="\\" in text and ("\\ud" in text or "\\uD" in text))
+    has_message = True
     try:
         members = _JSON.decode(text)
         if '"__CURSOR":' in text:
-            walk.is_complete = ("MESSAGE", None) not in members  # without --all, journalctl omits long values
+            has_message = ("MESSAGE", None) not in members  # without --all, journalctl omits long values
             binary_keys = set(_JOURNAL_BYTES.findall(text))
             members = [(key, _journal_text(value) if key in binary_keys else value) for key, value in members]
         walk.add_object(members)
     except (ValueError, RecursionError):
-        return Parsed(JSON, is_complete=False)
-    return Parsed(JSON, keys=walk.fields(), arrays=walk.arrays, is_complete=walk.is_complete)
+        return Parsed(JSON, is_complete=False, is_cut=_OBJECT_START.match(text) is not None)
+    parsed = Parsed(JSON, keys=walk.fields(), arrays=walk.arrays, is_complete=has_message)
+    return parsed if walk.chars_left >= 0 else parsed.mark_cut()
 
 
 def element_fields(arrays: list[ObjectArray]) -> Iterator[Fields]:
@@ -123,7 +129,7 @@ class _Walk:
         "_skipped_arrays",
         "_wide_objects",
         "arrays",
-        "is_complete",
+        "chars_left",
     )
 
     def __init__(self, *, may_have_surrogates: bool, skipped_arrays: Container[int] = ()) -> None:
@@ -133,7 +139,7 @@ class _Walk:
         self._further: dict[str, list[str]] = {}
         self._wide_objects: list[Callable[[], None]] = []  # deferred _add_members calls
         self.arrays: list[ObjectArray] = []
-        self.is_complete = True
+        self.chars_left = MAX_WIDE_NAMES_CHARS  # negative once a field has been omitted
 
     def add_object(self, members: Iterable[tuple[str, Any]]) -> None:
         """Add the top-level object. Raises RecursionError."""
@@ -151,19 +157,19 @@ class _Walk:
         if self._may_have_surrogates:
             members = [(_without_surrogates(key), _without_surrogates(value)) for key, value in members]
         first = self._first
+        has_long_prefix = len(prefix) > MAX_NAME_CHARS
         for key, value in members:
+            if has_long_prefix and not self._charge(len(prefix)):
+                return
             name = prefix + key
             kind = type(value)
             if kind is str or kind is bool:
                 text = value if kind is str else _BOOLEANS[value]
                 if name in first:
                     self._further.setdefault(name, []).append(text)
-                elif len(name) <= MAX_NAME_CHARS and len(first) < MAX_FIELDS:
+                elif len(first) < MAX_FIELDS or self._charge(len(name)):
                     first[name] = (text,)
-                else:
-                    self.is_complete = False
             elif value:
-                name = name[: MAX_NAME_CHARS + 1]  # still over the limit, but cheap to copy
                 if kind is tuple and len(value) > WIDE_OBJECT_KEYS:
                     self._wide_objects.append(partial(self._add_members, value, prefix=f"{name}.", depth=depth + 1))
                 elif kind is tuple:
@@ -172,6 +178,10 @@ class _Walk:
                     if len(value) > 1 and not {tuple, list}.isdisjoint(map(type, value)):
                         self.arrays.append(ObjectArray(name, value))
                     self._add_members((("", item) for item in value), prefix=name, depth=depth + 1)
+
+    def _charge(self, chars: int) -> bool:
+        self.chars_left -= chars
+        return self.chars_left >= 0
 
     def fields(self) -> Fields:
         fields = self._first

@@ -19,7 +19,7 @@ from replicad.query.formats.headers import PROGRAM, REPEATED, parse_header
 from replicad.query.formats.json_objects import JSON, has_other_json, parse_json
 from replicad.query.formats.logfmt import parse_logfmt
 from replicad.query.formats.pam import SU, parse_pam, parse_su
-from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES, TEXT, Fields, Parsed, Values
+from replicad.query.formats.parsed import MAX_PARSED_BYTES, TEXT, Fields, Parsed, Values
 from replicad.query.formats.senders import ACCOUNT_PROGRAMS, AUDIT_PROGRAMS, JOURNAL_AUDIT, Sender, program_name
 from replicad.query.formats.signatures import (
     AUTHENTICATION_PROGRAMS,
@@ -37,6 +37,7 @@ MESSAGE_PREFIXES = tuple(f"{name}." for name in MESSAGE_FIELDS)
 #: rsyslog and Docker use the other two. So do applications, so they are parsed only if the program is known.
 LINE_FIELDS = (*MESSAGE_FIELDS, "msg", "line")
 COMPUTED_FIELDS = tuple(name for parser in (auditd, headers, pam, sshd, sudo) for name in parser.COMPUTED_FIELDS)
+MAX_PAIRS = 1 << 15  # in a line of text, where each one takes several times as long as a field in JSON
 MAX_LAYERS = 8  # each one may copy the entire payload
 
 _SAMPLE_BYTES = 4096  # enough to recognize the format of an oversized payload
@@ -79,7 +80,7 @@ def parse_layers(payload: bytes, *, program: str = "") -> list[Layer]:
         sample = parse_layers(payload[:_SAMPLE_BYTES], program=program)
         is_plain = all(layer.parsed.format == TEXT for layer in sample) and not has_other_json(payload)
         first = sample[0].parsed
-        layers = [Layer(Parsed(first.format, timestamp=first.timestamp, is_complete=is_plain))]
+        layers = [Layer(Parsed(first.format, timestamp=first.timestamp, is_complete=is_plain, is_cut=not is_plain))]
     else:
         line = payload.decode(errors="surrogateescape")
         layers = list(islice(_layers_of(line, sender, prefix=""), MAX_LAYERS + 1))
@@ -125,6 +126,8 @@ def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
         if REPEATED in header.standard:
             inner_sender = inner_sender._replace(repetitions=header.standard[REPEATED][0])
         yield from _layers_of(header.body, inner_sender, prefix=prefix)
+    elif line.count("=") > MAX_PAIRS:
+        yield Layer(Parsed(TEXT).mark_cut(), prefix)
     else:
         if parsed := _message(line, sender):
             parsed.is_complete &= not has_joined_lines(line, parsed.format)
@@ -144,7 +147,8 @@ def _inside_envelope(envelope: Parsed, outer_sender: Sender, *, prefix: str) -> 
         if name not in MESSAGE_FIELDS and not sender.program:
             continue
         for flag in _PARTIAL_FLAGS.keys() & envelope.keys.keys():
-            envelope.is_complete &= _PARTIAL_FLAGS[flag] not in envelope.keys[flag]
+            if _PARTIAL_FLAGS[flag] in envelope.keys[flag]:
+                envelope.mark_cut()
         inner_prefix = f"{prefix}{name}."
         if len(messages) > 1:  # combining them would attribute the fields of one line to another
             outermost = (next(_layers_of(text, sender, prefix="")) for text in messages[:_SAMPLE_MESSAGES])
@@ -199,20 +203,18 @@ def extracted_fields(layers: list[Layer], *, taken: Fields) -> tuple[Fields, boo
         The fields, and whether all of them could be included.
     """
     outermost = layers[0].parsed
-    room = MAX_FIELDS
     if outermost.format == JSON:
-        room -= len(outermost.keys)
         layers = layers[1:]
     fields: Fields = {}
     is_complete = True
     for layer in layers:
         standard = layer.parsed.standard
-        if not layer.parsed.keys and len(fields) + len(standard) <= room and _are_free(standard, fields, taken):
+        if not layer.parsed.keys and _are_free(standard, fields, taken):
             fields |= standard  # the usual case, in which the loop below would do the same
             continue
         for names, values in _candidate_names(layer):
             name = next((name for name in names if name not in taken and fields.get(name, values) == values), None)
-            if name is None or len(name) > MAX_NAME_CHARS or len(fields) >= room:
+            if name is None:
                 is_complete = False
             else:
                 fields[name] = values
@@ -225,7 +227,7 @@ def extracted_fields(layers: list[Layer], *, taken: Fields) -> tuple[Fields, boo
 
 
 def _are_free(standard: Fields, extracted: Fields, taken: Fields) -> bool:
-    """Return whether all of these standard fields can keep their names, which the parsers limit in length."""
+    """Return whether all of these standard fields can keep their names."""
     names = standard.keys()
     return not names or (names.isdisjoint(extracted) and names.isdisjoint(taken) and " _" not in f" {' '.join(names)}")
 

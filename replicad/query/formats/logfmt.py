@@ -67,7 +67,7 @@ def _spaced_pairs(line: str) -> Parsed | None:
 def _pairs_until_end(line: str, position: int) -> list[tuple[str, str]] | None:
     """Return the pairs from this position on, or None if other text makes it unclear where a value ends."""
     matches: list[re.Match[str]] = []
-    while len(matches) <= MAX_FIELDS and (match := _PAIR.match(line, position)):
+    while match := _PAIR.match(line, position):
         matches.append(match)
         position = match.end()
     if position < len(line) and not _COMMENT.fullmatch(line, position):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from replicad.query.addresses import is_address
 
 MAX_PARSED_BYTES = 1 << 20  # the parsers hold the GIL
-MAX_NAME_CHARS = 256  # nested names repeat their prefix, so a small payload could expand to gigabytes
-MAX_FIELDS = 2048  # per payload; all field names must fit in one response
+# A record beyond either limit is *wide*. Its fields are not indexed, and not all of them are listed, but all can match.
+MAX_NAME_CHARS = 256
+MAX_FIELDS = 2048
 
 TEXT = "text"  # the format of anything that no parser recognizes
 IN_QUOTES = r'(?>(?:[^"\\]++|\\.)*)'  # a regex for the content of a double-quoted string
@@ -60,6 +60,7 @@ class Parsed:
         program: For an authentication message, the value of ``@program``.
         follows_prose: Whether ``keys`` are at the end of a sentence, where a client may have supplied them.
         is_complete: False if the text is ambiguous, malformed or exceeds a limit, so that fields may be missing.
+        is_cut: True if they are missing because the event has been split or truncated, or is too large to parse.
     """
 
     format: str
@@ -71,6 +72,12 @@ class Parsed:
     program: str = ""
     follows_prose: bool = False
     is_complete: bool = True
+    is_cut: bool = False
+
+    def mark_cut(self) -> Self:
+        self.is_complete = False
+        self.is_cut = True
+        return self
 
 
 def fields_from(values: Mapping[str, str | None], *, absent: str | None = None) -> Fields:
@@ -83,11 +90,9 @@ def unique_fields(pairs: Iterable[tuple[str, str]]) -> tuple[Fields, bool]:
 
     A key with conflicting values is omitted, because either one may have been injected through an unescaped value.
     """
-    limited = list(islice(pairs, MAX_FIELDS + 1))
-    if len(limited) > MAX_FIELDS:
-        return {}, False
-    values = dict(limited)
-    conflicts = {key for key, value in limited if values[key] != value}
+    all_pairs = list(pairs)
+    values = dict(all_pairs)
+    conflicts = {key for key, value in all_pairs if values[key] != value}
     return {key: (value,) for key, value in values.items() if key not in conflicts}, not conflicts
 
 

@@ -53,7 +53,13 @@ MIN_CHARGED_BYTES = 2 << 10  # see ReadBudget; even a small record requires read
 
 
 class Collector(ABC):
-    """Receives the matches of one request, in search order."""
+    """Receives the matches of one request, in search order.
+
+    Attributes:
+        may_have_missed: Set after a search that watches for oversized records, if it has passed any.
+    """
+
+    may_have_missed = False
 
     @abstractmethod
     def add(self, event: Event) -> bool:
@@ -66,7 +72,7 @@ class Collector(ABC):
 
 
 class PageFiller(Collector):
-    """Adds at most ``limit`` records to a page.
+    """Replaces the records of a page with at most ``limit`` others.
 
     ``first_offset`` is where the page starts. An oversized record is accepted only at that offset, so that a client
     that cannot receive the page knows which record is responsible.
@@ -74,6 +80,7 @@ class PageFiller(Collector):
 
     def __init__(self, page: Page, *, limit: int, first_offset: int, is_limited: bool = False) -> None:
         self._enough_bytes = LIMITED_PAGE_BYTES if is_limited else ENOUGH_BYTES
+        del page.records[:]
         self._page = page
         self._limit = limit
         self._first_offset = first_offset
@@ -455,7 +462,7 @@ class FieldSummary(Collector):
         if self.has_enough:
             return False
         self._total += 1
-        for name, values in event.fields.items():
+        for name, values in event.listed_fields().items():
             if name in self._examples:
                 self.counts[name] += 1
             elif not is_builtin_field(name):

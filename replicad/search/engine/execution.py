@@ -44,7 +44,7 @@ from replicad.search.engine.lookup import SHRINK_FACTOR, is_outside_time_range, 
 from replicad.search.engine.matching import Matcher
 from replicad.search.engine.planner import IndexQuery
 from replicad.search.engine.prefilter import BlockBytes, Prefilter, prefilter_of
-from replicad.search.index.splits import BrokenSplit, Split
+from replicad.search.index.splits import BrokenSplit, Split, check_unmodified
 from replicad.search.offsets import cut_at_multiples, part_within
 from replicad.search.process.channel import REPORT_OFFSET
 from replicad.storage.store import parsing_block
@@ -96,6 +96,8 @@ class SearchState(Generic[CollectorT]):
         remaining: The offsets that have not been searched yet.
         candidates: The next offsets to evaluate, in search order.
         reports_offsets: Whether to tell the node about each record, in order to identify one that causes a crash.
+        watches_oversized: Whether to set ``has_oversized``.
+        has_oversized: False if none of the records searched so far is oversized, so that none can be undecided.
     """
 
     def __init__(
@@ -106,11 +108,15 @@ class SearchState(Generic[CollectorT]):
         self.remaining = offsets
         self.candidates: Sequence[int] = ()
         self.reports_offsets = False
+        self.watches_oversized = False
+        self.has_oversized = False
         self.work = 0.0
         self._deadline = math.inf  # monotonic time; set only for stream-limited searches
         self._limits = limits
         self.commit_size = commit_size
-        self._matcher = Matcher(query.condition, extract=query.extract, event_time=query.settings.event_time)
+        self._matcher = Matcher(
+            query.condition, extract=query.extract, event_time=query.settings.event_time, undecided=query.undecided
+        )
         self._first_offset = offsets.start
         self._after_candidates = offsets.start  # where to continue once they are evaluated
         self._are_from_index = False  # the candidates
@@ -207,10 +213,12 @@ class SearchState(Generic[CollectorT]):
 
     def _find_candidates(self, split: Split) -> None:
         offsets, _ = part_within(self.remaining, split.offsets.start, split.offsets.stop)
+        self.has_oversized |= split.has_oversized
         event_times = self.collector.keys.times() if isinstance(self.collector, TimelineKeys) else None
         if is_outside_time_range(split, self.query, event_times):
             self.set_candidates((), within=offsets)
             return
+        check_unmodified(split)
         limit = self._limits.lookup_records
         with looking_up(split, self.query) as lookup:
             count_offsets = min(self._count_offsets, lookup.count_offsets)
@@ -356,6 +364,8 @@ class SearchState(Generic[CollectorT]):
         """Return the records at these ascending offsets that pass the prefilter."""
         with parsing_block(block.first_offset):
             block_bytes = BlockBytes(block, self.query.streams, offsets)
+            if self.watches_oversized and not (self.has_oversized or self._are_from_index):
+                self.has_oversized = bool(block_bytes.maybe_oversized(block_bytes.included))
             if isinstance(self.collector, AuthorTally):
                 for author, size_bytes in block_bytes.block.author_sizes(block_bytes.included):
                     self.collector.cpu_s[author] += READ_RECORD_S + READ_BYTE_S * size_bytes

@@ -15,9 +15,15 @@ from replicad.query.record import RecordData
 
 
 class Matcher:
-    """Applies a condition and an ``extract`` expression, given the ``search.event_time`` setting."""
+    """Applies a condition and an ``extract`` expression, given the ``search.event_time`` setting.
 
-    def __init__(self, condition: Condition, *, extract: str, event_time: Sequence[str]) -> None:
+    The matches that satisfy ``undecided`` are marked as such.
+    """
+
+    def __init__(
+        self, condition: Condition, *, extract: str, event_time: Sequence[str], undecided: Condition | None = None
+    ) -> None:
+        self._undecided = undecided
         self._condition = condition
         self._extract = extract
         self._time_fields = time_fields_with(event_time)
@@ -32,6 +38,8 @@ class Matcher:
             return None
         for key in self._cut_keys:
             _check_whole_key(event.record, key)
+        if self._undecided and self._undecided.matches(event):
+            event.record = event.record._replace(undecided=True)
         return self.event_of(with_extracted(event, self._extract)) if self._extract else event
 
 

@@ -36,13 +36,13 @@ from replicad.query.conditions import (
     flag,
     required_parts,
 )
-from replicad.query.event import ARRAYS, FLAGS, ID, TIME, is_builtin_field, shared_parents
+from replicad.query.event import ARRAYS, FLAGS, ID, OVERSIZED, TIME, is_builtin_field, shared_parents
 from replicad.query.extract import group_names
 from replicad.query.mentions import InLines
 from replicad.query.preconditions import has_any_value
 from replicad.query.regexes import escape
 from replicad.query.text import Contains, IpAddress, Term, TextTest, Words
-from replicad.query.values import ContainsWords, Equals, ValueTest
+from replicad.query.values import ContainsWords, Equals, NumberRange, ValueTest
 from replicad.search.engine.bounds import (
     ALL,
     NONE,
@@ -68,6 +68,7 @@ from replicad.search.index.documents import (
     VALUES,
     WORDS,
     Kind,
+    is_indexed_if_wide,
     is_metadata_field,
     key_of,
 )
@@ -95,9 +96,10 @@ class IndexQuery:
     value_chars: int  # see IndexLimits
     budget: float  # see SearchLimits.plan_budget
     extract: str = ""  # see replicad.query.extract
+    undecided: Condition | None = None  # see Matcher
 
     def is_indexed(self, field: str) -> bool:
-        return field == TIME or is_metadata_field(field) or (self.settings.fields and field != ID)
+        return field in (TIME, OVERSIZED) or is_metadata_field(field) or (self.settings.fields and field != ID)
 
 
 def _negated_by(condition: Condition) -> Condition | None:
@@ -117,6 +119,7 @@ class Planner:
         self._split = split
         self._terms = terms
         self._visible = terms.marked(Kind.RECORD) if query.streams.is_limited else ALL
+        self._wide = terms.marked(Kind.WIDE) if split.has_wide else NONE
         self._words_used: set[bytes] = set()
         self._phrase_words: list[bytes] = []
 
@@ -142,7 +145,11 @@ class Planner:
         # The index does not know which values belong to the same array element.
         paths = sorted({path for pair in combinations(grouping.value_fields, 2) for path in shared_parents(pair)})
         in_arrays = [self._bounds(HasValue(ARRAYS, Equals(path))).maybe for path in paths]
-        return union(*too_long, repeated, *in_arrays)
+        return union(*too_long, repeated, *in_arrays, *map(self._lacking, grouping.value_fields))
+
+    def _lacking(self, field: str) -> Query:
+        """Match the records that may have values in this field although the index has none."""
+        return NONE if is_indexed_if_wide(field) else self._wide
 
     def _bounds(self, condition: Condition) -> Bounds:
         if isinstance(condition, Or):
@@ -188,9 +195,9 @@ class Planner:
                 unindexed = terms.marked(Kind.NO_WORDS)
                 return self._text(test).or_maybe(unindexed)
             case HasValue(field) if is_indexed(field):
-                return self._value(leaf)
+                return self._value(leaf).or_maybe(self._lacking(field))
             case HasField(field) if self._query.settings.fields and field != ID:
-                return self._exists(field)
+                return self._exists(field).or_maybe(self._lacking(field))
             case During(field, since_ms, until_ms) if is_indexed(field):
                 return exactly(self._during(field, range(since_ms, until_ms)))
         return UNDECIDED
@@ -223,9 +230,17 @@ class Planner:
         may_be_long = max_chars is None or max_chars > self._query.value_chars
         unindexed = terms.marked(Kind.LONG_VALUE, leaf.field) if may_be_long else NONE
         try:
-            return exactly(self._accepted(key, leaf.test)).or_maybe(unindexed)
+            return (self._equal_number(key, leaf.test) or exactly(self._accepted(key, leaf.test))).or_maybe(unindexed)
         except TooExpensive:
             return Bounds(NONE, present)
+
+    def _equal_number(self, key: str, test: ValueTest) -> Bounds | None:
+        """Look up a range of one number, as Python's ``where`` sends it, without testing all values of the field."""
+        spellings = test.spellings() if isinstance(test, NumberRange) else None
+        if spellings is None:
+            return None
+        plain, scientific = (self._terms.with_pattern(key, pattern, cost=SEEK_COST) for pattern in spellings)
+        return exactly(plain).or_maybe(scientific)
 
     def _accepted(self, key: str, test: ValueTest) -> Query:
         """Match the records with an indexed value that passes the test."""
@@ -309,8 +324,7 @@ class Planner:
             return UNDECIDED
         self._terms.spend(WALK_COST)
         pattern = f".*{fragment.decode()}.*"
-        split = self._split
-        words = word_list.words_containing(fragment, directory=Path(split.path), records=len(split.offsets))
+        words = word_list.words_containing(fragment, directory=Path(self._split.path))
         if words is None:
             query = regex(WORDS, pattern)
         else:

@@ -17,12 +17,22 @@ from functools import partial
 from os.path import commonprefix
 
 from replicad.log.block import Arrival, Block, EncodedBlock
-from replicad.log.record import TIMESTAMP_PREFIX, encode_headers
+from replicad.log.record import PART_HEADER, TIMESTAMP_PREFIX, TRUNCATED_HEADER, encode_headers
 from replicad.log.source_ids import name_of
 from replicad.log.streams import ALL_STREAMS, Streams
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Not, Or
 from replicad.query.escapes import DISGUISE, LITERAL_RUN
-from replicad.query.event import AUTHOR, FORMAT, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
+from replicad.query.event import (
+    AUTHOR,
+    FORMAT,
+    HEADER_PREFIX,
+    ID,
+    OVERSIZED,
+    STREAM,
+    TIME,
+    is_builtin_field,
+    may_be_cut,
+)
 from replicad.query.formats.json_objects import JSON
 from replicad.query.formats.layers import COMPUTED_FIELDS, LINE_FIELDS
 from replicad.query.regexes import compile_bytes_regex
@@ -62,6 +72,7 @@ class BlockBytes:
         self.headers = borders[count : 2 * count + 1]
         self.payloads = borders[2 * count :]
         self._disguised: set[int] | None = None
+        self._oversized: set[int] | None = None
         self._has_text: dict[int, bool] = {}
         self._arrivals: list[Arrival] = []
 
@@ -82,6 +93,15 @@ class BlockBytes:
                 self._disguised.add(following - 1)
                 position = self.payloads[following]
         return self._disguised
+
+    def maybe_oversized(self, indexes: Indexes) -> Indexes:
+        """Return the indexes of records that may have a value in OVERSIZED."""
+        if self._oversized is None:
+            payloads = self.payloads
+            self._oversized = {at for at in self.included if may_be_cut(self.content[payloads[at] : payloads[at + 1]])}
+            for key in (PART_HEADER, TRUNCATED_HEADER):
+                self._oversized.update(_in_headers([key.encode()], self, self.included))
+        return sorted(self._oversized.intersection(indexes)) if self._oversized else []
 
     def with_text(self, indexes: Indexes) -> Indexes:
         """Return the indexes of payloads that may be text or envelopes, and so may have extracted fields."""
@@ -140,6 +160,8 @@ def prefilter_of(condition: Condition) -> Prefilter:
         case HasValue(field, Equals(value)) if field.startswith(HEADER_PREFIX):
             with suppress(ValueError):  # the header is invalid, so the condition itself rejects every record
                 prefilter = partial(_in_headers, [encode_headers({field.removeprefix(HEADER_PREFIX): value})])
+        case HasValue(field) | HasField(field) if field == OVERSIZED:
+            prefilter = BlockBytes.maybe_oversized
         case HasValue(field) if field == AUTHOR:
             prefilter = partial(_by_author, condition)
         case Not(HasValue(field) as excluded) if field == AUTHOR:

@@ -2,7 +2,7 @@
 
 A split is used only if this process has built it, or has *adopted* it because its manifest matches the log and the
 erasure orders. Searches scan all other offsets, so any split can be deleted at any time. Hashing the files of a large
-index takes hours, so an adopted split is used before its checksums have been verified.
+index takes hours, so an adopted split is used before its checksums have been verified, unless a file was modified.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from replicad.search.index.splits import (
     disk_bytes,
     format_of,
     read_manifest,
-    verify_file,
+    verify_and_seal,
 )
 from replicad.search.offsets import part_within
 from replicad.storage.draft import INDEX_ENTRY, INDEX_NAME
@@ -177,7 +177,7 @@ class SearchIndex:
             return None  # it was built from other records, for example before a restore
         if not only_manifest:
             for name, checksum in manifest.checksums.items():
-                verify_file(path / name, checksum)
+                verify_and_seal(path / name, checksum)
         return split
 
     def delete_expired(self, *, partly: bool) -> None:

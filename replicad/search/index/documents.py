@@ -32,10 +32,12 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import TIMEZONE_HEADER
 from replicad.query.addresses import ipv4_in
 from replicad.query.event import (
+    ARRAYS,
     AUTHOR,
     EVENT_TIME,
     HEADER_PREFIX,
     ID,
+    OVERSIZED,
     STREAM,
     SYSTEM,
     TIME,
@@ -99,6 +101,7 @@ class Kind(StrEnum):
     # Marks
     RECORD = "record"  # present in every record, and therefore identifies the stream
     OPAQUE = "opaque"  # the record could not be indexed, so every search must read it
+    WIDE = "wide"  # the record has too many fields, so only those for which is_indexed_if_wide() holds are indexed
     NO_WORDS = "no words"  # the record's words and addresses are not indexed
     HAS_VALUE = "has value"  # the field has a value
     HAS_CHILD = "has child"  # a field nested under it has a value
@@ -119,6 +122,10 @@ _ADDRESS_KEYS = {True: key_of(Kind.ADDRESS), False: key_of(Kind.POSSIBLE_ADDRESS
 def is_metadata_field(field: str) -> bool:
     """Return whether the field is available without parsing the payload. These fields are always indexed."""
     return field in _METADATA_FIELDS or field.startswith(HEADER_PREFIX)
+
+
+def is_indexed_if_wide(field: str) -> bool:
+    return is_builtin_field(field) and field != ARRAYS
 
 
 @lru_cache(_CACHED_NAMES)
@@ -160,6 +167,8 @@ class BlockTerms:
     event_times: list[int | None]  # None if unknown
     size_bytes: int  # see IndexLimits.split_bytes
     zones: dict[str, str]  # see zone_fingerprints
+    has_oversized: bool  # see Split
+    has_wide: bool
 
     def event_time_bounds(self) -> list[int]:
         known = [time_ms for time_ms in self.event_times if time_ms is not None]
@@ -202,6 +211,7 @@ class TermExtractor:
             all_terms = [_Terms(record, {}, max_chars=0) for record in records]
             for terms in all_terms:
                 terms.mark(Kind.OPAQUE)
+                terms.may_be_oversized = True
         else:
             events = [Event(record, self._time_fields) for record in records]
             all_terms = self._examine(events)
@@ -216,15 +226,17 @@ class TermExtractor:
             event_times=event_times,
             size_bytes=sum(map(_Terms.size_bytes, all_terms)),
             zones=zone_fingerprints(record.headers.get(TIMEZONE_HEADER, "") for record in records),
+            has_oversized=any(terms.may_be_oversized for terms in all_terms),
+            has_wide=any(terms.is_wide for terms in all_terms),
         )
 
     def _examine(self, events: list[Event]) -> list[_Terms]:
         """Run each stage on all events before the next one, which is much faster than one event at a time."""
-        all_fields = list(map(_indexed_fields if self._settings.fields else _metadata_of, events))
-        all_terms = [
-            _Terms(event.record, fields, max_chars=self._limits.value_chars)
-            for event, fields in zip(events, all_fields, strict=True)
-        ]
+        are_wide = [self._settings.fields and event.is_wide for event in events]
+        all_terms = []
+        for event, is_wide in zip(events, are_wide, strict=True):
+            fields = _indexed_fields(event, is_wide=is_wide) if self._settings.fields else _metadata_of(event)
+            all_terms.append(_Terms(event.record, fields, max_chars=self._limits.value_chars, is_wide=is_wide))
         all_readings = list(map(self._readings_of, events))
         for terms, readings in zip(all_terms, all_readings, strict=True):
             if readings:
@@ -239,23 +251,37 @@ class TermExtractor:
         return payload.readings() if self._settings.words and len(payload.content) <= self._limits.words_bytes else []
 
 
-def _indexed_fields(event: Event) -> Fields:
+def _indexed_fields(event: Event, *, is_wide: bool) -> Fields:
     fields = event.fields
+    if is_wide:
+        fields = {name: values for name, values in fields.items() if is_indexed_if_wide(name)}
     del fields[ID]  # the store has its own ID index
     return fields
 
 
 def _metadata_of(event: Event) -> Fields:
-    names = [*_METADATA_FIELDS, *(HEADER_PREFIX + key for key in event.record.headers)]
+    names = [*_METADATA_FIELDS, OVERSIZED, *(HEADER_PREFIX + key for key in event.record.headers)]
     return {name: values for name in names if (values := event.values(name))}
 
 
 class _Terms:
     """Collects the terms of one record."""
 
-    __slots__ = ("_fields", "_mark_count", "_record", "_scope", "lines", "marks", "values")
+    __slots__ = (
+        "_fields",
+        "_mark_count",
+        "_record",
+        "_scope",
+        "is_wide",
+        "lines",
+        "marks",
+        "may_be_oversized",
+        "values",
+    )
 
-    def __init__(self, record: RecordData, fields: Fields, *, max_chars: int) -> None:
+    def __init__(self, record: RecordData, fields: Fields, *, max_chars: int, is_wide: bool = False) -> None:
+        self.is_wide = is_wide
+        self.may_be_oversized = OVERSIZED in fields
         self._record = record
         self._fields = fields
         self._scope = f"{record.stream}:"
@@ -265,6 +291,8 @@ class _Terms:
         shape = (_cached_shape_of if is_small else _shape_of)(self._scope, names)
         self.marks = [shape.marks]
         self._mark_count = shape.mark_count
+        if is_wide:
+            self.mark(Kind.WIDE)
         terms: list[str] = []
         for prefix, (field, values) in zip(shape.prefixes, fields.items(), strict=True):
             if type(values) is RepeatedValues:

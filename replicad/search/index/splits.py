@@ -3,19 +3,23 @@
 tantivy does not verify what it reads, so a flipped bit can silently change a count. Each split therefore contains a
 manifest with the SHA-256 of every file, and its directory name contains the SHA-256 of the manifest. The manifest also
 stores the log's Merkle root, which ties the split to the records that it was built from.
+
+Hashing takes too long to precede every use. Instead, each file gets the modification time SEALED_NS once its hash is
+known, and a search does not use a split in which a file has another time or size.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
 import shutil
 import unicodedata
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from tantivy import tantivy
 
@@ -27,7 +31,8 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
 from replicad.text.zones import zone_fingerprints
 
-FORMAT = 8  # splits in any other format are rebuilt
+FORMAT = 9  # splits in any other format are rebuilt
+SEALED_NS = 10**18  # whole seconds, which any file system can store
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
 
@@ -67,6 +72,9 @@ class Split(NamedTuple):
     event_times: range
     size_bytes: int  # of the indexed records; see IndexLimits.split_bytes
     erasures: str = ""  # the chain digest of the last applied erasure order that lists one of the offsets
+    has_oversized: bool = False  # see replicad.query.undecided
+    has_wide: bool = False  # see Kind.WIDE
+    file_sizes: tuple[tuple[str, int], ...] = ()  # by name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,15 +88,14 @@ class Manifest:
     event_times: list[int]
     size_bytes: int
     checksums: dict[str, str]  # by file name
+    file_sizes: dict[str, int]
+    has_oversized: bool
+    has_wide: bool
     erasures: str = ""  # needed because erasure does not change the root
-    #: The fingerprints of the zones that the records name. Release 0.8 writes "" if there are none.
-    zone_data: dict[str, str] | Literal[""] = ""
-
-    def zones(self) -> dict[str, str]:
-        return dict(self.zone_data or {})
+    zones: dict[str, str]  # the fingerprints of those that the records name
 
     def has_current_zones(self) -> bool:
-        return self.zones().items() <= zone_fingerprints(self.zones()).items()
+        return self.zones.items() <= zone_fingerprints(self.zones).items()
 
     def split_at(self, path: Path) -> Split:
         return Split(
@@ -98,6 +105,9 @@ class Manifest:
             range(*self.event_times),
             self.size_bytes,
             self.erasures,
+            self.has_oversized,
+            self.has_wide,
+            tuple(self.file_sizes.items()),
         )
 
 
@@ -114,6 +124,7 @@ def seal(directory: Path, manifest: Manifest) -> Split:
     """Write the manifest and give the directory its final name. Raises OSError."""
     content = json.dumps(asdict(manifest)).encode()
     write_new(directory / MANIFEST_NAME, content)
+    mark_sealed(directory / MANIFEST_NAME)
     start, stop = manifest.offsets
     name = f"{start:020}-{stop:020}-{hashlib.sha256(content).hexdigest()}"
     return manifest.split_at(directory.rename(directory.with_name(name)))
@@ -122,7 +133,7 @@ def seal(directory: Path, manifest: Manifest) -> Split:
 def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
     """Return the verified manifest, or None if the split is outdated. Raises BrokenSplit or OSError."""
     _, _, checksum = directory.name.rpartition("-")
-    verify_file(directory / MANIFEST_NAME, checksum)
+    verify_and_seal(directory / MANIFEST_NAME, checksum)
     try:
         values = json.loads((directory / MANIFEST_NAME).read_bytes())
         if values["format"] != expected_format:
@@ -131,6 +142,29 @@ def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
         return manifest if manifest.has_current_zones() else None
     except (ValueError, KeyError, TypeError) as exc:  # the split may have been copied from elsewhere
         raise BrokenSplit(f"{MANIFEST_NAME} is malformed") from exc
+
+
+def check_unmodified(split: Split) -> None:
+    """Raise BrokenSplit if a file has been written, replaced or deleted since it was hashed."""
+    for name, size_bytes in split.file_sizes:
+        try:
+            status = os.stat(f"{split.path}/{name}")  # noqa: PTH116 - a Path would take longer than the system call
+        except OSError as exc:
+            raise BrokenSplit(f"{name}: {exc.strerror}") from exc
+        if status.st_size != size_bytes or status.st_mtime_ns != SEALED_NS:
+            raise BrokenSplit(f"{name} has been modified")
+
+
+def mark_sealed(path: Path) -> None:
+    os.utime(path, ns=(SEALED_NS, SEALED_NS))
+
+
+def verify_and_seal(path: Path, checksum: str) -> None:
+    """Like :func:`verify_file`, and make the file usable again if it was only touched or copied."""
+    modified_ns = path.stat().st_mtime_ns
+    verify_file(path, checksum)
+    if modified_ns != SEALED_NS and path.stat().st_mtime_ns == modified_ns:
+        mark_sealed(path)
 
 
 def verify_file(path: Path, checksum: str) -> None:

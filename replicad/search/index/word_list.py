@@ -15,17 +15,12 @@ from tantivy import Searcher
 from replicad.files import write_new
 from replicad.search.index.documents import WORDS
 
-PREFIX = "words-"
+FILE_NAME = "words.txt"
 #: Words with other initials are not listed, because there are too many initials to fetch one at a time.
 INITIALS = string.digits + string.ascii_lowercase
 #: Listing the words of a larger dictionary could exhaust the indexer's memory. A typical one is half this size.
 MAX_DICTIONARY_BYTES = 48 << 20
 MAX_WORDS = 1000  # looking up more is no faster than walking the dictionary
-
-
-def _path_of(directory: Path, records: int) -> Path:
-    # If release 0.8 extends a split, it keeps this file. The name prevents the use of such an outdated list.
-    return directory / f"{PREFIX}{records}.txt"
 
 
 def write(directory: Path, searcher: Searcher) -> None:
@@ -36,15 +31,15 @@ def write(directory: Path, searcher: Searcher) -> None:
     for initial in INITIALS:
         words = [word for word, _ in searcher.terms_with_prefix(WORDS, initial) if word.strip(string.hexdigits)]
         parts.append("\n".join([*words, ""]).encode())
-    write_new(_path_of(directory, searcher.num_docs), b"".join(parts))
+    write_new(directory / FILE_NAME, b"".join(parts))
 
 
-def words_containing(fragment: bytes, *, directory: Path, records: int) -> list[str] | None:
+def words_containing(fragment: bytes, *, directory: Path) -> list[str] | None:
     """Return the words that contain the fragment and start with one of INITIALS, or None if the list cannot tell."""
     if not fragment.strip(string.hexdigits.encode()):
         return None
     try:
-        file = _path_of(directory, records).open("rb")
+        file = (directory / FILE_NAME).open("rb")
     except FileNotFoundError:
         return None
     words: list[str] = []

@@ -25,6 +25,7 @@ from replicad.search.index.splits import (
     Split,
     checksum_of,
     format_of,
+    mark_sealed,
     read_manifest,
     seal,
     verify_file,
@@ -82,6 +83,8 @@ class _SplitWriter:
         self._event_times: list[int] = []
         self._size_bytes = 0
         self._zones: dict[str, str] = {}
+        self._has_oversized = False
+        self._has_wide = False
         directory.parent.mkdir(mode=0o700, exist_ok=True)
         directory.mkdir(mode=0o700)
         if base is not None:
@@ -96,18 +99,20 @@ class _SplitWriter:
         if manifest is None:
             raise BrokenSplit("the index format has changed; restart the node")
         for name, checksum in manifest.checksums.items():
-            if name.startswith(word_list.PREFIX):
+            if name == word_list.FILE_NAME:
                 continue
             source = Path(base.path, name)
             self._inherited[source] = checksum
             try:
                 (self._directory / name).hardlink_to(source)
             except OSError:  # not all file systems support hard links
-                shutil.copyfile(source, self._directory / name)
+                shutil.copy2(source, self._directory / name)
         self._arrival_times += [base.arrival_times[0], base.arrival_times[-1]]
         self._event_times += [base.event_times[0], base.event_times[-1]]
         self._size_bytes = base.size_bytes
-        self._zones = manifest.zones()
+        self._zones = dict(manifest.zones)
+        self._has_oversized = base.has_oversized
+        self._has_wide = base.has_wide
 
     def add(self, blocks: Sequence[BlockTerms]) -> int:
         documents = []
@@ -117,6 +122,8 @@ class _SplitWriter:
             self._event_times += block.event_time_bounds()
             self._size_bytes += block.size_bytes
             self._zones |= block.zones
+            self._has_oversized |= block.has_oversized
+            self._has_wide |= block.has_wide
         # Submitting the documents together avoids waking tantivy's thread for each one.
         with _writing():
             for document in documents:
@@ -134,6 +141,7 @@ class _SplitWriter:
         if lists_words:
             with _writing():
                 word_list.write(self._directory, self._index.searcher())
+        checksums = self._checksums()
         manifest = Manifest(
             format=self._format,
             root=root.hex(),
@@ -142,8 +150,11 @@ class _SplitWriter:
             event_times=[min(self._event_times), max(self._event_times) + 1],
             size_bytes=self._size_bytes,
             erasures=erasures,
-            zone_data=self._zones or "",
-            checksums=self._checksums(),
+            zones=self._zones,
+            checksums=checksums,
+            file_sizes={name: (self._directory / name).stat().st_size for name in checksums},
+            has_oversized=self._has_oversized,
+            has_wide=self._has_wide,
         )
         return seal(self._directory, manifest)
 
@@ -157,6 +168,9 @@ class _SplitWriter:
             else:  # tantivy has merged its content into a new file
                 verify_file(source, checksum)
         for file in self._directory.iterdir():
-            if file.name not in checksums and file.suffix != ".lock":
+            if file.suffix == ".lock":
+                file.unlink()
+            elif file.name not in checksums:
+                mark_sealed(file)  # the inherited ones keep their time, so that a modification remains visible
                 checksums[file.name] = checksum_of(file)
         return checksums

@@ -80,6 +80,7 @@ def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False
         "streams": match.streams.patterns,
         "count_by": count_by,
         "extract": match.extract,
+        "timezone": match.timezone if match.query else "",
         "clock": "" if match.clock == "arrival" else match.clock,
     }
     return to_json({name: value for name, value in parts.items() if value})

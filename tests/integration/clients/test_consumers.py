@@ -194,6 +194,22 @@ def test_a_failing_command_gets_the_same_records_and_status_names_the_consumer(
     assert cli.succeeds("consumers").out.splitlines()[1].split()[2:] == ["0", "-", "0s", "owner"]
 
 
+def test_consume_delivers_undecided_records_with_a_mark(cluster: DevCluster, admin: Client, name: str) -> None:
+    cli = CommandLine(cluster.client_env())
+    strict = admin.add_consumer(f"{name}-strict", "end").name
+    attack = {"eventName": "StopLogging"}
+    wide = admin.post({**dict.fromkeys(map(str, range(4200)), 1), **attack}).offset
+    deep = admin.post({**attack, "padding": json.loads("[" * 200 + "]" * 200)}).offset
+    admin.post("an ordinary line")
+
+    def delivered(consumer: str, *options: str) -> list[tuple[int, bool]]:
+        out = cli.run("consume", consumer, "eventName:StopLogging", "--once", "--exec=cat", *options).out
+        return [(record["offset"], record.get("undecided", False)) for record in map(json.loads, out.splitlines())]
+
+    assert delivered(name) == [(wide, False), (deep, True)]
+    assert delivered(strict, "--no-include-undecided") == [(wide, False)]
+
+
 def test_a_hang_up_ends_the_command_even_if_it_ignores_sigterm(cluster: DevCluster, admin: Client, name: str) -> None:
     admin.post("hello")
     stubborn = 'trap "" TERM; echo started; sleep 600'

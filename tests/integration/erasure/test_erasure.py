@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import secrets
@@ -161,6 +162,15 @@ def test_erase_finds_headers_split_events_and_earlier_searches(shared: DevCluste
     )
     erase(cli, "4111000011110000", "--include-system")
     assert cli.run("erase", "4111000011110000", "--dry-run").out == "no records to erase\n"
+
+
+def test_erase_selects_no_undecided_record(shared: DevCluster, cli: CommandLine) -> None:
+    with client_of(*shared.nodes) as client:
+        plain = client.post({"patient": "p-77"}).offset
+        client.post({"patient": "p-78", "padding": json.loads("[" * 200 + "]" * 200)})
+        assert client.count(query="patient:p-77").undecided
+    *records, _ = cli.run("erase", "patient:p-77", "--dry-run", "--output", "json").objects
+    assert [record["offset"] for record in records] == [plain]
 
 
 def test_key_can_come_from_a_pipe(shared: DevCluster, cli: CommandLine, tmp_path: Path) -> None:

@@ -287,7 +287,7 @@ def test_completion_knows_commands_options_and_values() -> None:
     assert completed("replicad-cli sta") == ["status"]
     assert completed("replicad-cli --out") == ["--output"]
     assert completed("replicad-cli list --le") == ["--level"]
-    assert completed("replicad-cli list --level ") == ["committed", "local", "linearizable"]
+    assert completed("replicad-cli list --level ") == ["confirmed", "committed", "linearizable", "local"]
     assert completed("replicad-cli post -w m") == ["majority"]
     assert completed("replicad-cli keys g") == ["generate", "generate-erasure", "generate-fernet", "generate-id"]
 

@@ -414,7 +414,7 @@ EMPTY = {each: node_status(each, epoch=0, size=0)._replace(master="") for each i
         ({"n3": Unavailable("gone")}, "warning node_unreachable"),
         ({"n1": with_nodes(N1, ready=False)._replace(spare=0)}, "warning no_failover"),
         ({"n3": N3._replace(version="1.2.4")}, "warning mixed_versions"),
-        ({"n3": N3._replace(version="0.7.0")}, "warning unsupported_version"),
+        ({"n3": N3._replace(version="0.8.0")}, "warning unsupported_version"),
         ({"n1": N1._replace(obstacle="not_open")}, "critical not_open"),
         ({"n1": N1._replace(obstacle="disk_full")}, "critical disk_full"),
         ({"n1": N1._replace(obstacle="min_nodes")}, "critical min_nodes"),

@@ -236,7 +236,7 @@ def test_tail_continues_after_an_upgrade_and_a_downgrade() -> None:
 @pytest.mark.parametrize("name", [MAYBE_PROGRAM, LINE_TIME])
 def test_tail_does_not_advance_on_a_node_that_ignores_a_built_in_field(name: str) -> None:
     cursor = Search(Range(0, filter=Filter(query=f"a:b OR {name}:*"), follow=True))
-    with pytest.raises(Unavailable, match=r"older than 0\.8"):
+    with pytest.raises(Unavailable, match="an older release"):
         cursor.take(tailed(next_offset=1, explanation=pb.Explanation(query_version=2)))
     assert cursor.next_offset == 0
 

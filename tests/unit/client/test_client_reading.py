@@ -88,7 +88,7 @@ async def test_a_list_request_carries_the_arguments_of_the_caller(a: ScriptedSer
     await offsets(client.list())
     assert a.requests == [
         log_pb2.ListRequest(from_offset=7, limit=3, level="local", min_offset=9, since_ms=1, until_ms=2, blocks=True),
-        log_pb2.ListRequest(level="committed", blocks=True),
+        log_pb2.ListRequest(blocks=True),
     ]
 
 
@@ -143,7 +143,7 @@ async def test_an_interrupted_list_resumes_on_another_node(a: ScriptedServer, b:
     b.scripts.append([list_response(second, third, commit_size=6)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list()) == list(range(6))
-    assert b.requests == [log_pb2.ListRequest(from_offset=3, level="committed", min_offset=5, blocks=True)]
+    assert b.requests == [log_pb2.ListRequest(from_offset=3, min_offset=5, blocks=True)]
 
 
 async def test_an_interrupted_list_with_a_limit_requests_only_the_rest(a: ScriptedServer, b: ScriptedServer) -> None:
@@ -152,7 +152,7 @@ async def test_an_interrupted_list_with_a_limit_requests_only_the_rest(a: Script
     b.scripts.append([list_response(second)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list(limit=5)) == list(range(5))
-    assert b.requests == [log_pb2.ListRequest(from_offset=3, limit=2, level="committed", min_offset=4, blocks=True)]
+    assert b.requests == [log_pb2.ListRequest(from_offset=3, limit=2, min_offset=4, blocks=True)]
 
 
 async def test_a_read_moves_to_another_node_if_its_node_dies(a: ScriptedServer, b: ScriptedServer) -> None:

@@ -18,6 +18,8 @@ from replicad.v1 import log_pb2 as pb
 from tests.support.queries import event_with
 from tests.support.scraping import samples_in
 
+ZEROS = {"count_shortened_labels": 0, "count_undecided": 0}
+
 
 async def scrape(query: str, groups: dict[str | None, int], *, stale: bool = False) -> str:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
@@ -33,7 +35,7 @@ async def scrape(query: str, groups: dict[str | None, int], *, stale: bool = Fal
 @pytest.mark.parametrize("query", ["", "by=ip"])
 async def test_no_matches_are_an_explicit_zero(query: str) -> None:
     samples = samples_in(await scrape(query, {}))
-    assert samples == {"count_records": 0, "count_truncated": 0, "count_shortened_labels": 0}
+    assert samples == {"count_records": 0, "count_truncated": 0, **ZEROS}
 
 
 @pytest.mark.parametrize(("top", "is_truncated"), [(1, True), (2, False)])
@@ -46,7 +48,7 @@ async def test_omitted_groups_are_reported(top: int, is_truncated: bool) -> None
 async def test_an_oversized_result_keeps_its_total_unless_stale() -> None:
     groups: dict[str | None, int] = {"x" * (MAX_VALUE_CHARS + 1): 7}
     samples = samples_in(await scrape("by=ip", groups))
-    assert samples == {"count_records": 7, "count_truncated": 1, "count_shortened_labels": 0}
+    assert samples == {"count_records": 7, "count_truncated": 1, **ZEROS}
     with pytest.raises(Unavailable, match="in sync"):
         await scrape("by=ip", groups, stale=True)
 
@@ -59,13 +61,14 @@ async def test_slow_grouping_falls_back_to_the_total() -> None:
 
     options = count_options(make_mocked_request("GET", "/v1/count?format=prometheus&by=ip"))
     text = await count_metrics(call, options, deadline=math.inf, grouping_s=0)
-    assert samples_in(text.decode()) == {"count_records": 7, "count_truncated": 1, "count_shortened_labels": 0}
+    assert samples_in(text.decode()) == {"count_records": 7, "count_truncated": 1, **ZEROS}
 
 
 async def test_hostile_values_cannot_inject_or_duplicate_series() -> None:
     injection = 'a,\\"} 1\nreplicad_count_records 0'
     text = await scrape("by=ip", {injection: 9, "x" * 500: 8, "x" * 501: 7, "": 2, None: 1})
-    _, groups, _, shortened = text_string_to_metric_families(text)
+    families = {family.name: family for family in text_string_to_metric_families(text)}
+    groups, shortened = families["replicad_count_group_records"], families["replicad_count_shortened_labels"]
     counts = {sample.labels["value"]: sample.value for sample in groups.samples}
     assert len(counts) == len(groups.samples) == 4
     assert (counts[injection], counts[""], shortened.samples[0].value) == (9, 3, 2)
@@ -95,4 +98,4 @@ async def test_sums_rank_the_groups_and_survive_an_ungroupable_record() -> None:
 
     events.append(event_with({"a": [{"n": 1}, {"n": 2}], "a.n": 3}))
     samples = samples_in((await count_metrics(call, options, deadline=math.inf)).decode())
-    assert samples == {"count_records": 4, "count_value": 12, "count_truncated": 1, "count_shortened_labels": 0}
+    assert samples == {"count_records": 4, "count_value": 12, "count_truncated": 1, **ZEROS}

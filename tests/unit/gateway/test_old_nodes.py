@@ -46,14 +46,14 @@ async def test_list_stream_and_count_fail_on_old_nodes(
     node.scripts = [
         [pb.ListResponse(records=UNFILTERED, explanation=explanation, next_offset=1, size=1).SerializeToString()]
     ]
-    with pytest.raises(Unavailable, match=r"older than 0\.8"):
+    with pytest.raises(Unavailable, match="an older release"):
         await cluster.list_records("token", requests.list_options(request).request)
 
     node.scripts = [[pb.TailResponse(records=UNFILTERED, explanation=explanation, next_offset=1).SerializeToString()]]
     async with aclosing(cluster.tail("token", Search(requests.tail_range(request)))) as stream:
-        with pytest.raises(Unavailable, match=r"older than 0\.8"):
+        with pytest.raises(Unavailable, match="an older release"):
             await anext(stream)
 
     node.unary = lambda _: grpc.StatusCode.UNIMPLEMENTED
-    with pytest.raises(Unavailable, match=r"older than 0\.8"):
+    with pytest.raises(Unavailable, match="an older release"):
         await count_parts(cluster, "token", requests.count_options(request), AsyncMock())

@@ -67,9 +67,8 @@ def test_an_encrypted_record_has_only_its_headers() -> None:
 
 
 def test_a_record_with_fields_that_no_query_sees_is_unparsed() -> None:
-    too_many = dict.fromkeys(range(MAX_FIELDS + 1), 1)
     too_large = {"a": "x" * MAX_PARSED_BYTES}
-    for payload in (b'{"a": 1', b'{"a": 1}\n{"a": 2}', b'[{"a": 1}]', too_many, too_large):
+    for payload in (b'{"a": 1', b'{"a": 1}\n{"a": 2}', b'[{"a": 1}]', too_large):
         assert matches("@unparsed:true NOT a:*", event_with(payload))
     in_utf_16 = ['{"a": 1}'.encode(encoding) for encoding in ("utf-16", "utf-16-le", "utf-16-be")]
     for payload in (b'[1, {"a": 1}]', b'[[{"a": 1}]]', b'[{"a": 1', b'INFO {"a": 1} ms=3', *in_utf_16):
@@ -85,7 +84,7 @@ def test_a_network_finds_an_address_in_a_list_of_proxies() -> None:
 def test_thousands_of_labels_do_not_hide_the_other_fields() -> None:
     pod = {"labels": dict.fromkeys(range(MAX_FIELDS), ""), "spec": {"privileged": True}}
     event = event_with({"pod": pod, "stageTimestamp": "2024-01-01"})
-    assert matches("pod.spec.privileged:true @event_time:2024-01-01 pod.labels.7:* @unparsed:true", event)
+    assert matches("pod.spec.privileged:true @event_time:2024-01-01 pod.labels.7:* @unparsed:false", event)
 
 
 def test_the_depth_has_a_fixed_limit() -> None:
@@ -99,16 +98,16 @@ def test_the_depth_has_a_fixed_limit() -> None:
 
 def test_a_long_key_is_not_repeated_for_its_children() -> None:
     longest = "k" * MAX_NAME_CHARS
-    event = event_with({"k" * 100_000: dict.fromkeys(range(1000), 1), longest: 1, f"{longest}k": 1})
+    event = event_with({"k" * 100_000: dict.fromkeys(range(1000), 1), longest: 1})
     tracemalloc.start()
     try:
         fields = sent_fields(event)
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert fields == {longest: ("1",)}
+    assert fields[longest] == ("1",)
     assert peak_bytes < 20 << 20
-    assert matches("@unparsed:true", event)
+    assert matches("@unparsed:true @oversized:cut", event)
 
 
 def test_a_long_array_and_a_long_number_keep_their_values() -> None:

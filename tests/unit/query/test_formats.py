@@ -8,7 +8,8 @@ import time
 import pytest
 
 from replicad.query.event import EVENT_TIME, Event
-from replicad.query.formats.parsed import MAX_FIELDS, MAX_PARSED_BYTES
+from replicad.query.formats.layers import MAX_PAIRS
+from replicad.query.formats.parsed import MAX_PARSED_BYTES
 from replicad.query.parser import parse_query
 from tests.support.queries import event_time_ms, event_with
 
@@ -109,7 +110,7 @@ def test_extracted_fields(payload: object, query: str) -> None:
         ({"message": '{"a": 1'}, "message.a"),
         ({"message": ["a=1", "a=2"]}, "message.a"),
         ({"MESSAGE": COMMAND, "SYSLOG_IDENTIFIER": "sudo", "_UID": "1000"}, "event.action"),
-        pytest.param(" ".join(f"k{number}=1" for number in range(MAX_FIELDS + 1)), "k0", id="too many"),
+        pytest.param(" ".join(f"k{number}=1" for number in range(MAX_PAIRS + 1)), "k0", id="too many"),
         pytest.param("a=" + "x" * MAX_PARSED_BYTES, "a", id="too large"),
         pytest.param(f"{T} stdout F " * 20 + "a=1", "a", id="too deep"),
     ],

@@ -30,7 +30,7 @@ def add(log: SearchedLog, lines: list[str]) -> None:
 
 
 def have_lists(log: SearchedLog) -> list[bool]:
-    return [any(Path(split.path).glob(f"{word_list.PREFIX}*")) for split in log.index.splits]
+    return [Path(split.path, word_list.FILE_NAME).exists() for split in log.index.splits]
 
 
 @pytest.mark.parametrize("max_words", [1, word_list.MAX_WORDS])

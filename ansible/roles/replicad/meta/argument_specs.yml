@@ -122,7 +122,7 @@ argument_specs:
         type: str
         default: ""
       replicad_package_version:
-        description: Version to install from apt, including the revision, for example 0.9.0-1. Defaults to the newest version.
+        description: Version to install from apt, including the revision, for example 0.10.0-1. Defaults to the newest version.
         type: str
         default: ""
       replicad_package_state:

@@ -5,6 +5,7 @@ The explanation requires additional searches. These run first, before the respon
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
@@ -20,6 +21,7 @@ from replicad.query.regexes import check_regexes
 from replicad.search.engine.collectors import (
     AuthorTally,
     FieldSummary,
+    Grouping,
     PageFiller,
     Tally,
     TimelineKeys,
@@ -64,7 +66,7 @@ class SearchResponder:
         parsed = parse_search(request, principal)
         match = request.filter
         try:
-            if match.query and (regexes := query_regexes(match.query)):
+            if match.query and (regexes := query_regexes(match.query, match.timezone)):
                 self._pool.run(partial(check_regexes, regexes))
             if match.extract:
                 self._pool.run(partial(check_extract, match.extract))
@@ -85,46 +87,68 @@ class SearchResponder:
         in_period = await self._trim_to_period(parsed, offsets, share)
         explained = await self.hints.explain(response, parsed, in_period, share)
 
-        async def collect(collector: CollectorT) -> tuple[CollectorT, range]:
-            # A timeline that continues had no exact match at first, so a later one must not hide the remaining records.
-            has_id = bool(request.filter.id) and not (request.event_order and request.event_order.after)
-            runner = self._brief_runner if request.skip_costly else self._runner
-            return await runner.collect(
-                collector,
-                parsed.condition,
-                explained.offsets,
-                share,
-                streams=parsed.streams,
-                may_read_all=parsed.may_read_all,
-                scan=request.scan,
-                prefers_exact_id=has_id,
-                extract=request.filter.extract,
-                only=request.offsets,
-            )
-
+        collect = partial(self._collect, parsed, explained.offsets, share)
+        is_limited = parsed.streams.is_limited
         if isinstance(response, pb.CountResponse):
-            tally = Tally(parsed.grouping, is_limited=parsed.streams.is_limited)
+            new_tally: Callable[[], Tally] = partial(Tally, parsed.grouping, is_limited=is_limited)
             if request.skip_costly:
-                tally = AuthorTally(parsed.grouping, may_defer=not request.only_author)
-            tally, left = await collect(tally)
-            if parsed.streams.is_limited:
+                new_tally = partial(AuthorTally, parsed.grouping, may_defer=not request.only_author)
+            tally, left, undecided = await collect(new_tally)
+            if is_limited:
                 tally.sort()
             tally.write(response)
         elif isinstance(response, pb.FieldsResponse):
-            summary, left = await collect(FieldSummary(request.limit))
+            summary, left, undecided = await collect(partial(FieldSummary, request.limit))
             summary.write(response)
         elif isinstance(response, pb.ListResponse) and request.event_order:
-            timeline, left = await collect(TimelineKeys(request.event_order))
+            timeline, left, undecided = await collect(partial(TimelineKeys, request.event_order))
             timeline.write(response)
         else:
-            filler = PageFiller(
-                response, limit=request.limit, first_offset=offsets.start, is_limited=parsed.streams.is_limited
+            filler, left, undecided = await collect(
+                partial(PageFiller, response, limit=request.limit, first_offset=offsets.start, is_limited=is_limited)
             )
-            filler, left = await collect(filler)
             filler.write(response)
+        response.explanation.undecided = undecided
         explained.retract_refuted(response)
         share.adjust(response.ByteSize())
         return range(offsets.stop if left.start == in_period.stop else left.start, offsets.stop, offsets.step)
+
+    async def _collect(
+        self,
+        parsed: ParsedRequest,
+        offsets: range,
+        share: Share,
+        new_collector: Callable[[], CollectorT],
+    ) -> tuple[CollectorT, range, int]:
+        """Search a prefix of ``offsets``. Return its matches, the other offsets and its number of undecided records."""
+        request = parsed.request
+        runner = self._brief_runner if request.skip_costly else self._runner
+        collect = partial(
+            runner.collect, share=share, streams=parsed.streams, may_read_all=parsed.may_read_all, scan=request.scan
+        )
+        # A timeline that continues had no exact match at first, so a later one must not hide the remaining records.
+        has_id = bool(request.filter.id) and not (request.event_order and request.event_order.after)
+        undecided = parsed.omitted_undecided
+        prefix = offsets
+        while True:
+            collector, left = await collect(
+                new_collector(),
+                parsed.condition,
+                prefix,
+                prefers_exact_id=has_id,
+                extract=request.filter.extract,
+                only=request.offsets,
+                undecided=parsed.included_undecided,
+                watches_oversized=undecided is not None,
+            )
+            left = range(left.start, offsets.stop, offsets.step)
+            if not (undecided and collector.may_have_missed):
+                return collector, left, 0
+            tally, uncounted = await collect(Tally(Grouping()), undecided, range(prefix.start, left.start, prefix.step))
+            if not uncounted:
+                return collector, left, tally.total
+            # The oversized records have used up the budget, so the request must end earlier.
+            prefix = range(prefix.start, uncounted.start, prefix.step)
 
     async def _trim_to_period(self, parsed: ParsedRequest, offsets: range, share: Share) -> range:
         """Drop the offsets at both ends that the log's time index places outside the query's arrival times."""

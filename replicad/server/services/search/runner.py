@@ -102,6 +102,8 @@ class SearchRunner:
         prefers_exact_id: bool = False,
         extract: str = "",
         only: frozenset[int] = frozenset(),
+        undecided: Condition | None = None,
+        watches_oversized: bool = False,
     ) -> tuple[CollectorT, range]:
         """Collect the matches in a prefix of ``offsets``.
 
@@ -116,6 +118,8 @@ class SearchRunner:
             prefers_exact_id: Whether a record with exactly the requested ID hides those that have it as their key.
             extract: A regular expression whose named groups are added to each match.
             only: If not empty, the offsets of the only records to consider.
+            undecided: The matches that satisfy this are marked as undecided.
+            watches_oversized: Whether to set the collector's ``may_have_missed``.
 
         Returns:
             The filled collector, and the offsets that remain to be searched.
@@ -139,9 +143,11 @@ class SearchRunner:
             value_chars=self._index.limits.value_chars,
             budget=self._limits.plan_budget,
             extract=extract,
+            undecided=undecided,
         )
         commit_size = await self._runtime.visible_size("committed")
         search = SearchState(collector, query, offsets, self._limits, commit_size=commit_size)
+        search.watches_oversized = watches_oversized
         if only:
             search.set_candidates(sorted(filter(offsets.__contains__, only))[:: offsets.step], within=offsets)
         elif ids:
@@ -155,6 +161,7 @@ class SearchRunner:
         if searched:
             # The indexes skip records that have expired in the meantime, which must not be mistaken for "no match".
             await self._reader.check_kept(min(searched[0], searched[-1]))
+        search.collector.may_have_missed = watches_oversized and search.has_oversized
         return search.collector, range(search.remaining.start, stop, offsets.step)
 
     async def _run(self, search: SearchState[CollectorT], share: Share) -> SearchState[CollectorT]:

@@ -21,7 +21,7 @@ from replicad.config.tuning import Tuning
 from replicad.log.erasure import NO_ORDERS, Orders, make_order
 from replicad.query.filters import Filter
 from replicad.search.index import catalog as index
-from replicad.search.index.splits import MANIFEST_NAME, IndexLimits, verify_file
+from replicad.search.index.splits import MANIFEST_NAME, IndexLimits, verify_and_seal
 from replicad.server.services.search.indexer import Indexer
 from tests.support.searching import InlinePool, SearchedLog, flip_bit
 
@@ -113,9 +113,9 @@ def test_splits_are_used_first_and_then_verified_newest_first(peer: SearchedLog)
 
     def observe(file: Path, checksum: str) -> None:
         indexed_when_hashed.setdefault(file.parent, peer.index.records)
-        verify_file(file, checksum)
+        verify_and_seal(file, checksum)
 
-    with patch.object(index, "verify_file", observe):
+    with patch.object(index, "verify_and_seal", observe):
         [warning] = started.check()
     assert list(indexed_when_hashed.items()) == list(zip(splits[::-1], [200, 200, 200, 200 - SPLIT], strict=True))
     assert str(splits[1]) in warning
