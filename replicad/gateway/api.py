@@ -391,7 +391,8 @@ class Api:
                     if request.method == "HEAD":
                         return
                     parts_of = record_format(cursor.explanation, with_fields=with_fields)
-                    events = _events(records, unsent.pop() if unsent else None, parts_of)
+                    keep_alive = ":no-posts" if self._cluster.why_not_ready else ":"
+                    events = _events(records, unsent.pop() if unsent else None, parts_of, keep_alive)
                     is_connected = await write_all(request, response, in_chunks(events))
                     if not is_connected or self.stopping or time.monotonic() >= deadline:
                         return
@@ -574,12 +575,14 @@ def _stream_headers(cursor: Search) -> dict[str, str]:
     return headers
 
 
-def _events(records: Sequence[Record], explanation: Explanation | None, parts_of: RecordFormat) -> Iterator[str]:
+def _events(
+    records: Sequence[Record], explanation: Explanation | None, parts_of: RecordFormat, keep_alive: str
+) -> Iterator[str]:
     """Yield server-sent events, or a keep-alive comment if there are no records."""
     if explanation:
         yield f"event: explanation\ndata: {to_json(explanation_json(explanation))}\n\n"
     if not records:
-        yield ":\n\n"
+        yield f"{keep_alive}\n\n"
     for record in records:
         yield f"id: {record.offset}\ndata: "
         yield from parts_of(record)

@@ -13,12 +13,15 @@ const PARALLEL_COUNTS = 2;
 const WRONG_CLOCK_MS = 5000; // tolerance for the Date header's one-second resolution and network latency
 const TOKEN_KEY = `replicad token ${location.pathname}`;
 const RECENT_KEY = `replicad searches ${location.pathname}`;
+const VISIT_KEY = `replicad visit ${location.pathname}`;
+const LINK_KEY = `replicad link ${location.pathname}`;
 const MAX_RECENT = 10;
 const SEARCH_KEY = "replicadSearch"; // saved by a proxy's sign-in page (docs/operate/single-sign-on.md)
 // Quotes inside JSON strings are escaped, so this matches only real member names.
 const COUNTS = /([{,]"(?:offset|next_offset|before_offset|begin|size|commit_size|lag|epoch)":)(\d+)/g;
 
 let token = stored((storage) => storage.getItem(TOKEN_KEY));
+let isTokenFromLink = Boolean(stored((storage) => storage.getItem(LINK_KEY)));
 let proxyUser = null;
 let gatewayAheadMs = 0;
 let reportUnauthorized = () => {};
@@ -27,12 +30,14 @@ const runningCounts = new Set(); // pending promises
 /**
  * A failed request. `status` comes from the problem details, or is 0 if the gateway did not respond.
  * For an invalid query, `position` is the 1-based error position in code points.
+ * `unconfirmed` is true if a read failed only because no master confirmed it.
  */
 export class Problem extends Error {
-  constructor(status, message, position) {
+  constructor(status, message, { position, unconfirmed = false } = {}) {
     super(message);
     this.status = status;
     this.position = position;
+    this.unconfirmed = unconfirmed;
   }
 
   /** Whether the request is invalid or forbidden, so retrying would not help. */
@@ -57,7 +62,8 @@ function stored(use) {
   }
 }
 
-export const hasToken = () => Boolean(token);
+export const currentToken = () => token;
+export const usedLink = () => isTokenFromLink;
 export const isWellFormedToken = (text) => /^[!-~]{1,16384}$/.test(text);
 
 /** Call `report` whenever a request fails with status 401. */
@@ -84,7 +90,26 @@ export function rememberQuery(query) {
   stored((storage) => storage.setItem(RECENT_KEY, JSON.stringify({ user: proxyUser, queries })));
 }
 
-export const forgetQueries = () => stored((storage) => storage.removeItem(RECENT_KEY));
+const visitIn = (storage) => `${proxyUser} ${storage.getItem(VISIT_KEY)}`;
+
+/** Mark the current history entry as part of this user's visit. */
+export function markHistoryEntry() {
+  stored((storage) => {
+    if (!storage.getItem(VISIT_KEY)) storage.setItem(VISIT_KEY, Math.random());
+    history.replaceState({ visit: visitIn(storage) }, "");
+  });
+}
+
+/** Remove the search from the current history entry if it belongs to a visit that has ended. */
+export function clearEarlierVisit() {
+  const visit = history.state?.visit;
+  if (visit && visit !== stored(visitIn)) history.replaceState(null, "", location.pathname);
+}
+
+/** Forget the recent queries, and end the visit so that the Back button does not restore its searches. */
+export function forgetQueries() {
+  for (const key of [RECENT_KEY, VISIT_KEY]) stored((storage) => storage.removeItem(key));
+}
 
 // oauth2-proxy sets GAP-Auth. Any other proxy can set Replicad-User.
 const proxyUserOf = ({ headers }) => headers.get("Replicad-User") ?? headers.get("GAP-Auth");
@@ -103,9 +128,12 @@ export async function detectProxyUser() {
 export const gatewayNow = () => Date.now() + (Math.abs(gatewayAheadMs) > WRONG_CLOCK_MS ? gatewayAheadMs : 0);
 
 /** Set the token for subsequent requests, or clear it with null. */
-export function setToken(value) {
+export function setToken(value, { isFromLink = false } = {}) {
   token = value;
-  stored((storage) => (value ? storage.setItem(TOKEN_KEY, value) : storage.removeItem(TOKEN_KEY)));
+  isTokenFromLink = isFromLink;
+  for (const [key, item] of [[TOKEN_KEY, value], [LINK_KEY, isFromLink]]) {
+    stored((storage) => (item ? storage.setItem(key, item) : storage.removeItem(key)));
+  }
 }
 
 /** Parse a response, converting 64-bit offsets and sizes to BigInt because a Number holds only 53 bits. */
@@ -151,7 +179,7 @@ export async function getWithProgress(path, query, signal, onProgress = () => {}
     clearTimeout(silence);
   }
   if (signal.aborted || "progress" in last) throw new Problem(0, "the response was interrupted");
-  if (last.problem) throw new Problem(last.problem.status, last.problem.detail);
+  if (last.problem) throw new Problem(last.problem.status, last.problem.detail, last.problem);
   return last;
 }
 
@@ -191,7 +219,8 @@ export async function getText(path, query, signal, convert = String, timeoutMs =
 }
 
 /**
- * Yield matching records as arrays of JSON strings, plus an empty array about once per second. Throws Problem.
+ * Yield `{ texts, isStalled }` at least about once per second. Throws Problem.
+ * `texts` holds the new matches as JSON strings, and `isStalled` is true while the cluster accepts no posts.
  * `onOpen` is called first, with the streams that the response covers.
  */
 export async function* tail(query, signal, onOpen) {
@@ -202,7 +231,8 @@ export async function* tail(query, signal, onOpen) {
       clearTimeout(silence);
       silence = setTimeout(() => end.abort(), IDLE_TIMEOUT_MS);
       // A `problem` event closes the stream. It can be ignored because reconnecting returns the same error.
-      yield lines.filter((line) => line.startsWith('data: {"offset"')).map((line) => line.slice("data: ".length));
+      const events = lines.filter((line) => line.startsWith('data: {"offset"'));
+      yield { texts: events.map((line) => line.slice("data: ".length)), isStalled: lines.includes(":no-posts") };
     }
   } finally {
     clearTimeout(silence);
@@ -246,8 +276,8 @@ async function call(path, query, signal, bearer = token) {
   if (proxyUser && response.ok && proxyUserOf(response) !== proxyUser) throw new SessionEnded();
   if (response.ok) return response;
   if (response.headers.get("Content-Type")?.startsWith("application/problem+json")) {
-    const { detail, position } = await response.json();
-    throw new Problem(response.status, detail, position);
+    const problem = await response.json();
+    throw new Problem(response.status, problem.detail, problem);
   }
   if (proxyUser && [401, 403].includes(response.status)) throw new SessionEnded();
   if (response.status === 414) throw new Problem(0, "the query is too long for a proxy; shorten it");

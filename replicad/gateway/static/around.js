@@ -20,7 +20,7 @@ $("around-end").addEventListener("click", () => goTo({ around: "" }));
 /** Show the records surrounding `state.around` until the signal is aborted. */
 export async function showAround(state, signal) {
   const offset = BigInt(state.around);
-  const filters = { q: "", stream: state.stream, system: state.system };
+  const filters = { q: "", stream: state.stream, system: state.system, stale: state.stale };
   const question = new Question(filters, signal);
   const { byEvent } = orderOf(state);
   const older = { button: $("older"), areNewer: false, ranges: [{ before: offset + 1n }], isLoading: false };

@@ -20,6 +20,7 @@ export function entryOf(record) {
     fields,
     extracted: new Set(record.extracted_names),
     kind: kindOf(record),
+    isUndecided: Boolean(record.undecided),
     bytes: (payload.length / 4) * 3 - padding,
     arrivalMs: Date.parse(record.time),
     eventMs: isDated ? Date.parse(fields.get("@event_time")[0]) : null,

@@ -1,6 +1,7 @@
 // The search toolbar: query box, time and stream menus, and live toggle.
 
 import { gatewayNow } from "./api.js";
+import { typedQuery } from "./query-box.js";
 import { currentState, goTo, searchFor } from "./state.js";
 import { offerStreams } from "./streams.js";
 import { $, oneLine, setText } from "./text.js";
@@ -17,8 +18,6 @@ const PRESETS = new Map([
   ["365d", "Last 365 days"],
   ["", "All time"],
 ]);
-// A selected value can contain line breaks, which <input> strips, so these symbols are displayed instead.
-const BREAK_SYMBOLS = [["\n", "␊"], ["\r", "␍"]];
 
 const menus = [...document.querySelectorAll(".menu")];
 
@@ -30,7 +29,7 @@ onSubmit($("streams-form"), () => submitStreams($("stream").value.trim()));
 offerStreams(submitStreams);
 $("clock").addEventListener("change", () => goTo({ q: typedQuery(), clock: $("clock").value, order: "" }));
 $("zone").addEventListener("change", () => goTo({ zone: $("zone").value }));
-$("live").addEventListener("click", () => submit({ live: !currentState().live, since: "", until: "" }));
+$("live").addEventListener("click", () => submit({ live: !currentState().live }));
 for (const name of ["pointerdown", "focusin"]) document.addEventListener(name, ({ target }) => closeMenus(target));
 document.addEventListener("keydown", (event) => {
   if (event.key === "Escape") closeMenus();
@@ -39,11 +38,6 @@ document.addEventListener("keydown", (event) => {
     $("query").focus();
   }
 });
-
-/** Fill in the query box. */
-export function showQuery(query) {
-  $("query").value = BREAK_SYMBOLS.reduce((text, [character, symbol]) => text.replaceAll(character, symbol), query);
-}
 
 /** Update all controls from the state, except the query box, where the user may be typing. */
 export function showControls(state) {
@@ -72,19 +66,11 @@ function onSubmit(form, act) {
 
 function submit(changes) {
   closeMenus();
-  searchFor({ q: typedQuery(), ...changes });
+  searchFor(changes);
 }
 
 function submitStreams(stream) {
   submit({ stream, system: $("system").checked });
-}
-
-function typedQuery() {
-  let query = $("query").value;
-  for (const [character, symbol] of BREAK_SYMBOLS) {
-    if (currentState().q.includes(character)) query = query.replaceAll(symbol, character);
-  }
-  return query.trim() ? query : "";
 }
 
 /** Search the entered time range. The URL stores UTC so that links do not depend on the time zone. */
@@ -120,7 +106,8 @@ function boundText(bound, zone) {
   return ms === null ? bound : timeText(ms, zone);
 }
 
-function rangeText({ since, until, zone }) {
+function rangeText({ since, until, zone, live }) {
+  if (live) return "Latest";
   if (!until && PRESETS.has(since)) return PRESETS.get(since);
   const [start, end] = [since, until].map((bound) => {
     if (ageMs(bound)) return `${bound.replace(" ago", "")} ago`;

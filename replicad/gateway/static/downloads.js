@@ -26,9 +26,11 @@ function connect(button, download) {
   const label = button.textContent;
   const showProgress = (count) => setText(button, `Stop (${numberText(count)})`);
   let downloading = null; // an AbortController
-  button.addEventListener("click", async () => {
+  button.addEventListener("click", async ({ detail: clicks }) => {
+    if (clicks > 1) return;
     if (downloading) {
       downloading.abort();
+      setText($("download-state"), "The download was stopped, and no file was saved.");
       return;
     }
     downloading = new AbortController();

@@ -30,6 +30,7 @@ const HINT_TEXTS = new Map([
   ["stale", "the node was not in sync, so the newest records may be missing"],
   ["stream_limit", "the exporter's token limited the search to certain streams"],
   ["undated", "some records have no event time, so their arrival time was used"],
+  ["undecided", "some records are too large to evaluate, so they were left out although they might match"],
   ["unknown_field", "a queried field was not found in recent records, so it may be misspelled"],
   ["unreadable_values", "some values of a queried field have the wrong type, so they could not match"],
   ["unsearchable", "the range contains encrypted or unparsed records, which could not be searched"],

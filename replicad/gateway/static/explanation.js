@@ -1,7 +1,7 @@
 // Show how the node interpreted a search, or why it failed. These messages can quote untrusted record content.
 
 import { clearHints } from "./hints.js";
-import { goTo } from "./state.js";
+import { goTo, searchFor } from "./state.js";
 import { $, element, oneLine, setText, visible } from "./text.js";
 
 const CONTEXT_CHARS = 60; // query characters shown on each side of an error
@@ -9,9 +9,14 @@ const CONTEXT_CHARS = 60; // query characters shown on each side of an error
 const METADATA_TERM = /(?:^|\s)(?:author|id)=/;
 const METADATA_TERM_REMEDY = ". To match the record's author or ID, use @author: or @id:";
 
+$("read-stale").addEventListener("click", () => goTo({ stale: true }));
+$("read-confirmed").addEventListener("click", () => searchFor({ stale: false }));
+
 /** Clear the previous search's explanation and errors. */
-export function clearExplanation() {
+export function clearExplanation({ stale, live }) {
   clearHints();
+  $("stale").hidden = !stale || live;
+  $("read-stale").hidden = true;
   setText($("failure"), "");
   showScope("");
   $("explanation").hidden = true;
@@ -39,6 +44,9 @@ export function showFailure(error, { q, stream }) {
     $("reading").hidden = true;
     $("no-records").hidden = false;
     goTo({ tab: "cluster" }, { replace: true });
+  } else if (error.unconfirmed) {
+    setText($("failure"), "No master has confirmed that the results would be complete.");
+    $("read-stale").hidden = false;
   } else if (error.position === undefined) {
     const what = { 400: "is invalid", 403: "is not allowed" }[error.status] ?? "failed";
     setText($("failure"), `The search ${what}: ${visible(error.message)}.`);

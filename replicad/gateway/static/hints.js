@@ -3,7 +3,7 @@
 // Hints can quote untrusted record content.
 
 import { narrowed, quotedName, quotedValue } from "./query.js";
-import { currentState, searchFor } from "./state.js";
+import { currentState, goTo, searchFor } from "./state.js";
 import { $, countText, element, oneLine, setText } from "./text.js";
 import { button, keepingFocus, shortLine } from "./widgets.js";
 
@@ -27,7 +27,7 @@ const isTentative = ({ code }) => code === "unknown_field" || code === "wrong_ty
 function subjectOf(hint) {
   if (isTentative(hint)) return JSON.stringify([hint.code, hint.values.field, hint.values.type]);
   if (hint.values?.query) return hint.values.query; // the same for "erased" and "maybe_erased", for example
-  return hint.code === "records_deleted" ? hint.code : hint.text;
+  return ["records_deleted", "undecided"].includes(hint.code) ? hint.code : hint.text;
 }
 
 const distinct = (hints) => [...new Map(hints.map((hint) => [subjectOf(hint), hint])).values()];
@@ -134,6 +134,10 @@ function requestCount(hint) {
 }
 
 function hintItem(hint) {
+  if (hint.code === "undecided") {
+    const text = "Undecided records were left out. They may match, but their events are too large to evaluate. ";
+    return element("li", "", text, button("link", () => goTo({ undecided: true }), "Include them"));
+  }
   const records = recordsOf(hint);
   const item = element("li", "", element("span", records ? "detail" : "", oneLine(hint.text)));
   item.title = item.textContent;

@@ -17,10 +17,18 @@ const ROWS = 25;
 const BUDGET_RECORDS = 200; // per second
 const BUDGET_CHARS = 4 << 20; // JSON characters per second
 const DRAW_MS = 200;
+const STALLED = "Not live: the cluster is not accepting posts, so nothing new can arrive";
 
 let view = null; // null while another view is shown
+let isPointedAt = false; // unlike :hover, false if the mouse merely rests where it opened a record
 
 $("pause").addEventListener("click", () => view.togglePause());
+$("rows").addEventListener("pointermove", ({ pointerType }) => {
+  isPointedAt = pointerType === "mouse";
+});
+$("record").addEventListener("close", () => {
+  isPointedAt = false;
+});
 
 /** Show live matches until the signal is aborted. */
 export function showLive(state, signal) {
@@ -54,7 +62,7 @@ class LiveView {
   #isRejected = false; // rejected requests are not retried, because the nodes may audit each denial
 
   constructor(state, signal) {
-    this.#state = state;
+    this.#state = { ...state, since: "", until: "" };
     this.#signal = signal;
   }
 
@@ -131,9 +139,10 @@ class LiveView {
 
   async #readTail(question) {
     const parameters = question.parameters({ from: this.#next, with_fields: true });
-    for await (const texts of tail(parameters, question.signal, (streams) => this.#checkStreams(streams))) {
+    const batches = tail(parameters, question.signal, (streams) => this.#checkStreams(streams));
+    for await (const { texts, isStalled } of batches) {
       question.signal.throwIfAborted();
-      this.#problem = "";
+      this.#problem = isStalled ? STALLED : "";
       const records = texts.slice(-ROWS).map(parse).reverse();
       this.#add(records);
       if (records.length) this.#next = records[0].offset + 1n;
@@ -160,7 +169,7 @@ class LiveView {
 function isTableInUse() {
   const body = $("rows");
   const selection = getSelection();
-  const isPointedAt = matchMedia("(hover: hover)").matches && body.matches(":hover");
+  const isHovered = isPointedAt && body.matches(":hover");
   const isSelected = !selection.isCollapsed && body.contains(selection.anchorNode);
-  return body.contains(document.activeElement) || isPointedAt || isSelected || $("record").open;
+  return body.contains(document.activeElement) || isHovered || isSelected || $("record").open;
 }

@@ -1,11 +1,11 @@
 // Sign-in, sign-out and status polling. For an overview of the web UI, start with state.js and records.js.
 //
 // One loop handles both sign-in links and status polls, so that the token never changes during a poll. When the user
-// changes, the page reloads to discard everything that was read.
+// or their access changes, the page reloads to discard everything that was read.
 
 import {
-  Problem, detectProxyUser, forgetQueries, get, getPrincipal, hasToken, isWellFormedToken, onUnauthorized, setToken,
-  takeSavedSearch,
+  Problem, clearEarlierVisit, currentToken, detectProxyUser, forgetQueries, get, getPrincipal, isWellFormedToken,
+  markHistoryEntry, onUnauthorized, setToken, takeSavedSearch, usedLink,
 } from "./api.js";
 import { beginOf, showNoStatus, showStatus } from "./cluster.js";
 import { askAboutLink, principalText, replaceFragment, splitFragment, watchLinks } from "./links.js";
@@ -38,7 +38,7 @@ watchLinks((newLink) => {
 });
 
 const proxyUser = isFramed ? null : await detectProxyUser();
-let isPolling = Boolean(proxyUser) || hasToken();
+let isPolling = Boolean(proxyUser || currentToken());
 let nextPollMs = 0;
 let isClusterHidden = isFramed; // until the status shows whether the token may see the cluster
 let principal = null;
@@ -53,7 +53,7 @@ let hasProblem = false; // a status error is being displayed
 $("sign-in").addEventListener("submit", (event) => {
   event.preventDefault();
   const token = $("token").value.trim();
-  if (hasToken()) return; // the previous token is still being verified
+  if (currentToken()) return; // the previous token is still being verified
   if (!isWellFormedToken(token)) return setText($("refusal"), "A token must be ASCII text without spaces.");
   signIn(token);
   wake();
@@ -61,7 +61,7 @@ $("sign-in").addEventListener("submit", (event) => {
 $("sign-out").addEventListener("click", () => {
   forgetQueries();
   if (proxyUser) location.replace("oauth2/sign_out");
-  else signOut("");
+  else signOut({});
 });
 // Browsers throttle or suspend timers in hidden tabs.
 document.addEventListener("visibilitychange", () => {
@@ -71,6 +71,8 @@ onUnauthorized(() => {
   nextPollMs = 0;
 });
 
+clearEarlierVisit();
+addEventListener("popstate", clearEarlierVisit);
 const savedSearch = takeSavedSearch();
 if (savedSearch && !location.hash) replaceFragment(splitFragment(new URL(savedSearch, location.href)).search);
 
@@ -78,9 +80,9 @@ $("loading").remove();
 setText($("identity"), visible(proxyUser ?? ""));
 if (!isPolling && !link) {
   if (isFramed) suspend("Waiting for the application to sign you in. If this message remains, reload the page.");
-  else promptForToken(history.state?.refusal ?? "");
+  else showRefusal(history.state ?? {});
 }
-history.replaceState(null, "");
+if (history.state?.refusal) history.replaceState(null, "");
 watch();
 
 async function watch() {
@@ -125,10 +127,10 @@ async function poll() {
   showBoard();
 }
 
-function signIn(token) {
+function signIn(token, origin) {
   setText($("refusal"), "");
   setText($("submit"), "Checking…");
-  setToken(token);
+  setToken(token, origin);
   isPolling = true;
   nextPollMs = 0;
 }
@@ -138,14 +140,17 @@ function endSession(problem) {
   isPolling = false;
   if (proxyUser) return handleProxyRefusal(problem.message);
   if (isFramed) return suspend(refusalText(problem));
-  return isSignedIn ? signOut(refusalText(problem)) : promptForToken(refusalText(problem));
+  const needsLink = usedLink();
+  const reason = { refusal: refusalText(problem, needsLink), needsLink };
+  return isSignedIn ? signOut(reason) : showRefusal(reason);
 }
 
-function refusalText({ status, message }) {
+function refusalText({ status, message }, isForLink) {
+  const what = message === EXPIRED ? "Your access has expired" : `You could not be signed in: ${visible(message)}`;
   if (isFramed) {
-    const what = message === EXPIRED ? "Your access has expired" : `You could not be signed in: ${visible(message)}`;
     return `${what}. Your search will resume when the application renews your access. If it does not, reload the page.`;
   }
+  if (isForLink) return `${what}. Get a new link from whoever gave you this one. To enter a token, reload the page.`;
   if (message === EXPIRED) return "Your token has expired. Sign in again to continue your search.";
   return SIGN_IN_ERRORS[status];
 }
@@ -156,17 +161,16 @@ async function followLink() {
   link = null;
   if (proxyUser) return askAboutLink("The link's token was ignored, because this site uses single sign-on.");
   if (!isWellFormedToken(given.token)) return rejectLink(given, new Problem(401, "the token is malformed"));
-  if (!isSignedIn && !hasToken()) return signIn(given.token);
+  if (!isSignedIn && !currentToken()) return signIn(given.token, { isFromLink: true });
 
   const offered = await getPrincipal(given.token).catch((problem) => problem);
   if (offered instanceof Error) return rejectLink(given, offered);
   const current = principal ?? (await getPrincipal().catch((problem) => problem));
   const isKnown = !(current instanceof Error);
   if (isKnown && offered.name === current.name) {
-    signIn(given.token);
-    showPrincipal(offered);
-    if (String(offered.streams) !== String(current.streams)) goTo({}, { isNewSearch: true });
-    return;
+    signIn(given.token, { isFromLink: true });
+    principal = current;
+    return showPrincipal(offered);
   }
   // In a frame, the embedding page decides who is signed in, and its new user must not see the earlier results.
   if (isFramed || current.status === 401) return switchTo(given);
@@ -177,7 +181,7 @@ async function followLink() {
 
 async function rejectLink(given, problem) {
   if (!isFramed) {
-    if (!hasToken()) return promptForToken(refusalText(problem));
+    if (!currentToken()) return showRefusal({ refusal: refusalText(problem, true), needsLink: true });
     return askAboutLink(`The link's token was ignored: ${visible(problem.message)}.`);
   }
   suspend(refusalText(problem)); // the link may have been for another user
@@ -196,12 +200,12 @@ function switchTo({ token, search }) {
   return new Promise(() => {});
 }
 
-/** Hide the records until the embedding page provides a token. Reloading could lose a token that is on its way. */
+/** Hide the records until a link provides a token. Reloading could lose a token that is on its way. */
 function suspend(message) {
   isPolling = false;
   setToken(null);
   stopRecords();
-  for (const id of ["board", "tabs", "condition"]) $(id).hidden = true;
+  for (const id of ["board", "tabs", "condition", "sign-in"]) $(id).hidden = true;
   $("suspended").hidden = false;
   setText($("suspended"), message);
 }
@@ -218,9 +222,21 @@ async function requestPrincipal() {
 
 /** Show the name under which the cluster records this user's reads. */
 function showPrincipal(newPrincipal) {
+  const accessOf = ({ name, roles, streams }) => JSON.stringify([name, roles, streams]);
+  if (principal && accessOf(principal) !== accessOf(newPrincipal)) return reloadWithSearch();
   principal = newPrincipal;
   setText($("identity"), proxyUser ? visible(`${proxyUser} as ${principal.name}`) : principalText(principal));
   $("identity").title = `Signed in: ${$("identity").textContent}`;
+}
+
+/** Discard everything that was read, such as completions, but keep the sign-in and the search. */
+function reloadWithSearch() {
+  const search = location.hash.slice(1);
+  if (isFramed) return switchTo({ token: currentToken(), search });
+  forgetQueries();
+  document.body.hidden = true;
+  replaceFragment(search);
+  location.reload();
 }
 
 /** Rerun the search if the log ID changes, as after a restore, because offsets may now refer to other records. */
@@ -274,14 +290,18 @@ function showBoard() {
 
 function showState(state, isNewSearch) {
   if ($("board").hidden) return;
+  markHistoryEntry();
+  if (isNewSearch) requestPrincipal(); // its access may have changed
   const allowed = isClusterHidden ? { ...state, tab: "" } : state;
   showTab(allowed);
   showRecords(allowed, isNewSearch);
 }
 
-function promptForToken(refusal) {
-  setToken(null);
+/** Ask for a token, or for a new link if the last token came from one. */
+function showRefusal({ refusal = "", needsLink = false }) {
   forgetQueries();
+  if (needsLink) return suspend(refusal);
+  setToken(null);
   $("sign-in").hidden = false;
   setText($("refusal"), refusal);
   setText($("submit"), "Sign in");
@@ -306,10 +326,10 @@ function showNoAccess(reason) {
 }
 
 /** Clear the token and reload the page to discard everything that was read with it. */
-function signOut(refusal) {
+function signOut(reason) {
   isPolling = false;
   setToken(null);
   $("board").hidden = true;
-  history.replaceState({ refusal }, "", refusal ? null : location.pathname); // hide the search from the next user
+  history.replaceState(reason, "", reason.refusal ? null : location.pathname); // hide the search from the next user
   location.reload();
 }

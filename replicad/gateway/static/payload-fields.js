@@ -1,7 +1,7 @@
 // Read the fields of a JSON payload, so that verification also covers the fields reported by the gateway.
 //
 // This module must produce the same values in the same order as replicad/query/formats/json_objects.py, and may find
-// additional fields only in @unparsed payloads. tests/integration/web_ui/test_proof_in_browser.py compares the two.
+// additional fields only in wide or @unparsed payloads. tests/integration/web_ui/test_proof_in_browser.py compares them.
 // Text formats are not parsed here, so the UI shows their fields as unverified.
 
 // See json_objects.py and parsed.py for the rationale behind these constants.

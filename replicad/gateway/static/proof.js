@@ -206,14 +206,15 @@ function requireSameOwnFields({ id, author, stream, headers, fields }) {
 }
 
 /** Check that the remaining fields match the record's headers and the payloadFields() result. */
-export function requireSameClaims({ headers, fields, extracted_names: extractedNames }, inPayload) {
+export function requireSameClaims(record, inPayload) {
+  const { headers, fields, extracted_names: extractedNames } = record;
   const shown = new Map(fields);
   // Extracted fields are exempt, so a gateway must not be able to apply that label to a field that can be verified.
   for (const name of new Set(extractedNames)) {
     if (isOwnField(name) || Object.hasOwn(headers, name) || inPayload.has(name)) throw differsIn(name);
     shown.delete(name);
   }
-  const mayLackFields = shown.get("@unparsed")?.[0] === "true"; // the dialog warns about this
+  const mayLackFields = record.has_more_fields || shown.get("@unparsed")?.[0] === "true"; // the dialog says so
   for (const name of new Set([...shown.keys(), ...inPayload.keys()])) {
     if (isOwnField(name)) continue;
     const values = shown.get(name) ?? [];

@@ -1,6 +1,7 @@
 // Build filter conditions and append them to the query. Full query parsing is left to the nodes.
 
-import { currentState, searchFor } from "./state.js";
+import { typedQuery } from "./query-box.js";
+import { searchFor } from "./state.js";
 import { iconButton, shortLine } from "./widgets.js";
 
 // Same quoting rules as query/canonical.py.
@@ -44,7 +45,7 @@ export function filterButtons(field, value, isOfSystem = false) {
 
 /** Add a condition that all matches must meet. */
 function narrow(condition, scope = {}) {
-  searchFor({ q: narrowed(currentState().q, condition), ...scope });
+  searchFor({ q: narrowed(typedQuery(), condition), ...scope });
 }
 
 /** Combine a query and a condition with AND. */

@@ -25,12 +25,14 @@ export class Question {
   total = null; // number of matches, once counted
   streams = null; // the streams that the responses cover; see streamsOf()
   #filters;
+  #level;
 
   /** Build the filters from the UI state. */
   constructor(state, signal) {
     const { q = "", stream, system, since = "", until = "", clock = "" } = state;
     this.order = orderOf(state);
     this.signal = signal;
+    this.#level = state.stale || state.live ? "committed" : "";
     this.hasRange = Boolean(since || until);
     this.#filters = {
       q,
@@ -39,6 +41,7 @@ export class Question {
       until: resolved(until, this.requestedMs),
       clock,
       include_system: system,
+      include_undecided: state.undecided || state.live || null,
     };
   }
 
@@ -57,7 +60,7 @@ export class Question {
 
   /** Fetch a page of records with their fields, newest first by default. All fetch methods throw Problem. */
   async page(further, signal = this.signal, onProgress) {
-    const options = { newest_first: true, with_fields: true, ...further };
+    const options = { level: this.#level, newest_first: true, with_fields: true, ...further };
     // A cursor pins the log size itself, and requires the same range as the first page.
     const page = further.order
       ? await getWithProgress("v1/records", this.parameters(options), signal, onProgress)
@@ -69,7 +72,8 @@ export class Question {
 
   /** Return a page of CSV; see getCsv(). */
   async csv(further, signal) {
-    const page = await getCsv("v1/records", this.#pinned({ newest_first: true, format: "csv", limit: CSV_ROWS, ...further }), signal);
+    const options = { newest_first: true, format: "csv", limit: CSV_ROWS, ...further };
+    const page = await getCsv("v1/records", this.#pinned(options), signal);
     this.#checkStreams(page.streams);
     return page;
   }
@@ -98,7 +102,8 @@ export class Question {
   }
 
   #pinned(further) {
-    return this.parameters({ before: this.size, min_offset: this.size ? this.size - 1n : null, ...further });
+    const pin = { before: this.size, min_offset: this.size ? this.size - 1n : null };
+    return this.parameters({ level: this.#level, ...pin, ...further });
   }
 
   #checkStreams(streams) {

@@ -31,7 +31,8 @@ let seenEnd = 0n; // one past the highest offset opened so far
 
 dialog.addEventListener("close", () => {
   if (dialog.open || !openOffset) return; // closed by a state change, not by the user
-  focusRow(openOffset);
+  if (currentState().live) $("scroller").focus({ preventScroll: true }); // a focused row would hold back new ones
+  else focusRow(openOffset);
   goTo({ record: "" });
 });
 dialog.addEventListener("mousedown", ({ clientX }) => {
@@ -200,7 +201,8 @@ function showFacts(record) {
   const extractedLines = cappedLines(names.filter((name) => extracted.has(name)), lineOf);
   const timeCaveat = fields.has("@assumed_year") ? " (year assumed, not verified)" : " (not verified)";
   if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs), remark(timeCaveat)));
-  if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have more fields")));
+  const mayLackFields = record.has_more_fields || fields.get("@unparsed")[0] === "true";
+  if (mayLackFields) claims.push(plainLine("…", remark("the payload may have more fields")));
   if (hasReservedKey(record)) claims.push(plainLine("…", remark("see the payload for reserved keys like @id")));
   $("record-claims").hidden = !claims.length;
   $("record-extraction").hidden = !extractedLines.length;

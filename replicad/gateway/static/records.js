@@ -2,10 +2,11 @@
 
 import { showAround } from "./around.js";
 import { drawChart } from "./chart.js";
-import { showControls, showQuery } from "./controls.js";
+import { showControls } from "./controls.js";
 import { clearExplanation } from "./explanation.js";
 import { showFields } from "./fields.js";
 import { showLive } from "./live.js";
+import { showQuery } from "./query-box.js";
 import { showOpenRecord } from "./record.js";
 import { showMatches } from "./search.js";
 import { showSplit } from "./split.js";
@@ -16,7 +17,8 @@ import { $, setText } from "./text.js";
 const VIEWS = { matches: showMatches, live: showLive, around: showAround };
 // The state keys that require reloading the rows when they change.
 const SEARCH_KEYS = [
-  "q", "stream", "system", "since", "until", "clock", "order", "oldest", "live", "around", "around_time",
+  "q", "stream", "system", "since", "until", "clock", "order", "oldest", "live", "around", "around_time", "stale",
+  "undecided",
 ];
 
 let viewState = null; // the state from which the current view was started
@@ -62,7 +64,7 @@ function begin(state) {
   $("older").hidden = true;
   setText($("rows-state"), "");
   setText($("rows-progress"), "");
-  clearExplanation();
+  clearExplanation(state);
   clearTable();
   VIEWS[view](state, running.signal);
   if (!focused.checkVisibility() && document.activeElement.matches("body, [hidden], [hidden] *")) {

@@ -71,6 +71,7 @@ class Search {
     const wanted = tableEntries().length + ROWS;
     let failure = null;
     setText($("failure"), "");
+    $("read-stale").hidden = true;
     showState("Searching…", "Stop");
     try {
       while (this.#hasMore && tableEntries().length < wanted && !signal.aborted) {

@@ -111,7 +111,7 @@ const SUCCESS = /^(?:success|succeeded|ok|allow|allowed|accepted)$/i;
 const FAILURE = /^(?:fail|failed|failure|error|deny|denied|forbidden|rejected)$|^AccessDenied|UnauthorizedOperation$/i;
 const BOOKKEEPING = /\b(?:time|timestamp|ts|uuid)$|^(?:event |request |trace |span )?id$/;
 const OWN_FIELD =
-  /^@(?:header\.|(?:author|id|stream|format|(?:maybe_)?program|arrays|assumed_year|(?:line_)?time|event_time|system|encrypted|erased|unparsed|undated)$)/;
+  /^@(?:header\.|(?:author|id|stream|format|(?:maybe_)?program|arrays|assumed_year|(?:line_)?time|event_time|system|encrypted|erased|oversized|unparsed|undated)$)/;
 
 /** Return whether this is a built-in field set by the node. */
 export const isOwnField = (name) => OWN_FIELD.test(name);

@@ -4,6 +4,8 @@
 // the Back button need no special handling. The state lives in the URL fragment, which browsers do not send to servers,
 // and never includes the token; see links.js. It is untrusted because anyone can craft a link.
 
+import { typedQuery } from "./query-box.js";
+
 export const isFramed = self !== top;
 export const MAX_COLUMNS = 32;
 const MAX_OPEN_FIELDS = 8; // each open field adds a count query to every search
@@ -31,7 +33,9 @@ export function currentState() {
     rare: list("rare"), // the subset of `by` that shows the rarest values
     measure: list("measure"), // for fields in `by`: "FIELD:distinct:OTHER" or "FIELD:sum:OTHER", with FIELD URL-encoded
     split: text("split"), // the field by which the chart is split
-    live: text("live") === "true" && !text("until"), // an end time would hide every new record
+    live: text("live") === "true", // ignores `since` and `until`
+    stale: text("stale") === "true", // read without a master's confirmation
+    undecided: text("undecided") === "true", // include undecided records
     around: valid("around", OFFSET), // show the records around this offset instead of search results
     record: valid("record", OFFSET), // the record that is open
     // Arrival times of those two records. An offset alone is not a permanent reference, since it can be reused after a
@@ -72,13 +76,13 @@ export function goTo(changes, { replace = false, isNewSearch = false } = {}) {
 export function saveRecordTime({ offset, time }) {
   const state = currentState();
   if (state.record !== String(offset) || state.record_time) return;
-  history.replaceState(null, "", urlOf({ ...state, record_time: time }));
+  history.replaceState(history.state, "", urlOf({ ...state, record_time: time }));
 }
 
-/** Update the search parameters and run the search. */
+/** Update the search parameters and run the search, by default with the query as it is typed. */
 export function searchFor(changes) {
   const live = currentState().live && !changes.since && !changes.until;
-  goTo({ record: "", around: "", live, ...changes }, { isNewSearch: true });
+  goTo({ q: typedQuery(), record: "", around: "", undecided: false, live, ...changes }, { isNewSearch: true });
 }
 
 /** Call `show(state, isNewSearch)` immediately and on every state change. */

@@ -3,7 +3,8 @@
 // A stream exists only through its records, so the list is a count by @stream, which the nodes limit to the token's
 // streams. It is requested only while the menu is open, because the nodes may audit every read.
 
-import { getCount } from "./api.js";
+import { Question } from "./question.js";
+import { currentState } from "./state.js";
 import { $, element, numberText, setText, visible } from "./text.js";
 import { button, shortLine } from "./widgets.js";
 
@@ -26,7 +27,9 @@ async function listStreams(select, signal) {
   $("stream-list").append(itemOf("", "All streams"));
   setText($("streams-state"), "Listing streams…");
   try {
-    const { rows, distinct } = await getCount([["q", "@stream:*"], ["by", "@stream"], ["top", MAX_STREAMS]], signal);
+    const { stale, live } = currentState();
+    const question = new Question({ q: "@stream:*", stream: "", system: false, stale: stale || live }, signal);
+    const { rows, distinct } = await question.count({ by: "@stream", top: MAX_STREAMS });
     for (const { values: [stream], count } of rows) {
       const size = element("span", "hint", numberText(count));
       $("stream-list").append(itemOf(stream, element("bdi", "", shortLine(stream)), " ", size));

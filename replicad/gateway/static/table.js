@@ -7,7 +7,7 @@ import { filterButtons } from "./query.js";
 import { SUMMARY, canBeColumn, defaultColumns, isFailure, isOwnField } from "./sources.js";
 import { MAX_COLUMNS, currentState, goTo, orderOf } from "./state.js";
 import { $, element } from "./text.js";
-import { button, iconButton, keepingFocus, shortLine } from "./widgets.js";
+import { button, iconButton, keepingFocus, remark, shortLine } from "./widgets.js";
 
 const SAMPLE = 50; // only the first entries determine the default columns, so the layout does not shift later
 const MAX_ROWS = 2000; // a longer table makes the page slow
@@ -160,6 +160,7 @@ function rowsOf(someEntries) {
     const open = button("link", () => goTo({ record: offset }), offset);
     open.ariaLabel = `Open record ${offset}`;
     const row = element("tr", "", element("td", "offset", open), timeCell(entry, state), ...cellsOf(entry, columns));
+    if (entry.isUndecided) open.after(" ", remark("undecided"));
     row.dataset.offset = offset;
     if (offset === state.around) row.ariaCurrent = true;
     return row;

@@ -31,7 +31,8 @@ export async function countMatches(question) {
     const showProgress = (part) => setText($("total"), progressText("Counting", part));
     const response = await question.count({ buckets: mostBars() }, question.signal, showProgress);
     question.total = response.total;
-    setText($("total"), matchesText(response.total));
+    const { undecided } = response.explanation;
+    setText($("total"), matchesText(response.total) + (undecided ? `, ${numberText(undecided)} undecided` : ""));
     showHints("chart", response.explanation.hints);
     setChart(await withoutOutliers(question, response), question.requestedMs);
     setSplitQuestion(question);

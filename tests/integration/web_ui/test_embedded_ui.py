@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import runpy
@@ -17,6 +18,8 @@ from uuid import uuid4
 import pytest
 
 pytest.importorskip("selenium", reason="only in the environment for development")
+
+import jwt
 
 from replicad.dev.layout import free_base_port
 from replicad.dev.process import node_env
@@ -204,12 +207,40 @@ def test_a_frame_never_uses_a_proxys_sign_in(browser: Browser, shop: Shop) -> No
         browser.wait_for("#identity", "visitor as token")
 
 
-def test_an_expired_link_keeps_the_search(browser: Browser, shop: Shop) -> None:
+def test_an_expired_link_asks_for_a_new_one_and_keeps_the_search(browser: Browser, shop: Shop) -> None:
     browser.driver.get(f"{shop.gateway}/#token={shop.token('acme', expires_in_s=-1)}&q=actor:arno&tab=cluster")
-    browser.wait_for("#refusal", "Your token has expired")
-    browser.enter(shop.token("acme"))
+    browser.wait_for("#suspended", "Your access has expired. Get a new link")
+    assert browser.texts("#sign-in") == []
+    browser.driver.get(f"{shop.gateway}/#token={shop.token('acme', expires_in_s=4)}")
     wait_for_total(browser, 1)
     assert browser.texts("#tabs, #condition, #status") == []
+
+    browser.driver.refresh()  # the page must remember where its token came from
+    search_again = "window.board?.checkVisibility() && window['query-form'].requestSubmit()"
+    eventually_true(lambda: browser.value(search_again) or browser.texts("#suspended"), what="the token has expired")
+    browser.wait_for("#suspended", "Get a new link")
+    assert browser.texts("#sign-in") == []
+    browser.driver.refresh()
+    browser.wait_for("#sign-in")
+
+
+def test_a_renewal_with_other_streams_discards_the_completions(browser: Browser, shop: Shop) -> None:
+    def offers() -> list[str]:
+        browser.value("(box => (box.value = 'actor:', box.dispatchEvent(new Event('input'))))(window.query)")
+        return browser.texts("#offers .offer")
+
+    narrow = shop.token("acme")
+    claims = json.loads(base64.urlsafe_b64decode(narrow.split(".")[1] + "=="))
+    key = jwt.Key.load((shop.directory / runpy.run_path(str(EXAMPLE / "issuer.py"))["KEY_FILE"]).read_bytes(), "ES256")
+    wide = jwt.encode(claims | {"streams": ["customer.acme", "customer.globex"]}, key)
+    browser.driver.get(f"{shop.gateway}/#token={wide}&q=actor:*")
+    wait_for_total(browser, 3)
+    assert offers() == ["anna", "arno", "gus"]
+
+    browser.driver.get(f"{shop.gateway}/#token={narrow}")
+    browser.wait_for("#total", "2 matches")
+    assert state_of(browser) == {"q": ["actor:*"]}
+    assert offers() == ["anna", "arno"]
 
 
 def test_a_customer_pulls_new_records_from_a_saved_offset(shop: Shop) -> None:

@@ -213,6 +213,8 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
     assert page.texts("#scope") == [""]
     use_token = "import('./static/api.js').then((api) => api.setToken(arguments[0]))"
     page.value(use_token, site.limited_token)
+    page.driver.refresh()
+    page.wait_for("#identity", "anna")
     try:
         for state in ({"live": "true"}, {"around": acme}, {}):
             visit(page, **state)
@@ -235,6 +237,8 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
         page.wait_for("#failure", "access to staff is denied")
     finally:
         page.value(use_token, TOKEN)
+        page.driver.refresh()
+        page.wait_for("#board")
 
 
 def test_responses_for_different_streams_are_not_joined(page: Browser, site: Site) -> None:
