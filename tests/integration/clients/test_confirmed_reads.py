@@ -7,15 +7,19 @@ import signal
 from pathlib import Path
 
 import pytest
+from aiohttp import ClientPayloadError
 
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from replicad.errors import ErrorVariant, Unavailable
+from replicad.gateway.tuning import GatewayTuning
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.rawlog import new_id
 from tests.support.waiting import PATIENCE_S
+
+BEARER = {"Authorization": f"Bearer {TOKEN}"}
 
 
 def client_of(cluster: DevCluster, name: str, *, timeout_s: float = PATIENCE_S) -> AsyncClient:
@@ -96,3 +100,25 @@ async def test_a_lone_lagging_node_fails_and_names_the_option(tmp_path: Path) ->
                 for response in await asyncio.gather(*map(http.get, paths)):
                     assert (response.status, response.json["unconfirmed"]) == (503, True)
                 assert (await http.get("/v1/count?level=committed")).json["stale"]
+
+
+async def test_a_csv_download_that_loses_its_nodes_fails_visibly(tmp_path: Path) -> None:
+    with (
+        running_cluster(tmp_path / "cluster", nodes=1, settings=PATIENT) as cluster,
+        running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(call_s=2)) as gateway,
+    ):
+        async with client_of(cluster, "node-1") as writer:
+            for _ in range(80):  # more than the buffers between the node and this test can hold
+                await writer.post("x" * 1_000_000)
+        async with gateway.client() as http, http.session.get("/v1/records?format=csv", headers=BEARER) as response:
+            cluster.kill("node-1")
+            received = bytearray()
+
+            async def download() -> None:
+                async for chunk in response.content.iter_any():
+                    received.extend(chunk)
+
+            with pytest.raises(ClientPayloadError):
+                await download()
+    assert response.status == 200
+    assert b"ERROR: this file is incomplete" in received.splitlines()[-1]
