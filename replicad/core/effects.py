@@ -339,9 +339,14 @@ class Confirm:
     """A request to confirm that this node is still the master, made before serving a linearizable read.
 
     Completes with :class:`Confirmed`.
+
+    Attributes:
+        follower: A worker that was still replicating ``epoch`` after the read began, which is as good as its Ack.
     """
 
     ticket: int
+    follower: str = ""
+    epoch: int = 0
 
 
 @dataclass(frozen=True, slots=True)

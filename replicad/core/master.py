@@ -798,6 +798,8 @@ class Master:
         """
         if self.state not in (State.OPEN, State.READ_ONLY):
             return [Confirmed(event.ticket, self._rejection())]
+        if event.epoch == self.epoch and self._replication.is_majority_with(event.follower):
+            return [Confirmed(event.ticket, None)]
         probes = self._replication.send_probe(self._now)
         self._read_index.add(event.ticket, probe=self._replication.probe, now=self._now)
         return probes + self._advance()

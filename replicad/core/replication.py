@@ -75,6 +75,11 @@ class Replication:
         latest_first = [self.probe, *sorted(worker_probes, reverse=True)]
         return latest_first[self.settings.commit_quorum - 1]
 
+    def is_majority_with(self, name: str) -> bool:
+        """Return whether this node and that worker suffice to confirm a probe."""
+        is_voter = any(worker.name == name and not worker.partial for worker in self.voting)
+        return is_voter and self.settings.commit_quorum <= 2
+
     def majority_heard_at(self) -> float:
         """Return the time of the last contact with a majority of voters. The cluster must have at least two voters."""
         latest_first = sorted((worker.heard_at for worker in self.voting), reverse=True)

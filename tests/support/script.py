@@ -230,8 +230,8 @@ class MasterScript(Script):
             Submit(self._tickets, batch, "anonymous", w, self.now + timeout_s, has_more=has_more, only_new=only_new)
         )
 
-    def confirm(self, ticket: int) -> list[str]:
-        return self.feed(Confirm(ticket))
+    def confirm(self, ticket: int, follower: str = "", epoch: int = 0) -> list[str]:
+        return self.feed(Confirm(ticket, follower, epoch))
 
     def switchover(self, ticket: int, to: str = "", *, within_s: float = 5.0) -> list[str]:
         return self.feed(Switchover(ticket, to, self.now + within_s))

@@ -564,11 +564,11 @@ class Runtime:
         """Wait up to ``timeout_s`` for all posts to complete, then fail the rest with OutcomeUnknown."""
         await self._pending.drain(timeout_s)
 
-    async def confirm_master(self, timeout_s: float) -> None:
-        """Wait for a majority to confirm that this node is still the master. Raises Unavailable."""
+    async def confirm_master(self, timeout_s: float, *, follower: str = "", epoch: int = 0) -> None:
+        """Wait for a majority to confirm that this node is still the master; see Confirm. Raises Unavailable."""
         try:
             async with asyncio.timeout(timeout_s):
-                await self._pending.request(lambda ticket: self.feed(Confirm(ticket)))
+                await self._pending.request(lambda ticket: self.feed(Confirm(ticket, follower, epoch)))
         except TimeoutError:
             raise Unavailable(
                 f"timed out after {timeout_s:g} s waiting for a majority to confirm that this node is still the master"

@@ -7,8 +7,12 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CommitSizeRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("follower", "epoch")
+    FOLLOWER_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    follower: str
+    epoch: int
+    def __init__(self, follower: _Optional[str] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class CommitSizeResponse(_message.Message):
     __slots__ = ("size",)

@@ -90,3 +90,17 @@ def test_worker_reports_recovered_only_once_persisted() -> None:
 def test_recovering_worker_rejects_a_switchover() -> None:
     script = WorkerScript(store=new_disk()).following()
     assert script.receive("n1#1", TimeoutNow(1))[0] == "n1#1 < refused unfit, promised 1"
+
+
+def test_a_followers_request_confirms_a_read_only_if_it_completes_a_majority() -> None:
+    def is_confirmed(script: MasterScript, follower: str, epoch: int) -> bool:
+        return "confirmed #1" in script.confirm(1, follower, epoch)
+
+    assert is_confirmed(opened(), "n2", 1)
+    assert not is_confirmed(opened(), "n2", 2)
+    assert not is_confirmed(opened(), "n9", 1)
+    assert not is_confirmed(opened(voters=5), "n2", 1)
+    recovering = opened(**AUTOMATIC)
+    recovering.post("a", w=2)
+    emptied(recovering)
+    assert not is_confirmed(recovering, "n2", 1)

@@ -2,7 +2,8 @@
 
 This is Raft's ReadIndex with follower reads (Ongaro's dissertation, 6.4). The master notes its commit size, and then
 has a majority confirm that it is still the master. A worker asks the master for that size, and serves the read itself
-once it has those records. If the worker lags, or the master cannot tell it the size, the master serves the read.
+once it has those records. Its request counts as its confirmation, which completes a majority of three voters. If the
+worker lags, or the master cannot tell it the size, the master serves the read.
 
 Nothing has to be written, so these reads work while the disks are full. Unlike a ``committed`` read, a confirmed one
 need not wait for the commit size to reach the disk either, because it is confirmed again after a restart.
@@ -22,7 +23,7 @@ from replicad.server.transport.addresses import redirect
 from replicad.server.transport.call import Call, Methods
 from replicad.server.transport.peers.dialer import Peers
 from replicad.wire import rpcs
-from replicad.wire.v1.replication_pb2 import CommitSizeResponse
+from replicad.wire.v1.replication_pb2 import CommitSizeRequest, CommitSizeResponse
 
 
 class ConfirmationService(Service):
@@ -69,16 +70,17 @@ class ConfirmationService(Service):
             size = await self._reader.readable_size("committed", min_size)
         return size
 
-    async def _commit_size(self, _: Call) -> bytes:
+    async def _commit_size(self, call: Call) -> bytes:
         """Handle CommitSize."""
-        return CommitSizeResponse(size=await self._size_on_master()).SerializeToString()
+        request = parse_peer(CommitSizeRequest, call.request)
+        return CommitSizeResponse(size=await self._size_on_master(request.follower, request.epoch)).SerializeToString()
 
-    async def _size_on_master(self) -> int:
+    async def _size_on_master(self, follower: str = "", epoch: int = 0) -> int:
         master = self._node.master()
         if master.reachable < master.settings.commit_quorum:
             raise Unavailable(f"{self._node.config.node} cannot reach a majority of the voters")
-        size = master.log.commit_size  # the probe also carries this size to the workers
-        await self._runtime.confirm_master(self._node.tuning.confirm_s)
+        size = master.log.commit_size
+        await self._runtime.confirm_master(self._node.tuning.confirm_s, follower=follower, epoch=epoch)
         return size
 
     async def _size_on_worker(self, worker: Worker) -> int:
@@ -107,7 +109,15 @@ class ConfirmationService(Service):
         async with self._asking:
             if self._answered <= earlier_requests:
                 self._requests += 1
-                response = await self._peers.call(master, rpcs.PEER_COMMIT_SIZE, b"")
+                response = await self._peers.call(master, rpcs.PEER_COMMIT_SIZE, self._request().SerializeToString())
                 self._master_size = parse_peer(CommitSizeResponse, response).size
                 self._answered = self._requests
             return self._master_size
+
+    def _request(self) -> CommitSizeRequest:
+        """Vouch for the master only if that saves time. A probe would also bring this node the commit size sooner."""
+        machine = self._runtime.machine
+        is_idle = machine.log.commit_size == machine.log.tip
+        if isinstance(machine, Worker) and is_idle and machine.is_in_sync(asyncio.get_running_loop().time()):
+            return CommitSizeRequest(follower=self._node.config.node, epoch=machine.epoch)
+        return CommitSizeRequest()
