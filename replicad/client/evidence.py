@@ -174,7 +174,7 @@ class _ReceiptFetcher:
             bare = parse_receipt(receipt.text).encode(bare=True)
             receipt = Receipt(bare, _without_content(receipt.record, like=record))
         # Do not export whichever record is at this offset: it may differ after a restore, or if the first node lied.
-        if receipt.record != record:
+        if receipt.record != record._replace(undecided=False):
             raise VerificationError("record", f"the query result differs from the receipt for offset {record.offset}")
         return receipt
 

@@ -177,6 +177,16 @@ def test_evidence_contains_records_as_stored(cluster: DevCluster, tmp_path: Path
     assert "verified" not in forged.out
 
 
+def test_evidence_can_include_undecided_records(cluster: DevCluster, tmp_path: Path) -> None:
+    cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+    cli.succeeds("post", "--header", "case=18", '{"user":"anna","padding":' + "[" * 200 + "]" * 200 + "}")
+    (tmp_path / "policy").write_text(cli.succeeds("policy").out)
+    exported = cli.run("list", "user:anna", "--header", "case=18", "--include-undecided", "--output", "evidence")
+    assert exported.code == 0, exported.err
+    *_, summary = cli.objects("verify-receipt", "/dev/stdin", "--policy", "policy", stdin=exported.out.encode())
+    assert summary["count"] == 1
+
+
 @pytest.fixture
 def own_cluster(tmp_path: Path) -> Iterator[DevCluster]:
     with running_cluster(tmp_path, settings=PATIENT | {"failover": "manual", "limits": {"scrub_rate": 0}}) as cluster:
