@@ -8,19 +8,21 @@ values.
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+
+from replicad.text.visible import is_visible, printable, shapes_neighbours
 
 _BYTE_ORDER_MARK = "\ufeff"  # Excel needs this to detect UTF-8
 CELL_CHARS = 32_000  # Excel spills cells longer than 32,767 characters into the next row
 CUT = " (cut)"
 
-#: Control characters, line separators, surrogates and Unicode's Bidi_Control characters. Other spaces and joiners are
-#: part of ordinary writing.
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+#: An ideograph and the selector of its glyph, as in many Japanese names.
+_IDEOGRAPH_VARIANT = re.compile("[\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff][\U000e0100-\U000e01ef]")
 #: Matches the start of a cell that looks like a formula. Many locales use a semicolon as the cell separator, and some
-#: programs trim spaces and zero-width characters, or accept full-width operators.
-_FORMULA = re.compile(r'(^|;)(?=[\s"\u200b-\u200d\u2060\ufeff]*[-=+@\uff0d\uff1d\uff0b\uff20])')
+#: programs trim spaces or accept full-width operators.
+_FORMULA = re.compile(r'(^|;)(?=[\s"]*[-=+@\uff0d\uff1d\uff0b\uff20])')
 _NUMBER = re.compile(r"[-+](?:[0-9]+(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?")
 
 
@@ -48,9 +50,17 @@ def fields_csv(cells: Iterable[Sequence[str]]) -> str:
     return csv_line(", ".join(values) if values else None for values in cells)
 
 
+def _is_writing(text: str, index: int) -> bool:
+    """Return whether the character at ``index`` is part of ordinary writing, even if it has no glyph."""
+    is_space = unicodedata.category(text[index]) == "Zs"
+    return is_space or shapes_neighbours(text, index) or bool(index and _IDEOGRAPH_VARIANT.match(text, index - 1))
+
+
 def csv_cell(text: str) -> str:
-    """Quote and truncate a cell, escape control characters, and prefix formulas with an apostrophe."""
-    text = _CONTROL.sub(lambda match: ascii(match[0])[1:-1], text[: CELL_CHARS + 1])  # [1:-1] strips the quotes
+    """Quote and truncate a cell, escape invisible characters, and prefix formulas with an apostrophe."""
+    text = text[: CELL_CHARS + 1]
+    if not is_visible(text):
+        text = "".join(char if _is_writing(text, index) else printable(char) for index, char in enumerate(text))
     if len(text) > CELL_CHARS or not _NUMBER.fullmatch(text):
         text = _FORMULA.sub(r"\1'", text)
     encoded = text.encode("utf-16-le")  # Excel counts UTF-16 code units, which are 2 bytes each

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import unicodedata
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from replicad.text.json_text import time_text
-from replicad.text.visible import is_visible
+from replicad.text.visible import is_visible, shapes_neighbours
 
 if TYPE_CHECKING:
     from replicad.log.erasure import Erasure
 
-_JOINERS = "\u200c\u200d"
-_EMOJI_SELECTOR = "\ufe0f"
-_FIRST_JOINING = "\u0600"  # start of the Arabic block; earlier scripts, such as Latin and Cyrillic, need no joiners
 _SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\"}
 
 
@@ -44,19 +40,9 @@ def _escape_at(text: str, index: int) -> str:
     short = _SHORT_ESCAPES.get(character)
     if short is not None:
         return short
-    if is_visible(character) or _shapes_neighbours(text, index):
+    if is_visible(character) or shapes_neighbours(text, index):
         return character
     return "".join([f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape")])
-
-
-def _shapes_neighbours(text: str, index: int) -> bool:
-    """Return whether the invisible character at ``index`` may be needed to render a script or emoji."""
-    if index == 0 or text[index - 1] < _FIRST_JOINING:
-        return False
-    if text[index] == _EMOJI_SELECTOR:
-        return unicodedata.category(text[index - 1]).startswith("S")  # a symbol
-    following = text[index + 1 : index + 2]
-    return text[index] in _JOINERS and following >= _FIRST_JOINING
 
 
 def second_text(time_s: int) -> str:

@@ -26,6 +26,7 @@ EXEMPT = {
     "auditor.period.summary.read_summaries": "hashes decoded blocks, and leaves their payloads to other parsers",
     "net.child_request.read_task": "reads the input that its parent process has written",
     "client.connection.read_response": "returns bytes, which its callers parse",
+    "query.record.split_event_id": "compares a decoded ID with a header",
     "client.post.messages.split": "cuts what the caller of the library posts",
     "config.file.load_for_tool": "reads a config by config.file.load_config",
     "config.file.load_as_unit": "reads a config by config.file.load_config",

@@ -21,7 +21,8 @@ from replicad.wire.records import Record
             (text, text)
             for text in ("山田\u3000太郎", "12\u00a0€", "می\u200cروم", "👩\u200d💻 ❤\ufe0f", "葛\U000e0100")
         ),
-        *((f"{blank}=1", f"'{blank}=1") for blank in "\u3000\u00a0\u200b\ufeff"),
+        *((f"{blank}=1", f"'{blank}=1") for blank in "\u3000\u00a0"),
+        ("\u200b=1", "\\u200b=1"),
         ("\x1b\x85\u2028\u200f\u2066", "\\x1b\\x85\\u2028\\u200f\\u2066"),
         ("=1+1", "'=1+1"),
         (' "@SUM(1)', "' \"@SUM(1)"),
