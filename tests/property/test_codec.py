@@ -193,6 +193,7 @@ def test_decoded_records_match_their_leaves(batches: list[Records], commit_size:
                 "replicad:encrypted" in headers,
                 False,
                 {},
+                False,
             )
 
 

@@ -246,8 +246,6 @@ def test_periods_follow_the_local_calendar(
     assert not log.index.suspects
 
 
-def test_timezone_applies_to_dates_and_requires_whole_days(log: SearchedLog) -> None:
+def test_timezone_applies_to_the_dates_of_a_range() -> None:
     match = Filter.of(since="2025-03-14", until="2025-03-15T00:00Z", timezone="Asia/Shanghai")
-    assert match == Filter.of(since="2025-03-13T16:00", until="2025-03-15")
-    with pytest.raises(BadRequest, match="whole days"):
-        log.counts(match, every="1h", timezone="Asia/Shanghai")
+    assert match == Filter.of(since="2025-03-13T16:00Z", until="2025-03-15T00:00Z", timezone="Asia/Shanghai")
