@@ -18,6 +18,8 @@ Example:
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import IntEnum, StrEnum
 from typing import Any, ClassVar
 
@@ -523,6 +525,21 @@ class Unavailable(ServiceError):
     grpc_status = "UNAVAILABLE"
     applied = Applied.NO
     exit_code = ExitCode.TRY_AGAIN
+
+
+#: Ends the message of an UNCONFIRMED error.
+STALE_REMEDY = "; to accept a result that may be stale, read at the level `committed`"
+
+
+@contextmanager
+def without_stale_remedy() -> Iterator[None]:
+    """Make the errors of a read that needs a master at any level stop suggesting a stale one."""
+    try:
+        yield
+    except ServiceError as error:
+        if error.variant != ErrorVariant.UNCONFIRMED:
+            raise
+        raise Unavailable(error.message.removesuffix(STALE_REMEDY), retry_after_s=error.retry_after_s) from error
 
 
 class WriteConcernTimeout(ServiceError):

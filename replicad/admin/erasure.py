@@ -231,7 +231,7 @@ class Selection:
 
     async def add_matches(self, filters: dict[str, Any], terms: Terms, progress: Callable[[float], None]) -> None:
         """Select the records that match the command's filter options."""
-        async for _ in self._client.list(query="*", limit=1, explained=self._use_time_fields):
+        async for _ in self._client.list(query="*", limit=1, level="committed", explained=self._use_time_fields):
             pass
         sent = ("stream", "author", "since", "until") if filters["clock"] == "arrival" else ("stream", "author")
         scope = {name: filters[name] for name in sent}

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import click
 
 from replicad.errors import (
+    STALE_REMEDY,
     Applied,
     CommandRejected,
     Erased,
@@ -212,7 +213,7 @@ def service_failure(error: ServiceError) -> Failure:
     elif error.variant == ErrorVariant.UNCONFIRMED:
         remedy = "check `replicad-cli status`; for a result that may lack the newest records, add --level committed"
     return Failure(
-        error.message,
+        error.message.removesuffix(STALE_REMEDY),
         exit_code=error.exit_code,
         name=error.name,
         code=error.code,
@@ -258,7 +259,7 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
         how_to_see = (
             ""
             if error.offset is None
-            else f"; run `replicad-cli list --from {error.offset} --limit 1` to see the existing message"
+            else f"; a reader can see the existing message with `replicad-cli list --from {error.offset} --limit 1`"
         )
         failure.remedy = f"use another --id only if this is a different event{how_to_see}"
     elif isinstance(error, TooLarge):

@@ -333,7 +333,8 @@ def _cells(principal: Principal, now_s: float) -> tuple[str, ...]:
     rates = (str(principal.rate or ""), str(principal.rate_bytes or ""))
     burst = duration_text(principal.burst_s) if principal.burst_s else ""
     exemptions = ("yes" if principal.unrestrained else "", "yes" if principal.intermittent else "")
-    return (principal.name, roles, streams, credential, expires, *rates, burst, *exemptions)
+    name = principal.name + (f" (formerly {', '.join(principal.former_names)})" if principal.former_names else "")
+    return (name, roles, streams, credential, expires, *rates, burst, *exemptions)
 
 
 def _fields(principal: Principal) -> dict[str, object]:

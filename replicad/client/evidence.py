@@ -21,7 +21,7 @@ from replicad.client.hints import Explanation
 from replicad.client.nodes import Nodes
 from replicad.client.read.reading import OnDeleted, OnExplained
 from replicad.client.types import Receipt, Record, RecordBatches
-from replicad.errors import BadRequest, OffsetExpired, Unavailable, VerificationError
+from replicad.errors import BadRequest, OffsetExpired, Unavailable, VerificationError, without_stale_remedy
 from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
@@ -101,7 +101,8 @@ async def export(
     The read that produces ``batches`` must report to ``hints``.
     """
     async with aclosing(batches):
-        pending = await _read_ahead(batches)  # an invalid query must fail before any output
+        with without_stale_remedy():
+            pending = await _read_ahead(batches)  # an invalid query must fail before any output
         policy = parse_policy(await proofs.policy(nodes, 0, token=token))
         fetcher = _ReceiptFetcher(nodes, policy, token)
         header_codes = hints.codes

@@ -73,7 +73,7 @@ class Explanation:
         hints: Advice on what the result may be missing, with machine-readable codes and values.
         query_version: Identifies the node's rules for matching and field extraction.
         has_erasures: Whether the log has had any erasure, even outside the result's range and streams.
-        undecided: The number of records left out so far that may match, but whose event is too large to evaluate.
+        undecided: The number of records so far that may match or belong in a row, but are too large to evaluate.
     """
 
     query: str
@@ -126,17 +126,22 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
             variant=ErrorVariant.EVENT_TIME_DIFFERS,
         )
     hints = _merge(explanation.hints, _hints_of(message))
-    undecided = explanation.undecided + message.undecided
-    if message.undecided:
-        hints = (_undecided_hint(undecided), *(hint for hint in hints if hint.code != HintCode.UNDECIDED))
-    has_erasures = explanation.has_erasures or message.has_erasures
-    return replace(explanation, hints=hints, has_erasures=has_erasures, undecided=undecided)
+    explanation = replace(explanation, hints=hints, has_erasures=explanation.has_erasures or message.has_erasures)
+    return with_undecided(explanation, explanation.undecided + message.undecided)
+
+
+def with_undecided(explanation: Explanation, count: int) -> Explanation:
+    """Return the explanation with this total of undecided records, and a hint about them."""
+    if count == explanation.undecided:
+        return explanation
+    others = [hint for hint in explanation.hints if hint.code != HintCode.UNDECIDED]
+    return replace(explanation, hints=(_undecided_hint(count), *others), undecided=count)
 
 
 def _undecided_hint(count: int) -> Hint:
     text = (
-        f"left out {count_text(count, 'undecided record')}, too large to evaluate but possibly matching; to include"
-        " such records, add --include-undecided, or include_undecided in an API"
+        f"the result may miss {count_text(count, 'undecided record')} in total, too large to evaluate; to list such"
+        " records, add --include-undecided, or include_undecided in an API"
     )
     return HintCode.UNDECIDED.hint(text, count=count)
 

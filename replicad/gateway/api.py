@@ -35,6 +35,7 @@ from replicad.errors import (
     NotFound,
     Unavailable,
     VerificationError,
+    without_stale_remedy,
 )
 from replicad.gateway import hec, requests
 from replicad.gateway.body import Body
@@ -319,7 +320,8 @@ class Api:
         async def send_counts(progress: ProgressReporter, _: Reservation) -> web.StreamResponse:
             if options.is_prometheus:
                 call = partial(self._cluster.count, token)
-                metrics = await progress.run(count_metrics(call, options, deadline=progress.start_by))
+                with without_stale_remedy():
+                    metrics = await progress.run(count_metrics(call, options, deadline=progress.start_by))
                 return await send_metrics(request, metrics)
             parts = await progress.run(count_parts(self._cluster, token, options, progress.report))
             return await progress.send_result(parts)

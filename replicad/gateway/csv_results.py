@@ -10,7 +10,8 @@ from itertools import chain
 from aiohttp import web
 
 from replicad.client.cursor import Range
-from replicad.client.hints import Explanation
+from replicad.client.hints import Explanation, with_undecided
+from replicad.client.read.counting import count_all, count_request
 from replicad.client.read.reading import cursor_for
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.problems import HEADERS, service_error
@@ -59,6 +60,8 @@ async def send_csv_download(
                 break
         read_page = partial(cluster.list_records, token)
         explanation = cursor.explanation or Explanation("", read_range.filter.clock)  # none if the range is empty
+        if first:
+            explanation = await _with_all_undecided(explanation, cursor.range, cluster, token)
         explanation = await with_result_hints(explanation, cursor.range, read_page, is_empty=not first)
         response = _response(explanation, begin=cursor.range.from_offset if cursor.skipped else 0)
         if request.method == "HEAD":
@@ -75,6 +78,24 @@ async def send_csv_download(
             if request.transport:
                 request.transport.close()
     return await send(request, response)
+
+
+async def _with_all_undecided(
+    explanation: Explanation, read_range: Range, cluster: ClusterClient, token: str
+) -> Explanation:
+    """Count the undecided records of the whole range, because the headers precede the pages that would report them."""
+    match = read_range.filter
+    if match.include_undecided or not (match.query or match.texts or match.has_times):
+        return explanation
+    request = count_request(
+        match,
+        level="committed",
+        from_offset=None if read_range.from_begin else read_range.from_offset,
+        before_offset=read_range.end,
+        min_offset=read_range.min_offset,
+    )
+    request.skip_hints = True
+    return with_undecided(explanation, (await count_all(request, partial(cluster.count, token))).undecided)
 
 
 def _response(explanation: Explanation, *, begin: int) -> web.StreamResponse:

@@ -23,7 +23,16 @@ from replicad.query.conditions import (
     required_parts,
     signed_leaves_of,
 )
-from replicad.query.event import ASSUMED_YEAR, AUTHOR, BUILTIN_FIELDS, EVENT_TIME, LINE_TIME, STREAM, UNDATED
+from replicad.query.event import (
+    ASSUMED_YEAR,
+    AUTHOR,
+    BUILTIN_FIELDS,
+    EVENT_TIME,
+    LINE_TIME,
+    STREAM,
+    UNDATED,
+    is_builtin_field,
+)
 from replicad.query.extract import group_names
 from replicad.query.hints import Hint
 from replicad.query.mentions import Mentions, mentions_of
@@ -120,7 +129,9 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
     outcomes = outcomes_of(condition)
     selected = outcomes.maybe if match.include_undecided else outcomes.sure
     parsed = ParsedRequest(request, streams, selected, grouping, canonical, [], [], None, query_leaves, may_read_all)
-    parsed = replace(parsed, undecided=outcomes.undecided)
+    # A match is undecided too if its group or value may be in the part that cannot be read.
+    grouped = [has_any_value(field) for field in stored_by if not is_builtin_field(field)]
+    parsed = replace(parsed, undecided=(outcomes_of(all_of([condition, *grouped])) if grouped else outcomes).undecided)
     # The search that found the offsets has already produced the hints, and searches for hints skip no costly records.
     if request.offsets or request.skip_costly or request.skip_hints:
         return parsed

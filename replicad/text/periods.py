@@ -98,7 +98,9 @@ class Periods:
             start_ms = (cycles * _CYCLE_DAYS + (first_day - _EPOCH).days) * DAY_MS
         else:
             start_ms = self._origin_ms + number * self.every_ms
-        if self.timezone:
+        if self.timezone and _HOUR_MS % self.every_ms == 0:  # then ``start_ms`` is within an hour of UTC
+            start_ms -= self._shift_ms(self._local(max(0, start_ms)))
+        elif self.timezone:
             start_ms -= self._shift_ms(_datetime_of(max(-DAY_MS, start_ms)).replace(tzinfo=parse_zone(self.timezone)))
         return max(0, start_ms)
 

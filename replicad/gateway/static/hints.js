@@ -104,7 +104,7 @@ function recordsOf({ code, values }) {
 
 function draw() {
   // The gateway gives up on these checks early, so a complete count can settle them.
-  const isRefuted = (hint) => hint.code?.startsWith("maybe_") && counts.get(subjectOf(hint)) === 0;
+  const isRefuted = (hint) => /^maybe_|^value_in_text$/.test(hint.code) && counts.get(subjectOf(hint)) === 0;
   const hints = distinct([...hintsBySource.values()].flat()).filter((hint) => !isRefuted(hint));
   if (question) hints.forEach(requestCount);
   const content = JSON.stringify(hints.map((hint) => [hint.text, counts.get(subjectOf(hint))]));

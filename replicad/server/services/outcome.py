@@ -128,7 +128,7 @@ class OutcomeService(Service):
                     raise
                 # The original message may refer to another author's record.
                 raise Unavailable("this node cannot look up the ID right now; try again") from error
-            has_role = call.has_role(Role.READER) or record.author == principal
+            has_role = call.has_role(Role.READER) or record.author in (principal, *call.principal.former_names)
             if has_role and streams.includes_id(record.id) and has_key(record.id, key=key):
                 record_ids.append(record.id)
                 call.trace.returned(1, [range(offset, offset + 1)], only_system=False)

@@ -12,7 +12,7 @@ import pytest
 from replicad.admin.tokens import create_token
 from replicad.cli import resubmit
 from replicad.cli.options import Session
-from replicad.client import Client, IdConflict, Record
+from replicad.client import Client, Forbidden, IdConflict, Record
 from replicad.client.lines.ids import TextIds
 from replicad.client.substitutes import author_id
 from replicad.config.file import load_for_tool
@@ -111,6 +111,14 @@ def test_spool_is_resent_under_a_new_name(writers: Writers, tmp_path: Path) -> N
     for name in ("shop", "store"):
         writers.send_spool(name, tmp_path, LogMessage("spooled", "spooled-1", {}))
     assert writers.authors_of(b"spooled") == ["shop"]
+
+
+def test_a_renamed_writer_gets_receipts_for_its_earlier_records(writers: Writers) -> None:
+    with writers.client("shop") as shop, writers.client("store") as store, writers.client("till") as stranger:
+        posted = shop.post("before the rename")
+        assert store.receipt(posted.id).record.author == "shop"
+        with pytest.raises(Forbidden):
+            stranger.receipt(posted.id)
 
 
 def test_each_writer_stores_a_unique_line_once(writers: Writers) -> None:

@@ -88,7 +88,10 @@ async def test_a_lone_lagging_node_fails_and_names_the_option(tmp_path: Path) ->
 
         for command in (["count", "refund"], ["list"], ["list", "refund"], ["list", "--order=event"], ["fields"]):
             assert "--level committed" in cli.fails(7, *command, "--timeout=1s")["remedy"]
-        assert "--level committed" in cli.run("list", "--output=evidence", "--timeout=1s").err
+        for command in (["list", "--output=evidence"], ["erase", "refund", "--dry-run"]):  # these need a master anyway
+            error = cli.run(*command, "--timeout=1s").err
+            assert "master" in error
+            assert "committed" not in error
         stale = cli.run("count", "refund", "--level=committed")
         assert stale.out == "1\n"
         assert "newest records may be missing" in stale.err
@@ -97,9 +100,11 @@ async def test_a_lone_lagging_node_fails_and_names_the_option(tmp_path: Path) ->
         with running_gateway(tmp_path, cluster.client_env()) as gateway:
             async with gateway.client() as http:
                 paths = ("/v1/count?q=*", "/v1/records?q=*", "/v1/records?format=csv", "/v1/fields?q=*")
-                for response in await asyncio.gather(*map(http.get, paths)):
+                *responses, scrape = await asyncio.gather(*map(http.get, [*paths, "/v1/count?format=prometheus"]))
+                for response in responses:
                     assert (response.status, response.json["unconfirmed"]) == (503, True)
                 assert (await http.get("/v1/count?level=committed")).json["stale"]
+                assert "committed" not in scrape.json["detail"]
 
 
 async def test_a_csv_download_that_loses_its_nodes_fails_visibly(tmp_path: Path) -> None:

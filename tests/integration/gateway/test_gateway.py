@@ -430,3 +430,9 @@ async def test_csv_without_a_limit_is_complete(http: HttpClient, order: str) -> 
         assert "Replicad-Next-Offset" in page.headers
     async with http.session.get(f"{url}&q=n:none&before=0", headers=headers) as empty:
         assert len((await empty.text()).splitlines()) == 1
+
+    padded = '{"n":' + "[" * 200 + "]" * 200 + "}"
+    assert (await http.call("POST", f"/v1/messages?stream={stream}", data=padded)).status in (200, 201)
+    async with http.session.get(f"{url}&q=n:*", headers=headers) as table:
+        assert len((await table.text()).splitlines()) == 1201
+        assert "1 undecided record" in " ".join(table.headers.values())

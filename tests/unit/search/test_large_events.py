@@ -161,3 +161,10 @@ def test_a_long_name_cannot_multiply_the_work_of_parsing(item: str) -> None:
     event = Event(RecordData(0, 1, 1, "id", "author", {}, payload, committed=True))
     assert (event.values("user"), event.values("@oversized")) == (("mara",), ("cut",))
     assert sum(map(len, event.fields)) < 10 << 20
+
+
+@pytest.mark.parametrize("grouping", [{"by": "user"}, {"sum": "amount"}, {"distinct": "user"}], ids=str)
+def test_padding_cannot_hide_an_event_from_its_group(log: SearchedLog, grouping: dict[str, str]) -> None:
+    counts = log.counts(Filter(), **grouping)
+    assert (counts.total, counts.undecided) == (len(RECORDS), len(OVERSIZED))
+    assert log.counts(Filter(), by="@author").undecided == 0

@@ -14,6 +14,7 @@ from replicad.client.read.counting import counts_json
 from replicad.client.streams import filter_of
 from replicad.query.filters import Filter
 from replicad.search.index.splits import IndexLimits
+from replicad.text.periods import Periods
 from tests.support.searching import SearchedLog
 
 NEW_YORK = "America/New_York"
@@ -84,3 +85,10 @@ def test_where_matches_equal_numbers(log_of, numbers: tuple[object, ...], equal:
     log = log_of("v", *equal, "1", "1000", "1e3", "-100", "100.01", "100.", "0.25", "100 ", "100000000000000000000")
     for number in numbers:
         assert log.counts(filter_of({"where": {"v": number}}, default_stream="")).total == len(equal)
+
+
+def test_hours_start_on_the_local_hour_after_a_shift_of_thirty_minutes() -> None:
+    hours = Periods(3_600_000, timezone="Australia/Lord_Howe")
+    shift_ms = 1_775_314_800_000  # 2026-04-04T15:00Z
+    for hour in (*range(-14, -1), *range(2, 14)):
+        assert ":00:00" in hours.start_text(hours.start_at(shift_ms + hour * 3_600_000 + 60_000))

@@ -146,7 +146,7 @@ class ProofService(Service):
         # Check the stream first. Otherwise, the choice of error would reveal who posted to another stream.
         if not call.principal.streams.includes_id(record.id):
             raise outside_of_streams(call.principal, f"the record at offset {offset} is not in an allowed stream")
-        if record.author != caller and not call.has_role(Role.READER):
+        if record.author not in (caller, *call.principal.former_names) and not call.has_role(Role.READER):
             raise Forbidden(f"{caller} needs the reader role to fetch a receipt for another author's record")
         response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare or record.erased))
         set_record(response.record, record)

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 
 from replicad.core.worker import Worker
-from replicad.errors import ErrorVariant, NotMaster, PeerError, ServiceError, Unavailable
+from replicad.errors import STALE_REMEDY, ErrorVariant, NotMaster, PeerError, ServiceError, Unavailable
 from replicad.log.parsing import parse_peer
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.reader import LogReader
@@ -61,8 +61,7 @@ class ConfirmationService(Service):
                 size = await (self._size_on_worker(machine) if isinstance(machine, Worker) else self._size_on_master())
             except Unavailable as error:
                 raise Unavailable(
-                    f"no master has confirmed that the result would be complete: {error.message}; to accept a result"
-                    " that may be stale, read at the level `committed`",
+                    f"no master has confirmed that the result would be complete: {error.message}{STALE_REMEDY}",
                     variant=ErrorVariant.UNCONFIRMED,
                     retry_after_s=error.retry_after_s,
                 ) from error
