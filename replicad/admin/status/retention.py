@@ -83,7 +83,8 @@ def consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
     age = period_text(max(consumer.lag_ms for consumer in late) / 1000)
     summary = f"The consumer {names} is late" if len(late) == 1 else f"The consumers {names} are late"
     remedy = "check the consuming program and its log, or remove the consumer if it is no longer used"
-    remedy += _how_to_release(master, [consumer.name for consumer in late])
+    furthest_first = sorted(late, key=lambda consumer: consumer.position)
+    remedy += _how_to_release(master, [consumer.name for consumer in furthest_first])
     return Verdict(Condition.WARNING, "consumer_late", f"{summary}: records have waited for {age}", remedy)
 
 

@@ -28,7 +28,7 @@ def senders_verdict(master: Status, rows: Sequence[Row]) -> Verdict:
     """Return a verdict that disregards everything but the senders."""
     if master.expected_senders is None:
         summary = f"The senders cannot be checked: {master.node} does not report them"
-        remedy = "use a token that is not stream-limited, and a master of release 0.9 or later"
+        remedy = "use a token that is not stream-limited"
         return Verdict(Condition.WARNING, "senders_unknown", summary, remedy)
     return sender_silent(rows) or Verdict(Condition.OK, "", "No sender is silent", "")
 

@@ -6,7 +6,7 @@
 
 // See json_objects.py and parsed.py for the rationale behind these constants.
 const MAX_JSON_BYTES = 1 << 20;
-const MAX_NAME_UNITS = 2 * 256; // up to two UTF-16 code units per character
+const MAX_NAME_UNITS = 2 * (256 + "@header.".length); // up to two UTF-16 code units per character
 const WIDE_OBJECT_KEYS = 128;
 const BEFORE_OBJECT = /^(?:[ \t-\r\x1e]+(?![ \t-\r\x1e])|\ufeff|@cee:){0,8}(?=\{)/;
 const JOURNAL_BYTES = /"([A-Z0-9_]+)": ?\[\s*[0-9]/g;

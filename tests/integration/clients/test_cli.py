@@ -156,7 +156,7 @@ def test_uncommitted_records_are_listed_and_marked_only_at_level_local(cli: Comm
         assert all("not in sync" in line for line in listed.err.splitlines()), listed
         return listed.out.splitlines()[-1]
 
-    assert json.loads(last_line("--include-system", "--output", "json"))["offset"] < posted["offset"]
+    assert json.loads(last_line("--level=committed", "--include-system", "--output=json"))["offset"] < posted["offset"]
     assert json.loads(last_line("--level", "local", "-n", "1", "--output", "json"))["committed"] is False
     assert "\tuncommitted\t" in last_line("--level", "local")
     [outcome] = cli.objects("outcome", posted["id"], *master)

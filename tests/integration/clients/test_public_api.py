@@ -132,7 +132,7 @@ async def test_master_without_a_majority_gives_no_final_response(cluster: DevClu
         await error_summary(log.post(id=message_id, timeout_ms=50))
         == "DEADLINE_EXCEEDED WRITE_CONCERN_TIMEOUT APPLIED_YES"
     )
-    assert not (await log.call("List", filter={"id": message_id})).records
+    assert not (await log.call("List", filter={"id": message_id}, level=pb.LEVEL_COMMITTED)).records
     [record] = (await log.call("List", filter={"id": message_id}, level=pb.LEVEL_LOCAL)).records
     assert not record.committed
     assert await error_summary(log.post(expected_size=0)) == "ABORTED UNAVAILABLE APPLIED_NO"
@@ -163,7 +163,7 @@ async def test_filters_and_pages(logs: Logs) -> None:
         assert (offsets(*pages), pages[-1].next_offset) == (expected, at[-1] + 1), wanted
     assert offsets(*await log.pages(at[3], filter={"id": middle.id})) == []
     [beyond] = await log.pages((1 << 64) - 1)
-    explanation = pb.Explanation(query="@system:false", clock=pb.CLOCK_ARRIVAL, query_version=3)
+    explanation = pb.Explanation(query="@system:false", clock=pb.CLOCK_ARRIVAL, query_version=4)
     assert beyond == pb.ListResponse(next_offset=(1 << 64) - 1, size=at[-1] + 1, explanation=explanation)
     assert offsets(await log.call("List", limit=1, filter={"include_system": True})) == [0]
     assert 0 not in offsets(await log.call("List"))

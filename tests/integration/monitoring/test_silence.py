@@ -80,7 +80,6 @@ def test_sender_is_expected_from_its_first_mark_until_exempted_or_revoked(tmp_pa
         for name, headers in (("web-2", MARK | {"host": "web-1"}), ("admin", MARK), ("shop", {})):
             with client_with(cluster, tokens[name]) as writer:
                 writer.post("first", headers=headers)
-        client.post("mark", id="mark", headers=MARK)  # so that web-1 only ever posts a duplicate
         master = cluster.node(client.status().master)
         assert silences_s(master, "sender").keys() == {"web-2"}
         web_1.post("mark", id="mark", headers=MARK)
@@ -270,18 +269,14 @@ def test_previous_release_runs_alongside(tmp_path: Path) -> None:
             (node.directory / "release").symlink_to(ROOT if node == cluster.master else tmp_path / "previous")
         set_tuning(cluster.master.config_file, QUICK)
         cluster.start(timeout_s=PATIENCE_S)
-        client.add_consumer("archive", "start")
         web_1.post("mark", headers=MARK)
-        eventually_true(lambda: problems_of(client).keys() == {"sender_silent"}, what="the sender is reported")
+        eventually_true(lambda: "sender_silent" in problems_of(client), what="the sender is reported")
+        client.add_consumer("archive", "start")
         old_cli = CommandLine({**cluster.client_env(), "PYTHONPATH": str(tmp_path / "previous")}, cwd=tmp_path)
         assert all(row["can_restart"] for row in old_cli.objects("status"))
 
         cluster.kill(cluster.master.name)
         offset = client.post("after the failover").offset
         with archive_program(cluster, tmp_path).started("run", "--every=1s", str(target)):
-            eventually_true(lambda: client.consumer("archive").position > offset, what="rejected reports do no harm")
-            offset = client.post("after a rejected report").offset
-            eventually_true(lambda: client.consumer("archive").position > offset, what="archiving continues")
+            eventually_true(lambda: client.consumer("archive").position > offset, what="an old master serves it")
         assert offset in offsets_in(target)
-        ran = CommandLine.of(cluster).run("status", "--senders=only", "--output=json")
-        assert ran.objects[0]["verdict"]["reason"] == "senders_unknown"

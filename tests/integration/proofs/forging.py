@@ -85,9 +85,10 @@ def hide_from_index(data_dir: Path, offset: int) -> None:
         writer.delete_documents_by_query(tantivy.Query.term_query(index.schema, "offset", offset))
         writer.commit()
         writer.wait_merging_threads()
-        manifest["checksums"] = {
-            file.name: splits.checksum_of(file) for file in split.iterdir() if file.suffix != ".lock"
-        }
+        for lock in split.glob("*.lock"):
+            lock.unlink()
+        manifest["checksums"] = {file.name: splits.checksum_of(file) for file in split.iterdir()}
+        manifest["file_sizes"] = {file.name: file.stat().st_size for file in split.iterdir()}
         manifest["size_bytes"] = 128 << 20  # a full split is never merged
         splits.seal(split, splits.Manifest(**manifest))
 

@@ -128,7 +128,7 @@ def test_four_term_processes_build_the_same_index(tmp_path: Path, failures: list
             assert (len(log.term_pool._idle), log.index.records, failures) == (processes, 1000, [])
             phrase = Filter(query='"Failed password" OR eventSource:ec2*')
             assert log.search(phrase, limit=7) == log.search(phrase, scan=True) != []
-            results.append(([split._replace(path="") for split in log.index.splits], postings_of(log)))
+            results.append(([split._replace(path="", file_sizes=()) for split in log.index.splits], postings_of(log)))
     assert results[0] == results[1]
 
 
@@ -145,7 +145,12 @@ def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list
     log.build()
     expected = log.count(Filter(query="ordinary"))  # maps the files
     for file in log.data_dir.glob("search/*/*.term"):
-        os.truncate(file, 0)  # accessing the mapping now raises SIGBUS
+        # The mapping now raises SIGBUS, although the file looks unmodified, as after an I/O error.
+        stat = file.stat()
+        os.truncate(file, 0)
+        file.unlink()
+        file.write_bytes(bytes(stat.st_size))
+        os.utime(file, ns=(stat.st_atime_ns, stat.st_mtime_ns))
     assert log.count(Filter(query="ordinary")) == expected
     assert (len(failures), log.index.suspects) == (1, set(log.index.splits))
 

@@ -122,7 +122,7 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         *(rpcs.STATUS, rpcs.FULL_STATUS, rpcs.PRINCIPAL, rpcs.POLICY),
         *(rpcs.BATCHES, rpcs.PROMOTE, rpcs.SWITCHOVER),
         *(rpcs.ERASE, rpcs.ORDERS, rpcs.PEER_ORDERS, rpcs.REPORT_ARCHIVER, rpcs.PEER_SIGHTINGS),
-        *(rpcs.REPLICATE, rpcs.AUDIT, rpcs.COSIGN),
+        *(rpcs.REPLICATE, rpcs.AUDIT, rpcs.COSIGN, rpcs.PEER_COMMIT_SIZE),
         *(rpcs.PEER_STATUS, rpcs.PEER_BATCHES, rpcs.PEER_BASE, rpcs.PEER_CHECKPOINT),
     ]
     return {
