@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
@@ -55,7 +55,7 @@ def page(browser: Browser, site: Site) -> Iterator[Browser]:
         yield signed_in
 
 
-def post_marked(site: Site, *events: dict[str, object]) -> tuple[str, list[int]]:
+def post_marked(site: Site, *events: Mapping[str, object]) -> tuple[str, list[int]]:
     """Post events, and return a query that finds only them and their offsets."""
     mark = new_id()
     offsets = post_and_wait(site, [NewMessage(event, headers={"mark": mark}) for event in events])

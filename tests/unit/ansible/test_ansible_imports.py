@@ -25,7 +25,7 @@ TRAIL = {"name": "trail", "from": "s3://trail/AWSLogs"}
 def declare(cluster: Cluster, *entries: Any, **variables: Any) -> None:
     cluster.groups["replicad_gateways"] = ["web"]
     for hostvars in cluster.hostvars.values():
-        hostvars.update(replicad_imports=list(entries), **variables)  # type: ignore[call-overload]
+        hostvars.update(replicad_imports=list(entries), **variables)
 
 
 def deploy(cluster: Cluster, *entries: Any) -> None:

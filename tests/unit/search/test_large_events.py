@@ -141,6 +141,7 @@ def test_event_order_counts_each_undecided_record_once(log: SearchedLog, monkeyp
     monkeypatch.setattr("replicad.client.read.timeline.MAX_KEYS", 2)
     cursor = Timeline(Range(0, filter=Filter(query="NOT user:mara"), order="event"))
     assert len(log.timeline(cursor)) == 7
+    assert cursor.explanation is not None
     assert cursor.explanation.undecided == len(OVERSIZED)
 
 

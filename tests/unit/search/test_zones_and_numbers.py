@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -18,10 +19,11 @@ from replicad.text.periods import Periods
 from tests.support.searching import SearchedLog
 
 NEW_YORK = "America/New_York"
+LogOf = Callable[..., SearchedLog]
 
 
 @pytest.fixture(params=["scanned", "indexed"])
-def log_of(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Callable[..., SearchedLog]]:
+def log_of(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[LogOf]:
     with closing(SearchedLog(tmp_path, IndexLimits(min_records=1))) as log:
 
         def fill(field: str, *values: str) -> SearchedLog:
@@ -34,7 +36,7 @@ def log_of(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Callable[
 
 
 @pytest.mark.parametrize("field", ["@event_time", "time"])
-def test_times_in_a_query_use_the_zone(log_of, field: str) -> None:
+def test_times_in_a_query_use_the_zone(log_of: LogOf, field: str) -> None:
     # The first two are the ends of a day of 25 hours.
     log = log_of("time", "2025-11-02T00:00:00-04:00", "2025-11-02T23:59:59-05:00", "2025-11-03T00:00:00-05:00")
     for condition, expected in (
@@ -47,7 +49,7 @@ def test_times_in_a_query_use_the_zone(log_of, field: str) -> None:
     assert log.counts(Filter.of(query=f"{field}:2025-11-02")).total == 1
 
 
-def test_a_value_without_a_zone_equals_the_same_date_in_a_query(log_of) -> None:
+def test_a_value_without_a_zone_equals_the_same_date_in_a_query(log_of: LogOf) -> None:
     log = log_of("due", "2025-03-14", "2025-03-14 23:00:00", "2025-03-15")
     assert log.counts(Filter.of(query="due:2025-03-14", timezone=NEW_YORK)).total == 2
     assert log.counts(Filter.of(query="due:<9999-12-31 due:<=9999-12-31", timezone=NEW_YORK)).total == 3
@@ -66,9 +68,11 @@ def test_a_value_without_a_zone_equals_the_same_date_in_a_query(log_of) -> None:
         ("Asia/Kathmandu", "10m", {f"{time}:00.000+05:45": 1 for time in ("09:50", "11:20", "11:50", "16:50")}),
     ],
 )
-def test_short_periods_follow_the_clocks_of_the_zone(log_of, timezone: str, every: str, rows: dict[str, int]) -> None:
+def test_short_periods_follow_the_clocks_of_the_zone(
+    log_of: LogOf, timezone: str, every: str, rows: dict[str, int]
+) -> None:
     log = log_of("time", *(f"2025-11-02T{time}:00Z" for time in ("04:10", "05:40", "06:10", "11:10")))
-    counts = counts_json(log.counts(Filter(clock="event"), every=every, timezone=timezone))
+    counts: Any = counts_json(log.counts(Filter(clock="event"), every=every, timezone=timezone))
     assert {row["time"].removeprefix("2025-11-02T"): row["count"] for row in counts["rows"]} == rows
 
 
@@ -81,7 +85,7 @@ def test_short_periods_follow_the_clocks_of_the_zone(log_of, timezone: str, ever
         ((10**20 + 1,), ["100000000000000000001"]),
     ],
 )
-def test_where_matches_equal_numbers(log_of, numbers: tuple[object, ...], equal: list[str]) -> None:
+def test_where_matches_equal_numbers(log_of: LogOf, numbers: tuple[object, ...], equal: list[str]) -> None:
     log = log_of("v", *equal, "1", "1000", "1e3", "-100", "100.01", "100.", "0.25", "100 ", "100000000000000000000")
     for number in numbers:
         assert log.counts(filter_of({"where": {"v": number}}, default_stream="")).total == len(equal)
