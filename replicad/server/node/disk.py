@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -123,6 +124,7 @@ class Disk:
         self._failed = failed
         self._fatal = fatal
         self._queue: SimpleQueue[_Append | _Call] = SimpleQueue()
+        self._unqueued: deque[_Append] = deque()  # see append()
         self._generation = 0  # assigned to newly queued appends
         self._dropped_generation = -1  # appends up to this generation are discarded; writer thread only
         self._stall = _StallWatch()
@@ -145,7 +147,16 @@ class Disk:
         Set ``is_backlog`` if more batches are about to follow and no commit depends on this one. The write then waits
         briefly, so that they can share its transaction.
         """
-        self._queue.put(_Append(self._generation, append, commit_size, is_backlog))
+        # The writer thread would take the GIL before the tasks that send this batch to the workers have run. They are
+        # woken after this call, so wait for two loop iterations.
+        if not self._unqueued:
+            self._loop.call_soon(self._loop.call_soon, self.hand_over)
+        self._unqueued.append(_Append(self._generation, append, commit_size, is_backlog))
+
+    def hand_over(self) -> None:
+        """Pass the appends to the writer thread now."""
+        while self._unqueued:
+            self._queue.put(self._unqueued.popleft())
 
     def write(self, function: Callable[[], T], on_result: Callable[[T | DiskFullError], None]) -> None:
         """Queue ``function`` for the writer thread.
@@ -153,6 +164,7 @@ class Disk:
         ``on_result`` is called on the event loop with the return value, or with DiskFullError if the disk was full and
         nothing was written.
         """
+        self.hand_over()
         self._queue.put(_Call(function, on_result))
 
     async def written(self, function: Callable[[], T]) -> T:
@@ -217,6 +229,7 @@ class Disk:
 
     def close(self) -> None:
         """Finish the queued writes, stop the threads and close the store."""
+        self.hand_over()
         self._queue.put(_END)
         self._writer.join()
         self._compute_pool.shutdown(wait=False)

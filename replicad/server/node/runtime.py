@@ -365,6 +365,7 @@ class Runtime:
         """Finish pending writes, then stop."""
         self._stopped = True
         self._timer.stop()
+        self.disk.hand_over()  # here, because the loop and another thread must not both do it
         await self._loop.run_in_executor(None, self.disk.close)
 
     # --- role changes ---------------------------------------------------------------------------------------------

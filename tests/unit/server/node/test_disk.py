@@ -70,6 +70,7 @@ async def test_only_a_backlog_waits_for_more_batches(monkeypatch: pytest.MonkeyP
 
     def deliver_last_batch(_delay_s: float) -> None:
         disk.append(log.appends[2], commit_size=1)
+        disk.hand_over()
 
     async def has_stored_all() -> bool:
         return (3, 1) in stored
