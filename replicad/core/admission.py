@@ -194,11 +194,7 @@ class Posts:
         """
         ids = post.messages.ids
         offsets = self._known_offsets(post)
-        unknown = [
-            message_id
-            for message_id in filterfalse(post.looked_up.__contains__, ids)
-            if message_id not in offsets and self.ids.may_be_older(message_id)
-        ]
+        unknown = self.ids.maybe_older(filterfalse(offsets.__contains__, filterfalse(post.looked_up.__contains__, ids)))
         if unknown:
             post.queried_ids = unknown
             self._held[post.ticket] = post

@@ -6,7 +6,7 @@ records that are on disk.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from replicad.log.record import RESERVED_ID_PREFIX
@@ -48,9 +48,10 @@ class RecentIds:
         """Return the offset of each ID that is cached."""
         return {message_id: self._offsets[message_id] for message_id in filter(self._offsets.__contains__, ids)}
 
-    def may_be_older(self, message_id: str) -> bool:
-        """Return whether an uncached ID might be in the ID index."""
-        return message_id <= self._floor or message_id.startswith(RESERVED_ID_PREFIX)
+    def maybe_older(self, ids: Iterable[str]) -> list[str]:
+        """Return those of the uncached IDs that might be in the ID index."""
+        floor = self._floor
+        return [message_id for message_id in ids if message_id <= floor or message_id.startswith(RESERVED_ID_PREFIX)]
 
     def add(self, ids: Sequence[str], first_offset: int) -> None:
         """Cache new IDs with consecutive offsets starting at ``first_offset``."""

@@ -546,6 +546,7 @@ class SqliteStore(LogReader):
     def discard_filters(self, rows: Sequence[int]) -> None:
         """Discard the Bloom filters of the generations in which these bucket rows have been rewritten."""
         if waiting := self._waiting:
+            waiting.forget_summaries()
             outdated = {row // waiting.buckets.schedule.buckets for row in rows}
             waiting.filters = take_filters(waiting.filters, set(waiting.filters) - outdated)
 

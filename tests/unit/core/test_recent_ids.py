@@ -12,14 +12,14 @@ from replicad.core.recent_ids import RecentIds
 def test_an_id_greater_than_all_before_it_is_known_to_be_new() -> None:
     ids = RecentIds(limit=10, greatest_id="m")
     assert ids.all_new(["n", "o"])
-    assert not ids.may_be_older("n")
+    assert not ids.maybe_older(["n"])
 
 
 def test_an_id_not_greater_than_an_old_one_needs_a_disk_lookup() -> None:
     ids = RecentIds(limit=10, greatest_id="m")
     assert not ids.all_new(["a"])
     assert not ids.all_new(["n", "m"])
-    assert ids.may_be_older("m")
+    assert ids.maybe_older(["m"])
     assert ids.get("m") is None
 
 
@@ -57,8 +57,8 @@ def test_the_oldest_ids_beyond_the_limit_are_evicted_and_need_a_lookup() -> None
     ids.add(names, 0)
     ids.trim(stored_size=12)
     assert [ids.get(name) for name in names] == [None] * 4 + list(range(4, 12))
-    assert all(ids.may_be_older(name) for name in names[:4])
-    assert not ids.may_be_older("04")
+    assert all(ids.maybe_older([name]) for name in names[:4])
+    assert not ids.maybe_older(["04"])
     assert ids.all_new(["12"])
 
 
@@ -90,7 +90,7 @@ def test_the_floor_is_the_greatest_evicted_id_not_the_latest() -> None:
     ids = RecentIds(limit=1, greatest_id="")
     ids.add(["z", "b", "c"], 0)
     ids.trim(stored_size=3)
-    assert ids.may_be_older("y")
+    assert ids.maybe_older(["y"])
     assert not ids.all_new(["d"])
     assert ids.all_new(["zz"])
 
@@ -109,7 +109,7 @@ class PlainLog:
     def tell(self, message_id: str, known_to_disk: int) -> int | None:
         """Look up an id in memory, or else on disk as it was at the time of the lookup."""
         offset = self.ids.get(message_id)
-        if offset is None and self.ids.may_be_older(message_id):
+        if offset is None and self.ids.maybe_older([message_id]):
             offset = self.offsets.get(message_id)
             if offset is not None and offset >= known_to_disk:
                 offset = None
@@ -176,9 +176,9 @@ def test_memory_is_bounded_by_the_limit_when_nothing_is_held() -> None:
 def test_a_reserved_id_is_looked_up_on_disk_and_causes_no_other_lookups() -> None:
     ids = RecentIds(limit=1, greatest_id="0a")
     assert not ids.all_new(["replicad:audit:1"]), "an earlier master may have appended it"
-    assert ids.may_be_older("replicad:audit:1")
+    assert ids.maybe_older(["replicad:audit:1"])
     ids.add(["0b", "replicad:audit:1", "0c"], 0)
     ids.trim(stored_size=3)
     assert ids.get("replicad:audit:1") is None
-    assert ids.may_be_older("0b")
+    assert ids.maybe_older(["0b"])
     assert ids.all_new(["0d"])

@@ -372,7 +372,7 @@ def test_scrub_step_reads_only_the_generations_of_its_records(log: Log, rows_rea
     assert generations_of(rows_read) == {2, 3}
 
 
-@pytest.mark.parametrize(("limit_bytes", "unfiltered"), [(1 << 30, {4}), (40_000, {0, 1, 4}), (0, {0, 1, 2, 3, 4})])
+@pytest.mark.parametrize(("limit_bytes", "unfiltered"), [(1 << 30, set()), (40_000, {0, 1}), (0, {0, 1, 2, 3})])
 @pytest.mark.extended
 def test_new_ids_skip_the_generations_whose_filters_fit_in_memory(
     log: Log, rows_read: list[int], limit_bytes: int, unfiltered: set[int]

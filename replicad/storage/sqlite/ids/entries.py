@@ -14,8 +14,9 @@ from __future__ import annotations
 import struct
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from hashlib import blake2s
+from io import BytesIO
 from itertools import count
 
 from replicad.log.source_ids import names_in
@@ -27,6 +28,7 @@ TAG_BYTES = 3
 HASH_BYTES = BUCKET_BYTES + TAG_BYTES
 _POSITION_BYTES = 4
 ENTRY_BYTES = TAG_BYTES + _POSITION_BYTES
+SUMMARY_BYTES = 2  # of a tag; rules out 99% of the reads of a full row
 LOCATOR_BYTES = BUCKET_BYTES + ENTRY_BYTES
 
 # Two views of a locator.
@@ -43,8 +45,8 @@ _OFFSET_RANGE = 1 << 31  # entries store offsets modulo this value, which far ex
 
 
 def hashes_of(secret: bytes, texts: Iterable[bytes]) -> list[bytes]:
-    """Hash each record ID or source key. The first bytes of a hash select the bucket, and the rest are the tag."""
-    return [blake2s(secret + text).digest()[:HASH_BYTES] for text in texts]
+    """Hash each record ID or source key. Only the first HASH_BYTES, the bucket selector and the tag, are used."""
+    return [blake2s(secret + text).digest() for text in texts]
 
 
 def locators_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[bytes]:
@@ -59,6 +61,15 @@ def locators_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[
         for index, hashed in zip(names, hashes_of(secret, names.values()), strict=True):
             locators.append(_HASH_AND_POSITION.pack(hashed, first_position + 2 * index + OF_KEY))
     return locators
+
+
+def summaries_of(rows: Collection[bytes]) -> list[bytes]:
+    """Return the first SUMMARY_BYTES of every tag, for each of these lists of entries."""
+    entries = b"".join(rows)
+    summaries = bytearray(len(entries) // ENTRY_BYTES * SUMMARY_BYTES)
+    for at in range(SUMMARY_BYTES):
+        summaries[at::SUMMARY_BYTES] = entries[at::ENTRY_BYTES]
+    return list(map(BytesIO(summaries).read, [len(row) // ENTRY_BYTES * SUMMARY_BYTES for row in rows]))
 
 
 def kind_at(entries: bytes, at: int) -> int:

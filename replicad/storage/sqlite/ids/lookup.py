@@ -5,7 +5,8 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import compress, islice
+from operator import itemgetter
 from typing import NamedTuple
 
 from replicad.errors import IdIndexCorruptionError
@@ -17,6 +18,7 @@ from replicad.storage.sqlite.ids.entries import (
     HASH_BYTES,
     OF_ID,
     OF_KEY,
+    SUMMARY_BYTES,
     hashes_of,
     indexes_of,
     kind_at,
@@ -28,6 +30,7 @@ from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.store import MAX_KEY_OFFSETS, Corruption, parsing_block
 
 _FETCH_ROWS = 1024  # rows per query, about 2 MB
+_TAG_OF = itemgetter(slice(BUCKET_BYTES, HASH_BYTES))
 
 
 class EntryList(NamedTuple):
@@ -53,16 +56,16 @@ class Lookup:
     def __init__(self, waiting: WaitingEntries, hashes: list[bytes]) -> None:
         """Search the unflushed, in-memory entries for ``hashes``. Only the first HASH_BYTES of each hash are used."""
         self._buckets = waiting.buckets
-        self._tags = [hashed[BUCKET_BYTES:HASH_BYTES] for hashed in hashes]
+        self._tags = list(map(_TAG_OF, hashes))
         self._bucket_numbers = waiting.buckets.buckets_of(hashes)
         self._begin = 0
         copies: dict[int, bytes] = {}  # the writer may replace a bucket before its entries are listed
-        matching = []
-        for index, bucket in enumerate(self._bucket_numbers):
-            if self._tags[index] in waiting.by_bucket[bucket]:
-                matching.append(index)
-                if bucket not in copies:
-                    copies[bucket] = waiting.by_bucket[bucket]
+        # find() is twice as fast as `in`, which first tries to convert the tag to an integer.
+        positions = map(bytes.find, map(waiting.by_bucket.__getitem__, self._bucket_numbers), self._tags)
+        matching = [index for index, at in enumerate(positions) if at >= 0]
+        for index in matching:
+            bucket = self._bucket_numbers[index]
+            copies.setdefault(bucket, waiting.by_bucket[bucket])
         self._size = waiting.size
         self._matches: defaultdict[int, list[EntryList]] = defaultdict(list)  # keyed by index in ``hashes``
         for index in matching:
@@ -75,10 +78,11 @@ class Lookup:
         """
         self._begin = begin
         schedule = self._buckets.schedule
-        indexes: defaultdict[int, list[int]] = defaultdict(list)  # bucket -> indexes of its hashes
-        for index, bucket in enumerate(self._bucket_numbers):
+        rows = self._rows_to_read()
+        indexes: dict[int, list[int]] = {row % schedule.buckets: [] for row in rows}  # bucket -> indexes of its hashes
+        for index, bucket in compress(enumerate(self._bucket_numbers), map(indexes.__contains__, self._bucket_numbers)):
             indexes[bucket].append(index)
-        required = iter(self._rows_to_read().items())
+        required = iter(rows.items())
         while flushes := dict(islice(required, _FETCH_ROWS)):
             for row, entries in self._buckets.fetch(connection, flushes).items():
                 if entries is None:
@@ -116,6 +120,7 @@ class FilteredLookup(Lookup):
     def __init__(self, waiting: WaitingEntries, ids: Sequence[str]) -> None:
         super().__init__(waiting, hashes_of(waiting.buckets.secret, map(str.encode, ids)))
         self._filters = waiting.filters
+        self._open_generation, self._summaries = waiting.summaries
 
     def _rows_to_read(self) -> dict[int, int]:
         schedule = self._buckets.schedule
@@ -125,6 +130,13 @@ class FilteredLookup(Lookup):
         for generation in schedule.generations(begin=self._begin, size=self._size):
             if filters := by_generation.get(generation):
                 buckets = filters.candidates(self._bucket_numbers, probes)
+            elif generation == self._open_generation:
+                summaries = map(self._summaries.__getitem__, self._bucket_numbers)
+                buckets = {
+                    bucket
+                    for bucket, summary, tag in zip(self._bucket_numbers, summaries, self._tags, strict=True)
+                    if summary is None or summary.find(tag[:SUMMARY_BYTES]) >= 0
+                }
             else:
                 buckets = set(self._bucket_numbers)
             flushes |= schedule.rows_in(generation, buckets, begin=self._begin, size=self._size)

@@ -19,7 +19,14 @@ from dataclasses import dataclass, field
 from replicad.log.block import Block, next_border
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids.buckets import INCOMPLETE, Buckets
-from replicad.storage.sqlite.ids.entries import LOCATOR_BYTES, SELECTOR_AND_ENTRY, bytes_below, limit_keys, locators_of
+from replicad.storage.sqlite.ids.entries import (
+    LOCATOR_BYTES,
+    SELECTOR_AND_ENTRY,
+    bytes_below,
+    limit_keys,
+    locators_of,
+    summaries_of,
+)
 from replicad.storage.sqlite.ids.filters import GenerationFilters, take_filters
 from replicad.storage.sqlite.ids.schedule import FLUSH_RECORDS
 from replicad.storage.sqlite.rows import fetch_rows
@@ -38,6 +45,7 @@ class IndexChange:
     journal_rows: dict[int, bytes] = field(default_factory=dict)
     expired_flush: int | None = None  # delete journal rows up to and including this flush
     written_bytes: dict[int, int] = field(default_factory=dict)  # bytes of waiting entries flushed, per bucket
+    entries: dict[int, bytes] = field(default_factory=dict)  # of the intact ones among ``bucket_rows``
 
 
 class WaitingEntries:
@@ -50,6 +58,8 @@ class WaitingEntries:
         by_bucket: Each bucket's concatenated entries. Entries at or beyond offset ``size`` must be ignored.
         size: The log size.
         filters: The Bloom filters by generation.
+        summaries: The open generation and, by bucket, a summary of its row (:func:`summaries_of`), which lets lookups
+            skip it. A summary is None until this instance has written the row, and is read after ``by_bucket``.
         has_uncommitted: True between :meth:`add` and :meth:`committed`. Remains true if the append fails.
     """
 
@@ -61,8 +71,13 @@ class WaitingEntries:
         self.has_uncommitted = False
         self._schedule = self.buckets.schedule
         self.by_bucket = [b""] * self._schedule.buckets
+        self.forget_summaries()
         self._locators_since_flush = b""  # accumulates the next journal row
         self._replay(connection, begin)
+
+    def forget_summaries(self, generation: int = -1) -> None:
+        """Make lookups read the open generation's rows until they have been flushed again."""
+        self.summaries: tuple[int, list[bytes | None]] = generation, [None] * self._schedule.buckets
 
     def inherit_filters(self, previous: WaitingEntries | None) -> None:
         """After a truncation or a failed append, take over the filters of the generations that are still completed."""
@@ -168,17 +183,31 @@ class WaitingEntries:
                 change.bucket_rows[row] = INCOMPLETE
                 continue
             entries += limit_keys(new_entries)
-            stored[row] = entries
+            stored[row] = change.entries[row] = entries
             change.bucket_rows[row] = self.buckets.encode(row, flush, entries)
         change.journal_rows[flush] = self._journal_row(flush, self._locators_since_flush)
         self._locators_since_flush = b""
 
     def committed(self, change: IndexChange) -> None:
         """Remove the flushed entries from memory once the append's transaction has committed."""
+        if change.bucket_rows:
+            self._summarize(change)
         self.size = change.size  # must come first, so that a reader that misses an entry here expects it on disk
         for bucket, length in change.written_bytes.items():
             self.by_bucket[bucket] = self.by_bucket[bucket][length:]
         self.has_uncommitted = False
+
+    def _summarize(self, change: IndexChange) -> None:
+        buckets = self._schedule.buckets
+        generation = max(change.bucket_rows) // buckets
+        if self.summaries[0] != generation:
+            self.forget_summaries(generation)
+        _, by_bucket = self.summaries
+        first_row = generation * buckets
+        summaries = dict(zip(change.entries, summaries_of(change.entries.values()), strict=True))
+        for row in change.bucket_rows:
+            if row >= first_row:
+                by_bucket[row - first_row] = summaries.get(row)
 
 
 def stored_ids_from(connection: sqlite3.Connection, start: int, stop: int) -> Iterator[tuple[int, list[bytes]]]:
