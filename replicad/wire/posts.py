@@ -140,18 +140,31 @@ def parse_frame(kind: type[F], data: bytes, *, fields: int) -> F:
 def checked_messages(
     messages: Sequence[public.PostRequest | public.Message], *, payload_bytes: int, frame_bytes: int
 ) -> Messages:
-    """Validate public API messages against the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
-    _check_header_count(sum([len(message.headers) for message in messages]))
+    """Validate public API messages against the limits of decode_post_frame(). Raises BadRequest or TooLarge.
+
+    Reading a protobuf map is slow, so each distinct set of headers is read only once. To recognize a set by its
+    encoding, this function clears the IDs and payloads of ``messages``.
+    """
     ids = []
     payloads = []
-    headers = []
-    for index, message in enumerate(messages):
+    headers: list[bytes] = []
+    encodings: dict[bytes, tuple[bytes, int]] = {}
+    header_count = 0
+    for message in messages:
         ids.append(message.id)
         payloads.append(message.payload)
-        try:
-            headers.append(encode_headers(message.headers) if message.headers else b"")
-        except ValueError as exc:
-            raise BadRequest(f"{_message_prefix(index, len(messages))}{exc}") from exc
+        message.id = ""
+        message.payload = b""
+        rest = message.SerializeToString()
+        if (known := encodings.get(rest)) is None:
+            _check_header_count(header_count + len(message.headers))
+            try:
+                known = encodings[rest] = encode_headers(message.headers), len(message.headers)
+            except ValueError as exc:
+                raise BadRequest(f"{_message_prefix(len(headers), len(messages))}{exc}") from exc
+        headers.append(known[0])
+        header_count += known[1]
+    _check_header_count(header_count)
     if not any(headers):
         headers = []
     size_bytes = _check_messages(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)

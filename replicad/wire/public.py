@@ -33,6 +33,7 @@ from replicad.wire.records import Record
 from replicad.wire.timeline import MAX_KEYS, FirstKeys
 from replicad.wire.v1 import log_pb2 as internal
 
+_OFFSET_AT = 5  # in an encoded result: after the tags and lengths of `results` and `posted`, and the offset's tag
 MAX_SKIPPED_AUTHORS = 256  # each one adds a condition to the query
 PAGE_RECORDS = 1000  # the default if the request does not specify a limit
 
@@ -74,18 +75,35 @@ def encode_post_stream(result: FrameResult) -> bytes:
     response = pb.PostStreamResponse(sequence=result.sequence)
     if result.error is not None:
         response.error.CopyFrom(error_to_detail(result.error))
-    # The public API returns one result per message, so expand the runs.
-    count = len(result.errors) + sum(run.count for run in result.runs)
-    results = [response.results.add() for _ in range(count)]
+    # The public API returns one result per message. Concatenating encoded messages appends their repeated fields.
+    parts = [(run.first_index, _encode_run(run, result.nodes)) for run in result.runs]
     for index, error in result.errors:
-        results[index].error.CopyFrom(error_to_detail(error))
-    for run in result.runs:
-        for step in range(run.count):
-            posted = results[run.first_index + step].posted
-            posted.offset = run.first_offset + step
-            posted.duplicate = run.duplicate
-            posted.nodes = result.nodes
-    return response.SerializeToString()
+        parts.append((index, pb.PostStreamResponse(results=[{"error": error_to_detail(error)}]).SerializeToString()))
+    return b"".join([response.SerializeToString(), *(encoded for _, encoded in sorted(parts))])
+
+
+def _encode_run(run: Run, nodes: int) -> bytes:
+    """Encode a run as a PostStreamResponse that has only ``results``.
+
+    Up to 128 consecutive results differ in a single byte, the start of the offset's varint, so one is a template.
+    """
+    parts = []
+    start = run.first_offset
+    end = start + run.count
+    while start < end:
+        stop = min(end, (start | 0x7F) + 1) if start else 1  # protobuf omits an offset of 0
+        response = pb.PostStreamResponse()
+        posted = response.results.add().posted
+        posted.offset = start
+        posted.duplicate = run.duplicate
+        posted.nodes = nodes
+        template = response.SerializeToString()
+        results = bytearray(template * (stop - start))
+        if stop - start > 1:
+            results[_OFFSET_AT :: len(template)] = range(template[_OFFSET_AT], template[_OFFSET_AT] + stop - start)
+        parts.append(results)
+        start = stop
+    return b"".join(parts)
 
 
 def public_request(encoded_frame: bytes) -> bytes:
