@@ -54,7 +54,8 @@ class Body:
         self._request = request
         self._max_bytes = max_bytes
         self._remedy = remedy
-        self._check_size(request.content_length or 0)
+        self._content_length = request.content_length
+        self._check_size(self._content_length or 0)
         declared = _declared_coding(request)
         self._layers: list[Decompressor] = []  # outermost first
         if detect_compression:  # two layers, because a sender may compress an already compressed file
@@ -77,7 +78,7 @@ class Body:
         If ``detect_compression`` is set, call :meth:`part` first, because compression is detected from the leading
         bytes.
         """
-        return None if any(layer.coding for layer in self._layers) else self._request.content_length
+        return None if self._layers and any(layer.coding for layer in self._layers) else self._content_length
 
     @property
     def window_bytes(self) -> int:
@@ -161,6 +162,8 @@ class Body:
 
 def _declared_coding(request: web.BaseRequest) -> Coding | None:
     """Return the request's Content-Encoding. Raises UnsupportedEncoding."""
+    if "Content-Encoding" not in request.headers and "Transfer-Encoding" not in request.headers:
+        return None
     content = _codings(request, "Content-Encoding")
     transfer = _codings(request, "Transfer-Encoding")
     coding = _CODINGS.get(",".join(content))  # None if there are several

@@ -17,8 +17,8 @@ import math
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, suppress
 from typing import cast
 
 from aiohttp import StreamReader, web
@@ -80,17 +80,18 @@ def _peer_name(address: Address) -> str:
     return f"ipv{address.version}:{join_address(str(address), 0)}"
 
 
-def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[None]:
+def while_connected(request: web.BaseRequest) -> AbstractContextManager[None]:
     """Return a context manager that aborts its ``with`` block if the client disconnects.
 
     After the disconnect, the block has DISCONNECT_GRACE_S seconds to finish before RequestTimeout is raised.
     """
-    return cast(_HttpConnection, request.protocol).while_connected()
+    return _WhileConnected(cast(_HttpConnection, request.protocol))
 
 
-def send_timeout_s(request: web.BaseRequest) -> float:
-    """Return the time allowed for the client to read a response or one chunk of a stream."""
-    return cast(_HttpConnection, request.protocol).tuning.send_s
+def set_sending(request: web.BaseRequest, is_sending: bool) -> None:
+    """Start or stop the time that the client has to read a response or one chunk of a stream."""
+    connection = cast(_HttpConnection, request.protocol)
+    connection.abort_at = connection.now() + connection.tuning.send_s if is_sending else math.inf
 
 
 def authenticated(request: web.BaseRequest, caller: str) -> None:
@@ -110,13 +111,47 @@ async def slow_down_flood(request: web.BaseRequest, response: web.StreamResponse
     address = host_of(connection.client)
     started_at = time.monotonic()
     try:
-        async with connection.while_connected(), asyncio.timeout(REJECTION_WAIT_S):
-            await connection.pacer.wait(connection.caller or address)
+        with _WhileConnected(connection):
+            async with asyncio.timeout(REJECTION_WAIT_S):
+                await connection.pacer.wait(connection.caller or address)
     except RequestTimeout:
         response.force_close()
     if time.monotonic() - started_at >= SLOWED_S:
         text = f"delaying responses to {address}: too many of its requests fail or are unauthenticated"
         _log.warning("limit_reached", text, reason="flood", peer=address)
+
+
+class _WhileConnected:
+    """Like ``asyncio.timeout``, but the time starts only when the client disconnects."""
+
+    __slots__ = ("_connection", "_has_expired", "_task", "_timer")
+
+    def __init__(self, connection: _HttpConnection) -> None:
+        self._connection = connection
+        self._task = cast(asyncio.Task[object], asyncio.current_task())
+        self._timer: asyncio.TimerHandle | None = None
+        self._has_expired = False
+
+    def __enter__(self) -> None:
+        self._connection.watcher = self
+        if self._connection.disconnected.is_set():
+            self.start()
+
+    def start(self) -> None:
+        """Start the grace period, unless it has already started."""
+        self._timer = self._timer or asyncio.get_running_loop().call_later(DISCONNECT_GRACE_S, self._expire)
+
+    def _expire(self) -> None:
+        self._has_expired = True
+        self._task.cancel()
+
+    def __exit__(self, _kind: object, exc: BaseException | None, _trace: object) -> None:
+        self._connection.watcher = None
+        if self._timer is not None:
+            self._timer.cancel()
+        is_cause = self._has_expired and not self._task.uncancel() and isinstance(exc, asyncio.CancelledError)
+        if is_cause or isinstance(exc, TimeoutError):
+            raise RequestTimeout("the client disconnected") from exc
 
 
 class _Owners:
@@ -136,6 +171,14 @@ class _Owners:
         self._groups.setdefault(owner, {})[connection] = None
         if not caller:
             self._strangers.acquire(owner)
+
+    def authenticated(self, connection: _HttpConnection, caller: str) -> None:
+        """Make a connection the most recently used one of this token, unless it has been evicted."""
+        if self._owner_of.get(connection) == caller:
+            group = self._groups[caller]
+            group[connection] = group.pop(connection)
+        elif self.remove(connection):
+            self.add(connection, caller)
 
     def remove(self, connection: _HttpConnection) -> bool:
         """Remove a connection, and return whether it was present."""
@@ -241,7 +284,7 @@ class _HttpConnection(web.RequestHandler):
             server,
             loop=loop,
             logger=_NO_LOG,
-            access_log=_NO_LOG,
+            access_log=None,  # type: ignore[arg-type]  # aiohttp's documented way to disable it
             read_bufsize=BUFFER_BYTES,
             auto_decompress=False,
             max_line_size=LINE_BYTES,
@@ -255,12 +298,12 @@ class _HttpConnection(web.RequestHandler):
         self.peer_name = _peer_name(peer)
         # aiohttp clears its own transport reference before the last bytes are sent.
         self._open_transport: asyncio.Transport | None = None
-        self._disconnected = asyncio.Event()
+        self.disconnected = asyncio.Event()
         self._finishing = False  # the gateway is stopping: close after the current request
 
         # State for awaiting the next request.
-        self._now = loop.time
-        self._abort_at = math.inf  # in event loop time; infinite while a request is being handled
+        self.now = loop.time
+        self.abort_at = math.inf  # in event loop time; infinite while a request is not being received or answered
         self._body: StreamReader | None = None  # latest request body; any bytes after it belong to the next head
         self._head_bytes = 0  # bytes received so far for an incomplete head
 
@@ -269,7 +312,7 @@ class _HttpConnection(web.RequestHandler):
         self.caller = ""  # set once its token has been verified; see Logins.caller_of
         self._handling = False
         self._handled = asyncio.Event()
-        self._request_timeout: asyncio.Timeout | None = None  # set inside while_connected()
+        self.watcher: _WhileConnected | None = None
 
     async def serve(self, accepted: socket.socket, tls: ssl.SSLContext | None) -> None:
         """Serve the connection until it is closed and its last request has finished."""
@@ -279,14 +322,13 @@ class _HttpConnection(web.RequestHandler):
                 lambda: self, accepted, ssl=tls, ssl_handshake_timeout=self.tuning.head_s if tls else None
             )
             self._handshake = None
-            await self._disconnected.wait()
+            await self.disconnected.wait()
             if self._handling:
                 await self._handled.wait()
 
     def authenticated(self, caller: str) -> None:
         self.caller = caller
-        if self._owners.remove(self):
-            self._owners.add(self, caller)
+        self._owners.authenticated(self, caller)
 
     @property
     def is_busy(self) -> bool:
@@ -305,34 +347,15 @@ class _HttpConnection(web.RequestHandler):
         self.caller = ""
         self._handling = True
         self._handled.clear()
-        self._abort_at = math.inf
+        self.abort_at = math.inf
 
     def end_request(self) -> None:
         """Start the idle timeout, or close the connection if the gateway is stopping."""
         self._handling = False
         self._handled.set()
-        self._abort_at = self._now() + self.tuning.idle_s
+        self.abort_at = self.now() + self.tuning.idle_s
         if self._finishing:
             self.finish()
-
-    @asynccontextmanager
-    async def while_connected(self) -> AsyncIterator[None]:
-        """Run the ``with`` block under a timeout that starts only when the client disconnects."""
-        try:
-            async with asyncio.timeout(None) as timeout:
-                self._request_timeout = timeout
-                if self._disconnected.is_set():
-                    self._end_request_soon()
-                yield
-        except TimeoutError as exc:
-            raise RequestTimeout("the client disconnected") from exc
-        finally:
-            self._request_timeout = None
-
-    def _end_request_soon(self) -> None:
-        """Start the grace period after which :meth:`while_connected` aborts the request, if not already started."""
-        if self._request_timeout is not None and self._request_timeout.when() is None:
-            self._request_timeout.reschedule(asyncio.get_running_loop().time() + DISCONNECT_GRACE_S)
 
     def finish(self) -> None:
         """Close the connection once its current request completes."""
@@ -342,14 +365,15 @@ class _HttpConnection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._open_transport = cast(asyncio.Transport, transport)
-        self._abort_at = self._now() + self.tuning.head_s
+        self.abort_at = self.now() + self.tuning.head_s
         self._check_deadline()
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._open_transport = None
-        self._disconnected.set()
-        self._end_request_soon()
+        self.disconnected.set()
+        if self.watcher is not None:
+            self.watcher.start()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
@@ -360,7 +384,7 @@ class _HttpConnection(web.RequestHandler):
         is_in_head = self._body is None or self._body.is_eof()
         if data and is_in_head:
             if not self._head_bytes and not self._handling:  # first bytes after an idle period
-                self._abort_at = self._now() + self.tuning.head_s
+                self.abort_at = self.now() + self.tuning.head_s
             self._head_bytes += len(data)
         # This is aiohttp's private queue of parsed requests. The public hooks (the handler and the request factory)
         # only see a request once all earlier ones have completed, so they can neither count queued requests nor
@@ -391,7 +415,7 @@ class _HttpConnection(web.RequestHandler):
 
     def _check_deadline(self) -> None:
         """Abort the connection if its deadline has passed; otherwise check again later."""
-        if self._now() >= self._abort_at:
+        if self.now() >= self.abort_at:
             self._abort()
         elif self._open_transport is not None:
             asyncio.get_running_loop().call_later(WATCH_S, self._check_deadline)

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, asynccontextmanager, closing, con
 
 from aiohttp import web
 
-from replicad.errors import Forbidden, RateLimited
+from replicad.errors import Forbidden, RateLimited, ServiceError
 from replicad.gateway.connections import authenticated, while_connected
 from replicad.gateway.logins import Logins
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
@@ -105,17 +105,27 @@ class TokenLimits:
         self, request: web.BaseRequest, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
     ) -> AsyncIterator[Reservation]:
         """Verify the token and reserve ``size_bytes`` of memory for the duration of the block. Raises ServiceError."""
-        async with self._logins.verified(token, peer, timeout_s=timeout_s), while_connected(request):
-            caller = self._logins.caller_of(token)
+        # Every request passes through here, and each nested context manager would cost as much as the checks.
+        try:
+            caller = await self._logins.verify(token, peer, timeout_s=timeout_s)
             authenticated(request, caller)
             if is_subject(caller) and request.method == "POST":  # its body could hold memory without reaching a node
                 raise Forbidden(f"{caller} has a signed token, which can only read; use another token")
             if not self._requests.has_room(caller, self._tuning.requests):
                 raise _limit_exceeded("calls", "too many concurrent requests for this token; try again", caller, peer)
             memory = Reservation(self._token_memory, self._memory, caller, peer, self._tuning.uncounted_bytes)
-            with _held(self._requests, caller), closing(memory):
-                await memory.hold(size_bytes, timeout_s=timeout_s)
-                yield memory
+            self._requests.acquire(caller)
+            try:
+                with while_connected(request):
+                    if size_bytes > self._tuning.uncounted_bytes:
+                        await memory.hold(size_bytes, timeout_s=timeout_s)
+                    yield memory
+            finally:
+                memory.close()
+                self._requests.release(caller)
+        except ServiceError as exc:
+            await self._logins.failed(token, peer, exc)
+            raise
 
     @asynccontextmanager
     async def count(self, token: str, peer: str, *, deadline: float) -> AsyncIterator[None]:

@@ -14,8 +14,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
@@ -71,25 +70,49 @@ class Logins:
         self._suspect_slots = asyncio.Semaphore(MAX_CHECKS)
         self._other_slots = asyncio.Semaphore(MAX_CHECKS)
 
-    @asynccontextmanager
-    async def verified(self, token: str, peer: str, *, timeout_s: float) -> AsyncIterator[None]:
-        """Verify the client's token with a node, then run the ``async with`` block. Raises ServiceError.
+    async def verify(self, token: str, peer: str, *, timeout_s: float) -> str:
+        """Verify the client's token with a node, and return :meth:`caller_of`. Raises ServiceError.
 
-        If verification or the block raises Unauthorized, a failed login is recorded. For an ordinary token, the error
-        is also delayed.
+        Pass that error, and any later one of the same request, to :meth:`failed`.
         """
-        verify = self._verified_signed if is_jwt(token) else self._verified_ordinary
-        try:
-            async with verify(token, peer, timeout_s):
-                yield
-        except ServiceError as exc:
-            may_name_nodes = exc.code >= 500 or isinstance(exc, NotMaster)
-            if may_name_nodes and exc.variant in ("", ErrorVariant.OLD_RELEASE) and self._is_outsider(token, peer):
-                _log.warning("gateway_read_failed", f"an outsider's request failed: {exc.message}", peer=host_of(peer))
-                hidden = Unavailable(HIDDEN_ERROR, offset=exc.offset, retry_after_s=exc.retry_after_s)
-                hidden.applied = exc.applied  # a writer's token may have been revoked during its post
-                raise hidden from exc
-            raise
+        if is_jwt(token):
+            await self._signed.verify(token, peer, timeout_s=timeout_s)
+            return self._signed.subject_of(token).name
+        token_hash = hash_of(token)
+        key = (token_hash, host_of(peer))
+        if key not in self._verified:
+            is_guessable = not is_generated(token)
+            if is_guessable:
+                self._guard.check(peer)
+            async with self._slot_for_check(peer, timeout_s, is_guessable=is_guessable):
+                if key not in self._verified:  # another request may have verified it meanwhile
+                    await self._cluster.verify_token(token, timeout_s=timeout_s)
+        remember(self._verified, key, None, limit=MAX_VERIFIED)
+        return token_hash
+
+    async def failed(self, token: str, peer: str, exc: ServiceError) -> None:
+        """Handle a request's error, and raise another one if the client must not see it.
+
+        For Unauthorized, a failed login is recorded. With an ordinary token, the error is also delayed.
+        """
+        token_hash = hash_of(token)
+        if isinstance(exc, Unauthorized):
+            self._principals.pop(token_hash, None)
+            if is_jwt(token):  # the node's message gives a reason only if the signature is valid
+                self._signed.rejected(token, exc)
+                await self._guard.failed(peer, LoginRejected("wrong", detail=exc.message), is_guess=False)
+                return
+            self._verified.pop((token_hash, host_of(peer)), None)
+            await self._guard.failed(peer, LoginRejected("wrong"))
+            raise Unauthorized(WRONG_TOKEN) from exc
+        if isinstance(exc, Forbidden) and exc.variant == ErrorVariant.LIMITED and not is_jwt(token):
+            self._principals.pop(token_hash, None)  # the token's streams may have changed
+        may_name_nodes = exc.code >= 500 or isinstance(exc, NotMaster)
+        if may_name_nodes and exc.variant in ("", ErrorVariant.OLD_RELEASE) and self._is_outsider(token, peer):
+            _log.warning("gateway_read_failed", f"an outsider's request failed: {exc.message}", peer=host_of(peer))
+            hidden = Unavailable(HIDDEN_ERROR, offset=exc.offset, retry_after_s=exc.retry_after_s)
+            hidden.applied = exc.applied  # a writer's token may have been revoked during its post
+            raise hidden from exc
 
     def _is_outsider(self, token: str, peer: str) -> bool:
         """Return whether errors must not reveal the nodes, because the token may be a customer's."""
@@ -101,43 +124,8 @@ class Logins:
         """Return the name under which a verified token's usage is limited: its hash, or a signed token's principal."""
         return self._signed.subject_of(token).name if is_jwt(token) else hash_of(token)
 
-    @asynccontextmanager
-    async def _verified_signed(self, token: str, peer: str, timeout_s: float) -> AsyncIterator[None]:
-        try:
-            await self._signed.verify(token, peer, timeout_s=timeout_s)
-            yield
-        except Unauthorized as exc:  # the node's message gives a reason only if the signature is valid
-            self._signed.rejected(token, exc)
-            self._principals.pop(hash_of(token), None)
-            await self._guard.failed(peer, LoginRejected("wrong", detail=exc.message), is_guess=False)
-            raise
-
-    @asynccontextmanager
-    async def _verified_ordinary(self, token: str, peer: str, timeout_s: float) -> AsyncIterator[None]:
-        token_hash = hash_of(token)
-        key = (token_hash, host_of(peer))
-        try:
-            if key not in self._verified:
-                is_guessable = not is_generated(token)
-                if is_guessable:
-                    self._guard.check(peer)
-                async with self._slot_for_check(peer, timeout_s, is_guessable=is_guessable):
-                    if key not in self._verified:  # another request may have verified it meanwhile
-                        await self._cluster.verify_token(token, timeout_s=timeout_s)
-            remember(self._verified, key, None, limit=MAX_VERIFIED)
-            yield
-        except Unauthorized as exc:
-            self._verified.pop(key, None)
-            self._principals.pop(token_hash, None)
-            await self._guard.failed(peer, LoginRejected("wrong"))
-            raise Unauthorized(WRONG_TOKEN) from exc
-        except Forbidden as exc:
-            if exc.variant == ErrorVariant.LIMITED:  # evict it: the token's streams may have changed
-                self._principals.pop(token_hash, None)
-            raise
-
     async def principal(self, token: str, *, refresh: bool = False, timeout_s: float = TIMEOUT_S) -> PrincipalResponse:
-        """Return a token's principal. Must be called inside :meth:`verified`. Raises ServiceError.
+        """Return a token's principal. Call :meth:`verify` first. Raises ServiceError.
 
         If ``refresh`` is set, query a node even if the cached principal has not expired. If no node responds, fall back
         to the cached principal.

@@ -132,7 +132,7 @@ def token_of(request: web.BaseRequest) -> str:
 
 def is_webhook(request: web.BaseRequest) -> bool:
     """Return whether a post is a webhook request, meaning that it has query parameters other than ``stream``."""
-    return any(name != "stream" for name in request.query)
+    return bool(request.query) and any(name != "stream" for name in request.query)
 
 
 def id_to_read(request: web.BaseRequest, record_id: str) -> str:
@@ -179,7 +179,8 @@ def fill_post(request: web.BaseRequest, post: pb.PostRequest) -> str | None:
             if value := _header_value(request, http_name):
                 post.headers[key] = value
         event_key = _webhook_key(request, selectors.ids)
-    post.headers.pop(HISTORY_HEADER, None)  # it would hide the record from alerts
+    if HISTORY_HEADER in post.headers:  # it would hide the record from alerts
+        del post.headers[HISTORY_HEADER]
     return event_key
 
 

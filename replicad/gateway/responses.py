@@ -12,7 +12,7 @@ from itertools import chain
 
 from aiohttp import web
 
-from replicad.gateway.connections import send_timeout_s, slow_down_flood
+from replicad.gateway.connections import set_sending, slow_down_flood
 from replicad.gateway.problems import (
     HEADERS,
     json_response,
@@ -75,17 +75,18 @@ async def write(request: web.BaseRequest, response: web.StreamResponse, data: by
     transport = request.transport
     if transport is None or transport.is_closing():
         return False
+    set_sending(request, True)
     try:
-        async with asyncio.timeout(send_timeout_s(request)):
-            await response.prepare(request)
-            if data is None:
-                await response.write_eof()
-            else:
-                await response.write(data)
-    except OSError:  # includes TimeoutError
+        await response.prepare(request)
+        if data is None:
+            await response.write_eof()
+        else:
+            await response.write(data)
+    except OSError:
         transport.abort()
-        return False
-    return True
+    finally:
+        set_sending(request, False)
+    return not transport.is_closing()
 
 
 def in_chunks(parts: Iterable[str]) -> Iterator[bytes]:

@@ -8,7 +8,7 @@ switches", 1998).
 
 from __future__ import annotations
 
-from replicad.limits.callers import ENTRY_FACTOR, SUBJECT_FACTOR, entry_of
+from replicad.limits.callers import ENTRY_FACTOR, SEPARATOR, SUBJECT_FACTOR, entry_of
 
 SHARE = 0.75
 
@@ -38,7 +38,7 @@ class Shares:
     def acquire(self, caller: str, amount: int = 1) -> None:
         """Charge ``amount`` to the caller unconditionally. Use :meth:`has_room` to check the limit."""
         self.total += amount
-        for name in {caller, entry_of(caller)}:
+        for name in (caller, entry_of(caller)) if SEPARATOR in caller else (caller,):
             held = self._held.get(name, 0) + amount
             if held:
                 self._held[name] = held

@@ -19,11 +19,10 @@ async def test_a_post_whose_token_is_revoked_meanwhile_still_learns_its_outcome(
     peer = "ipv4:192.0.2.1:1"
 
     async def post() -> None:
-        async with logins.verified(token, peer, timeout_s=1):
-            with pytest.raises(Unauthorized):
-                async with logins.verified(token, peer, timeout_s=1):
-                    raise Unauthorized
-            raise error
+        await logins.verify(token, peer, timeout_s=1)
+        with pytest.raises(Unauthorized):
+            await logins.failed(token, peer, Unauthorized())
+        await logins.failed(token, peer, error)
 
     with pytest.raises(ServiceError) as caught:
         await post()
