@@ -1204,10 +1204,10 @@ class AsyncClient:
         )
         stream_name = chosen_stream(stream, default=self._stream)
         if id is None:
-            return await proofs.receipt(self._nodes, request, trusted, bare=bare, stream=stream_name)
+            return (await proofs.receipts(self._nodes, request, trusted, bare=bare, stream=stream_name))[0]
         with looking_up(id, stream=stream_name) as record_id:
             request.id = record_id
-            return await proofs.receipt(self._nodes, request, trusted, bare=bare)
+            return (await proofs.receipts(self._nodes, request, trusted, bare=bare))[0]
 
     def evidence(
         self,

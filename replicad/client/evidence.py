@@ -1,6 +1,6 @@
 """Export a query result as an evidence file (:mod:`replicad.wire.evidence`).
 
-The export combines an ordinary read with one Receipt RPC per record, so nodes apply their usual access checks and
+The export combines an ordinary read with Receipt RPCs, so nodes apply their usual access checks and
 auditing. Every receipt is verified against the policy that was in effect when the export started. The closing line is
 written last, which means that a complete file verifies under that one policy.
 
@@ -14,6 +14,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from itertools import chain
 
 from replicad.client import proofs
 from replicad.client.cursor import Range
@@ -24,13 +25,13 @@ from replicad.client.types import Receipt, Record, RecordBatches
 from replicad.errors import BadRequest, OffsetExpired, Unavailable, VerificationError, without_stale_remedy
 from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy, parse_policy
-from replicad.log.receipt import parse_receipt
+from replicad.log.receipt import MAX_RECEIPTS, parse_receipt
 from replicad.query.hints import HintCode
 from replicad.text.json_text import time_text, to_json
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.evidence import closing_line, entry_line, header_line
 
-CONCURRENT_RECEIPTS = 32  # hides network latency while using little of the principal's request limit
+CONCURRENT_REQUESTS = 4  # so that the node builds proofs while this process verifies others
 # Reading ahead stops at the first batch that exceeds either limit, because the records are held in memory.
 READ_AHEAD_RECORDS = 10_000
 READ_AHEAD_BYTES = 8 << 20
@@ -112,8 +113,8 @@ async def export(
             records = pending.popleft() if pending else await anext(batches, None)
             if records is None:
                 break
-            for start in range(0, len(records), CONCURRENT_RECEIPTS):
-                for receipt in await fetcher.fetch_all(records[start : start + CONCURRENT_RECEIPTS]):
+            for group in _chunks(records, CONCURRENT_REQUESTS * MAX_RECEIPTS):
+                for receipt in await fetcher.fetch_all(group):
                     yield entry_line(receipt.record, receipt.text)
             count += len(records)
     yield closing_line(count, hints.codes - header_codes)
@@ -131,6 +132,10 @@ async def _read_ahead(batches: RecordBatches) -> deque[list[Record]]:
         if count > READ_AHEAD_RECORDS or size_bytes > READ_AHEAD_BYTES:
             break
     return pending
+
+
+def _chunks(records: Sequence[Record], size: int) -> list[Sequence[Record]]:
+    return [records[start : start + size] for start in range(0, len(records), size)]
 
 
 def _content_size(record: Record) -> int:
@@ -152,9 +157,9 @@ class _ReceiptFetcher:
 
     async def fetch_all(self, records: Sequence[Record]) -> list[Receipt]:
         """Return the records' receipts, in order."""
-        tasks = [asyncio.create_task(self._fetch(record)) for record in records]
+        tasks = [asyncio.create_task(self._fetch(chunk)) for chunk in _chunks(records, MAX_RECEIPTS)]
         try:
-            return await asyncio.gather(*tasks)
+            return list(chain.from_iterable(await asyncio.gather(*tasks)))
         except VerificationError as error:
             if parse_policy(await proofs.policy(self._nodes, 0, token=self._token)) != self._policy:
                 raise Unavailable("the cluster's policy changed during the export; repeat the export") from error
@@ -163,25 +168,36 @@ class _ReceiptFetcher:
             for task in tasks:
                 task.cancel()
 
-    async def _fetch(self, record: Record) -> Receipt:
-        receipt = await self._request(record, all_voters=False)
-        if _signature_count(receipt) < self._expected_signatures:
-            receipt = await self._request(record, all_voters=True)
-            self._expected_signatures = _signature_count(receipt)
-        # An erasure can overtake the export, and can reach the two responding nodes in either order.
-        if receipt.record.erased:
-            record = _without_content(record, like=receipt.record)
-        elif record.erased:
-            bare = parse_receipt(receipt.text).encode(bare=True)
-            receipt = Receipt(bare, _without_content(receipt.record, like=record))
-        # Do not export whichever record is at this offset: it may differ after a restore, or if the first node lied.
-        if receipt.record != record._replace(undecided=False):
-            raise VerificationError("record", f"the query result differs from the receipt for offset {record.offset}")
-        return receipt
+    async def _fetch(self, records: Sequence[Record]) -> list[Receipt]:
+        offsets = sorted(record.offset for record in records)
+        by_offset: dict[int, Receipt] = {}
+        while offsets:
+            receipts = await self._request(offsets, all_voters=False)
+            if _signature_count(receipts[0]) < self._expected_signatures:
+                receipts = await self._request(offsets, all_voters=True)
+                self._expected_signatures = _signature_count(receipts[0])
+            by_offset.update(zip(offsets, receipts, strict=False))
+            offsets = offsets[len(receipts) :]
+        return [_receipt_for(record, by_offset[record.offset]) for record in records]
 
-    async def _request(self, record: Record, *, all_voters: bool) -> Receipt:
-        request = pb.ReceiptRequest(offset=record.offset, all_voters=all_voters)
-        return await proofs.receipt(self._nodes, request, self._policy, bare=False, token=self._token)
+    async def _request(self, offsets: list[int], *, all_voters: bool) -> list[Receipt]:
+        request = pb.ReceiptRequest(offset=offsets[0], later_offsets=offsets[1:], all_voters=all_voters)
+        return await proofs.receipts(self._nodes, request, self._policy, bare=False, token=self._token)
+
+
+def _receipt_for(record: Record, receipt: Receipt) -> Receipt:
+    """Return the receipt to export for a search result. Raises VerificationError if it proves another record."""
+    record = record._replace(undecided=False)  # a property of the search
+    # An erasure can overtake the export, and can reach the two responding nodes in either order.
+    if receipt.record.erased:
+        record = _without_content(record, like=receipt.record)
+    elif record.erased:
+        bare = parse_receipt(receipt.text).encode(bare=True)
+        receipt = Receipt(bare, _without_content(receipt.record, like=record))
+    # Do not export whichever record is at this offset: it may differ after a restore, or if the first node lied.
+    if receipt.record != record:
+        raise VerificationError("record", f"the query result differs from the receipt for offset {record.offset}")
+    return receipt
 
 
 def _without_content(record: Record, *, like: Record) -> Record:

@@ -47,15 +47,14 @@ RETRY_DELAY_S = 2.0
 MAX_AGE_S = 600
 
 
-class _UnverifiedRecord(NamedTuple):
-    """A record and its receipt, before verification."""
+class _UnverifiedRecords(NamedTuple):
+    """Records and their receipts, before verification."""
 
-    proof: RecordProof
-    record: Record
-    checkpoint: Checkpoint
+    entries: list[tuple[RecordProof, Record]]
+    checkpoint: Checkpoint  # of the first receipt
 
 
-_Proof = TypeVar("_Proof", _UnverifiedRecord, Consistency)
+_Proof = TypeVar("_Proof", _UnverifiedRecords, Consistency)
 
 
 def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> int:
@@ -102,7 +101,7 @@ def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
         ) from error
 
 
-async def receipt(
+async def receipts(
     nodes: Nodes,
     request: pb.ReceiptRequest,
     policy: Policy | None,
@@ -110,46 +109,59 @@ async def receipt(
     bare: bool,
     stream: str = "",
     token: str | None = None,
-) -> Receipt:
-    """Return a verified receipt, trying other nodes if verification fails. Raises ServiceError, VerificationError."""
+) -> list[Receipt]:
+    """Return the verified receipts of one response, trying other nodes if verification fails.
+
+    Raises ServiceError or VerificationError.
+    """
+    fetch = partial(_checked_receipts, policy=policy, bare=bare, stream=stream, token=token)
     try:
-        return await _checked_receipt(nodes, copy(request), policy, bare=bare, stream=stream, token=token)
+        return await fetch(nodes, copy(request))
     except OutdatedPolicyError:
         raise
     except VerificationError:
         for other in nodes.others():
             with suppress(ServiceError, PeerError, VerificationError):
-                return await _checked_receipt(other, copy(request), policy, bare=bare, stream=stream, token=token)
+                return await fetch(other, copy(request))
         raise
 
 
-async def _checked_receipt(
-    nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool, stream: str, token: str | None
-) -> Receipt:
-    """Fetch a receipt from the first node that responds, and verify that it proves the requested record."""
+async def _checked_receipts(
+    nodes: Nodes, request: pb.ReceiptRequest, *, policy: Policy | None, bare: bool, stream: str, token: str | None
+) -> list[Receipt]:
+    """Fetch receipts from the first node that responds, and verify that they prove the requested records."""
+    requested: list[int | str] = [request.id] if request.HasField("id") else [request.offset, *request.later_offsets]
 
-    async def fetch() -> _UnverifiedRecord:
+    async def fetch() -> _UnverifiedRecords:
         response = await nodes.call_for_cosignatures(rpcs.RECEIPT, request, token=token)
-        proof = parse_receipt(response.receipt)
-        return _UnverifiedRecord(proof, record_of(response.record), proof.checkpoint)
+        responses = [response, *response.later[: len(requested) - 1]]
+        entries = [(parse_receipt(entry.receipt), record_of(entry.record)) for entry in responses]
+        return _UnverifiedRecords(entries, entries[0][0].checkpoint)
 
-    proof, record, _ = await _fetch_cosigned(request, policy, fetch)
+    entries, _ = await _fetch_cosigned(request, policy, fetch)
+    verified = []
+    for id_or_offset, (proof, record) in zip(requested, entries, strict=False):
+        _check_record(proof, record, id_or_offset)
+        if policy is not None:
+            _verify_signatures(policy, proof.checkpoint)
+        if stream and record.stream != stream:
+            raise NotFound(f"the record at offset {record.offset} is not in stream {stream}")
+        verified.append(Receipt(proof.encode(bare=bare or record.erased), record))
+    return verified
+
+
+def _check_record(proof: RecordProof, record: Record, id_or_offset: int | str) -> None:
+    """Verify that the record is the requested one, and is included in the checkpoint. Raises VerificationError."""
     if record.erased:
         leaf = proof.check()
         if record.payload or record.headers != decode_headers(erased_headers(proof.leaf)):
             raise VerificationError("record", f"the erased record at offset {leaf.offset} has unverifiable content")
     else:
         leaf = proof.check(payload=record.payload, headers=record.headers)
-    is_requested = leaf.id == request.id if request.HasField("id") else leaf.offset == request.offset
     claimed = (record.offset, record.epoch, record.time_ms, record.id, record.author)
     verified = (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author)
-    if not is_requested or claimed != verified:
+    if id_or_offset not in (leaf.id, leaf.offset) or claimed != verified:
         raise VerificationError("record", f"the node returned a different record: {leaf.id!r} at offset {leaf.offset}")
-    if policy is not None:
-        _verify_signatures(policy, proof.checkpoint)
-    if stream and record.stream != stream:
-        raise NotFound(f"the record at offset {record.offset} is not in stream {stream}")
-    return Receipt(proof.encode(bare=bare or record.erased), record)
 
 
 async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistency:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.errors import VerificationError
@@ -38,6 +39,9 @@ from replicad.log.record import (
 from replicad.log.tree import is_included
 
 FIRST_LINE = "c2sp.org/tlog-proof@v1"
+MAX_RECEIPTS = 256  # per request
+
+_shared_checkpoint = lru_cache(maxsize=4)(parse_checkpoint)  # the receipts of an export share a few checkpoints
 
 
 class Verified(NamedTuple):
@@ -122,7 +126,7 @@ def parse_receipt(receipt: str | bytes) -> RecordProof:
             leaf, salt = _leaf_and_salt(from_base64(extra.removeprefix("extra "), "`extra` line"))
             offset = parse_number(index.removeprefix("index "), "index")
             path = tuple(parse_hash(line) for line in hashes)
-            return RecordProof(leaf, salt, offset, path, parse_checkpoint(note))
+            return RecordProof(leaf, salt, offset, path, _shared_checkpoint(note))
     raise VerificationError("format", f"not a receipt: it must start with the lines {FIRST_LINE}, extra and index")
 
 

@@ -22,8 +22,9 @@ An inclusion proof shows that a tree contains a leaf, and a consistency proof sh
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache, partial
 from hashlib import sha256
+from itertools import starmap
 
 from replicad.errors import invariant
 from replicad.log.batch import Tile
@@ -278,8 +279,16 @@ def _siblings(index: int, size: int) -> list[_Span]:
 
 def inclusion_proof(hashes: Hashes, index: int, size: int) -> list[bytes]:
     """Return the inclusion proof for leaf ``index`` in a tree of ``size`` leaves, ordered bottom-up."""
-    invariant(0 <= index < size, f"no leaf {index} in a tree of size {size}")
-    return [_root_of(hashes, start, stop) for start, stop in _siblings(index, size)]
+    return inclusion_proofs(hashes, [index], size)[0]
+
+
+def inclusion_proofs(hashes: Hashes, indexes: Sequence[int], size: int) -> list[list[bytes]]:
+    """Return :func:`inclusion_proof` for each of these ascending indexes, computing shared hashes once."""
+    invariant(
+        0 <= indexes[0] <= indexes[-1] < size, f"no leaves {indexes[0]} to {indexes[-1]} in a tree of size {size}"
+    )
+    root_of = cache(partial(_root_of, hashes))
+    return [list(starmap(root_of, _siblings(index, size))) for index in indexes]
 
 
 def is_included(leaf: bytes, proof: Sequence[bytes], *, index: int, size: int, root: bytes) -> bool:

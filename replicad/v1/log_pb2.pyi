@@ -517,28 +517,32 @@ class OutcomeResponse(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., committed: bool = ..., epoch: _Optional[int] = ..., nodes: _Optional[int] = ...) -> None: ...
 
 class ReceiptRequest(_message.Message):
-    __slots__ = ("id", "offset", "cosigners", "timeout_ms", "bare", "all_voters")
+    __slots__ = ("id", "offset", "cosigners", "timeout_ms", "bare", "all_voters", "later_offsets")
     ID_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     COSIGNERS_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     BARE_FIELD_NUMBER: _ClassVar[int]
     ALL_VOTERS_FIELD_NUMBER: _ClassVar[int]
+    LATER_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     id: str
     offset: int
     cosigners: int
     timeout_ms: int
     bare: bool
     all_voters: bool
-    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: bool = ..., all_voters: bool = ...) -> None: ...
+    later_offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: bool = ..., all_voters: bool = ..., later_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ReceiptResponse(_message.Message):
-    __slots__ = ("receipt", "record")
+    __slots__ = ("receipt", "record", "later")
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
+    LATER_FIELD_NUMBER: _ClassVar[int]
     receipt: str
     record: Record
-    def __init__(self, receipt: _Optional[str] = ..., record: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
+    later: _containers.RepeatedCompositeFieldContainer[ReceiptResponse]
+    def __init__(self, receipt: _Optional[str] = ..., record: _Optional[_Union[Record, _Mapping]] = ..., later: _Optional[_Iterable[_Union[ReceiptResponse, _Mapping]]] = ...) -> None: ...
 
 class CheckpointRequest(_message.Message):
     __slots__ = ("old_size", "cosigners", "timeout_ms", "all_voters")

@@ -31,6 +31,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, TOKEN, edit_config, events, reload, running_cluster
 from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
+from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted_async
 from tests.support.stored_blocks import execute
@@ -300,3 +301,27 @@ async def test_export_of_large_records_leaves_read_quota_for_their_receipts(tmp_
             lines = [line async for line in client.evidence()]
             assert [record.offset for record in verify_evidence(lines, await client.policy())] == offsets
         assert "stalled" not in events(cluster.master)
+
+
+async def test_one_request_proves_as_many_offsets_as_fit(cluster: DevCluster, tokens: dict[str, str]) -> None:
+    address = cluster.node("node-2").address
+    payloads = [b"a", b"b", b"x" * 700_000, b"y" * 700_000, b"c"]
+    async with AsyncClient(address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+        policy = await client.policy()
+        first, *later = [(await client.post(payload)).offset for payload in payloads]
+    async with AsyncClient(address, token=tokens["writer"], timeout_s=PATIENCE_S) as writer:
+        own = (await writer.post("mine")).offset
+    async with AsyncClient(address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+        foreign = (await client.post("not the writer's")).offset
+
+    async with RawLog(address, token=TOKEN) as log:
+        response = await PublicLog(log).call("Receipt", offset=first, later_offsets=later)
+        assert len(response.later) == 3
+        for entry, offset, payload in zip([response, *response.later], [first, *later], payloads, strict=False):
+            assert verify_receipt(entry.receipt, policy, payload=payload).offset == offset
+        for invalid in ([first], later[::-1], range(first + 1, first + 257)):
+            with pytest.raises(aio.AioRpcError, match="ascending"):
+                await PublicLog(log).call("Receipt", offset=first, later_offsets=invalid)
+    async with RawLog(address, token=tokens["writer"]) as log:
+        with pytest.raises(aio.AioRpcError, match="another author"):
+            await PublicLog(log).call("Receipt", offset=own, later_offsets=[foreign])

@@ -143,5 +143,5 @@ async def test_each_other_node_is_asked_after_a_wrong_receipt(monkeypatch: pytes
     monkeypatch.setattr(Nodes, "call_for_cosignatures", answer)
     nodes = Nodes(["a:1", "b:1", "c:1"], Connections(""), timeout_s=1)
     with pytest.raises(VerificationError):
-        await proofs.receipt(nodes, pb.ReceiptRequest(offset=1), None, bare=False)
+        await proofs.receipts(nodes, pb.ReceiptRequest(offset=1), None, bare=False)
     assert asked == ["a:1", "b:1", "c:1"]

@@ -21,13 +21,13 @@ from replicad.errors import (
 )
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.parsing import parse_request
-from replicad.log.receipt import RecordProof
+from replicad.log.receipt import MAX_RECEIPTS, RecordProof
 from replicad.log.tree import (
     TILE_WIDTH,
     Hashes,
     consistency_proof,
     edge_start,
-    inclusion_proof,
+    inclusion_proofs,
     is_consistent,
     is_included,
     root_at,
@@ -56,6 +56,8 @@ from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 # The timeout covers waiting for the record to commit and collecting the cosignatures.
 DEFAULT_TIMEOUT_S = 5.0
 MAX_TIMEOUT_S = 60.0
+
+_RECEIPT_BYTES = 2048  # a typical receipt in a large log
 
 
 class _VerifiedRecord(NamedTuple):
@@ -100,10 +102,10 @@ class ProofService(Service):
         master = self._acting_master()
         deadline = _deadline(request.timeout_ms)
         cosigners = _required_cosigners(master, request.cosigners)
-        offset = await self._committed_offset(request, call, master, deadline)
+        offsets = await self._committed_offsets(request, call, master, deadline)
         checkpoint = await self._checkpoints.get(
             master,
-            offset + 1,
+            offsets[-1] + 1,
             cosigners=cosigners,
             deadline=deadline,
             fresh=request.all_voters,  # an older round may be missing a voter that has since come back
@@ -111,46 +113,60 @@ class ProofService(Service):
         )
         estimate_bytes = self._node.tuning.read_bytes
         await call.share.acquire(estimate_bytes)
-        response = await self._receipt_response(request, call, offset, checkpoint)
+        response = await self._receipt_response(request, call, offsets, checkpoint)
         call.share.adjust(len(response) - estimate_bytes)
         return response
 
-    async def _committed_offset(self, request: pb.ReceiptRequest, call: Call, master: Master, deadline: float) -> int:
-        """Wait for the requested record to commit and return its offset. Raises ServiceError."""
+    async def _committed_offsets(
+        self, request: pb.ReceiptRequest, call: Call, master: Master, deadline: float
+    ) -> list[int]:
+        """Wait for the requested records to commit and return their offsets. Raises ServiceError."""
         loop = asyncio.get_running_loop()
-        if request.HasField("id"):
-            offset = await self._outcomes.find(request.id, call)
-        elif request.HasField("offset"):
-            offset = request.offset
-            if offset >= master.log.tip:
+        if request.HasField("offset"):
+            offsets = [request.offset, *request.later_offsets[:MAX_RECEIPTS]]
+            if len(offsets) > MAX_RECEIPTS or offsets != sorted(set(offsets)):
+                raise BadRequest(f"later_offsets must be at most {MAX_RECEIPTS - 1} ascending offsets above offset")
+            if offsets[-1] >= master.log.tip:
                 await self._runtime.confirm_master(deadline - loop.time())  # otherwise a successor may have the record
-            if offset >= master.log.tip:
-                raise NotFound(f"offset {offset} is not in the log")
+            if offsets[-1] >= master.log.tip:
+                raise NotFound(f"offset {offsets[-1]} is not in the log")
+        elif request.later_offsets:
+            raise BadRequest("later_offsets requires offset")
+        elif request.HasField("id"):
+            offsets = [await self._outcomes.find(request.id, call)]
         else:
             raise BadRequest("no record specified; set id or offset")
 
-        await self._reader.check_kept(offset)
-        await self._runtime.wait_for_size("committed", offset + 1, deadline - loop.time())
-        if master.log.commit_size <= offset:
-            raise Unavailable(f"offset {offset} is not committed yet; try again", retry_after_s=RETRY_S)
-        return offset
+        await self._reader.check_kept(offsets[0])
+        await self._runtime.wait_for_size("committed", offsets[-1] + 1, deadline - loop.time())
+        if master.log.commit_size <= offsets[-1]:
+            raise Unavailable(f"offset {offsets[-1]} is not committed yet; try again", retry_after_s=RETRY_S)
+        return offsets
 
     async def _receipt_response(
-        self, request: pb.ReceiptRequest, call: Call, offset: int, checkpoint: Checkpoint
+        self, request: pb.ReceiptRequest, call: Call, offsets: list[int], checkpoint: Checkpoint
     ) -> bytes:
-        """Read the record, build its proof, and encode the response if the caller is authorized to see it."""
+        """Read the records, build their proofs, and encode the response if the caller is authorized to see them."""
         caller = call.principal.name
-        proof, record = await self._reads.read(lambda: _prove_record(self._runtime.store, offset, checkpoint), caller)
-        if request.HasField("id") and record.id != request.id:  # it was replaced before it was committed
-            raise master_changed()
-        # Check the stream first. Otherwise, the choice of error would reveal who posted to another stream.
-        if not call.principal.streams.includes_id(record.id):
-            raise outside_of_streams(call.principal, f"the record at offset {offset} is not in an allowed stream")
-        if record.author not in (caller, *call.principal.former_names) and not call.has_role(Role.READER):
-            raise Forbidden(f"{caller} needs the reader role to fetch a receipt for another author's record")
-        response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare or record.erased))
-        set_record(response.record, record)
-        call.trace.returned(1, [range(offset, offset + 1)], only_system=record.is_system)
+        max_bytes = self._node.tuning.read_bytes
+        proven = await self._reads.read(
+            lambda: _prove_records(self._runtime.store, offsets, checkpoint, max_bytes=max_bytes), caller
+        )
+        response = pb.ReceiptResponse()
+        for proof, record in proven:
+            if request.HasField("id") and record.id != request.id:  # it was replaced before it was committed
+                raise master_changed()
+            # Check the stream first. Otherwise, the choice of error would reveal who posted to another stream.
+            if not call.principal.streams.includes_id(record.id):
+                text = f"the record at offset {record.offset} is not in an allowed stream"
+                raise outside_of_streams(call.principal, text)
+            if record.author not in (caller, *call.principal.former_names) and not call.has_role(Role.READER):
+                raise Forbidden(f"{caller} needs the reader role to fetch a receipt for another author's record")
+            entry = response if record.offset == offsets[0] else response.later.add()
+            entry.receipt = proof.encode(bare=request.bare or record.erased)
+            set_record(entry.record, record)
+        ranges = (range(offset, offset + 1) for offset in offsets[: len(proven)])
+        call.trace.returned(len(proven), ranges, only_system=all(record.is_system for _, record in proven))
         return response.SerializeToString()
 
     async def _checkpoint(self, call: Call) -> bytes:
@@ -209,16 +225,31 @@ def _required_cosigners(master: Master, requested: int) -> int:
     return requested or master.settings.commit_quorum
 
 
-def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> _VerifiedRecord:
-    """Return a committed record with its inclusion proof (RFC 9162, 2.1.3). Raises CorruptionError."""
-    [stored] = store.records([offset])
+def _prove_records(
+    store: Store, offsets: list[int], checkpoint: Checkpoint, *, max_bytes: int
+) -> list[_VerifiedRecord]:
+    """Return committed records with their inclusion proofs (RFC 9162, 2.1.3). Raises CorruptionError.
+
+    The result ends with the record that brings its size to ``max_bytes``.
+    """
     size = checkpoint.size
-    hashes = store.with_tree(offset, lambda tree: inclusion_proof(tree, offset, size))
-    if not is_included(stored.leaf, hashes, index=offset, size=size, root=checkpoint.root):
-        _blame_edited_batch(store, offset, size)
-        raise TreeCorruptionError(f"the stored tree yields an invalid proof for offset {offset} at size {size}")
-    record = committed_record(stored)
-    return _VerifiedRecord(RecordProof(stored.leaf, stored.salt, offset, tuple(hashes), checkpoint), record)
+    records = []
+    room_bytes = max_bytes
+    for stored in store.records(offsets):
+        records.append(stored)
+        room_bytes -= len(stored.payload) + len(stored.headers) + _RECEIPT_BYTES
+        if room_bytes <= 0:
+            break
+    offsets = offsets[: len(records)]
+    proofs = store.with_tree(offsets[0], lambda tree: inclusion_proofs(tree, offsets, size))
+    proven = []
+    for offset, stored, hashes in zip(offsets, records, proofs, strict=True):
+        if not is_included(stored.leaf, hashes, index=offset, size=size, root=checkpoint.root):
+            _blame_edited_batch(store, offset, size)
+            raise TreeCorruptionError(f"the stored tree yields an invalid proof for offset {offset} at size {size}")
+        proof = RecordProof(stored.leaf, stored.salt, offset, tuple(hashes), checkpoint)
+        proven.append(_VerifiedRecord(proof, committed_record(stored)))
+    return proven
 
 
 def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[bytes]:

@@ -134,6 +134,7 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         rpcs.RECEIPT: [
             *(pb.ReceiptRequest(id=record_id) for record_id in stage.ids),
             *(pb.ReceiptRequest(offset=offset) for offset in stage.offsets),
+            *(pb.ReceiptRequest(offset=offset, later_offsets=[offset + 1]) for offset in stage.offsets),
         ],
         rpcs.CHECKPOINT: [pb.CheckpointRequest(old_size=stage.start)],
         rpcs.LIST_CONSUMERS: [pb.ListConsumersRequest(name=name) for name in ("", *OWN_CONSUMERS, *OTHER_CONSUMERS)],
