@@ -244,7 +244,8 @@ class Workload:
                 async with asyncio.timeout_at(next_at):
                     connection = await connections.to(address).ready()
                     response = await connection.call(rpcs.COUNT, request, timeout_s=READ_S)
-                self.history.counted(name, total=response.total, committed=committed)
+                if response.explanation.query_version >= 4:  # the previous release does not confirm reads
+                    self.history.counted(name, total=response.total, committed=committed)
             await asyncio.sleep(next_at - loop.time())
 
     async def _look(self, own: dict[str, AsyncClient]) -> None:
