@@ -38,7 +38,7 @@ from replicad.server.services.consumers.changes import (
 )
 from replicad.server.services.consumers.positions import Positions
 from replicad.server.services.context import NodeContext, master_changed
-from replicad.server.services.post.intake import RateLimits
+from replicad.server.services.post.rate_limits import RateLimits
 from replicad.server.services.reading.reader import LogReader
 from replicad.server.services.restraint import RestraintService
 from replicad.server.services.service import Service

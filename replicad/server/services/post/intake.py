@@ -14,10 +14,7 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Protocol
 
-from replicad.config.live import LiveConfig
-from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.core.backlog import PACE_S
 from replicad.core.write_concern import resolve
@@ -27,15 +24,12 @@ from replicad.errors import (
     ServiceError,
     TooLarge,
 )
-from replicad.limits.fair_scheduling import FairScheduler
 from replicad.limits.shares import Shares
-from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.query.filters import Filter
-from replicad.security.roles import ANONYMOUS
-from replicad.server.node.rate_limit import Rate, Rates, stored_bytes
 from replicad.server.services.context import NodeContext
-from replicad.server.services.post.counts import PostCounts
+from replicad.server.services.post.counts import PostCounts, SenderWatch
+from replicad.server.services.post.rate_limits import RateLimits
 from replicad.server.services.post.rejections import rejection_of
 from replicad.server.services.post.results import STREAM_FRAMES, PostResults
 from replicad.server.services.restraint import RestraintService
@@ -52,78 +46,16 @@ WEIGHT_MESSAGES = 8  # each message may produce a separate error
 WEIGHT_BYTES = 16 << 10  # applies to requests that stay in memory until they complete
 
 
-class SenderWatch(Protocol):
-    """Learns which senders are alive."""
-
-    def is_sighting(self, principal: Principal, messages: Messages) -> bool:
-        """Return whether to call :meth:`sender_seen` once these messages have a result."""
-
-    def sender_seen(self, name: str, *, has_progressed: bool) -> None: ...
-
-
-class RateLimits:
-    """Per-principal and total limits on the messages and bytes posted per second."""
-
-    def __init__(self, live: LiveConfig, gate: Gate, scheduler: FairScheduler) -> None:
-        self._live = live
-        self._scheduler = scheduler
-        self._access = gate.access
-        self._limit_log = gate.limit_log
-        self._rates = Rates()
-
-    def apply_to(self, author: str) -> bool:
-        """Return whether the author is subject to any rate limit."""
-        return self._rates_of(author) != (Rate(), Rate())
-
-    def _rates_of(self, author: str) -> tuple[Rate, Rate]:
-        """Return the individual and the total limit."""
-        limits = self._live.config.limits
-        principal = self._access.principals.names.get(author, ANONYMOUS)
-        individual = Rate(principal.rate or limits.principal_rate, principal.rate_bytes or limits.principal_bytes)
-        return individual, Rate(limits.total_rate, limits.total_bytes)
-
-    def check(self, author: str, message_count: int) -> None:
-        """Raise RateLimited if the message count alone would exceed a limit. Does not consume any quota."""
-        self._admit(author, message_count=message_count, size_bytes=0, take=False)
-
-    def charge(self, author: str, messages: Messages) -> None:
-        """Charge messages to the author's rate limits. Raises RateLimited."""
-        self._admit(author, message_count=len(messages), size_bytes=stored_bytes(messages, author), take=True)
-
-    def _admit(self, author: str, *, message_count: int, size_bytes: int, take: bool) -> None:
-        """Raise RateLimited if these amounts exceed a limit. Otherwise, consume the quota if ``take`` is set."""
-        individual, total = self._rates_of(author)
-        principal = self._access.principals.names.get(author, ANONYMOUS)
-        wait_s, limit = self._rates.admit(
-            author,
-            individual=individual,
-            total=total,
-            burst_s=self._live.tuning.burst_s,
-            individual_burst_s=principal.burst_s,
-            messages=message_count,
-            size_bytes=size_bytes,
-            now=asyncio.get_running_loop().time(),
-            writers=self._access.writers,
-            take=take,
-        )
-        if wait_s:
-            self._scheduler.of(author).rejected()  # a client that ignores the error must not delay the others
-            text = f"rate limit reached: {limit}; try again in {max(round(wait_s, 3), 0.001):g} s"
-            raise self._limit_log.rejection("rate", text, principal=author, retry_after_s=wait_s)
-
-
 class Intake:
     """Admission control for the master's queue, shared by all RPCs."""
 
     def __init__(self, node: NodeContext, gate: Gate, restraint: RestraintService, senders: SenderWatch) -> None:
-        self._senders = senders
         self._restraint = restraint
         self._node = node
         self._runtime = node.runtime
         self._limit_log = gate.limit_log
         self.rate_limits = RateLimits(node.live, gate, node.runtime.cpu_scheduler)
-        self.counts = PostCounts()
-        self.last_post_s: dict[str, float] = {}  # Unix time of the last new message, by author
+        self.counts = PostCounts(senders)
         self._waiting = Shares()  # weight of the posts whose results have not been sent, by author
         self._waiting_limit = node.tuning.waiting_posts or node.runtime.machine.settings.waiting_frames
         self._line_by_author: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # frames wait in order
@@ -201,30 +133,21 @@ class Intake:
         if rejection is not None:
             _trace_denial(call, [frame.messages.ids[index] for index in rejection.rejected])
 
-        started_at = time.monotonic()
         label = str(nodes) if concern.isdigit() else concern  # "2" and "002" must map to the same metric series
+        count_result = self.counts.submitted(call.principal, frame.messages, write_concern=label)
         weight = message_count if is_group else 1 + message_count // WEIGHT_MESSAGES + kept_bytes // WEIGHT_BYTES
         pending = results.expect(frame.sequence, weight=weight)
         restrained = self._restraint.error_for(results.author, master)
-        is_sighting = self._senders.is_sighting(call.principal, frame.messages)
 
         def on_result(result: FrameResult) -> None:
-            if is_group and result.error is not None and result.error.applied is Applied.NO:
-                results.completed(pending, result)
-                return
-            duration_s = time.monotonic() - started_at
-            if restrained is not None and result.error is restrained:
-                self._restraint.rejected(results.author, restrained)
-            if rejection is not None:
-                result = rejection.complete(result)
-            self.counts.completed(result, messages=message_count, write_concern=label, duration_s=duration_s)
-            # A sender that is stuck resending old messages must not look healthy.
-            has_progressed = result.error is None and any(not run.duplicate for run in result.runs)
-            if has_progressed:
-                self.last_post_s[results.author] = time.time()
-            if is_sighting:
-                self._senders.sender_seen(results.author, has_progressed=has_progressed)
-            call.trace.compared(result.comparisons)
+            is_disbanded = is_group and result.error is not None and result.error.applied is Applied.NO
+            if not is_disbanded:
+                if restrained is not None and result.error is restrained:
+                    self._restraint.rejected(results.author, restrained)
+                if rejection is not None:
+                    result = rejection.complete(result)
+                count_result(result)
+                call.trace.compared(result.comparisons)
             results.completed(pending, result)
 
         timeout_s = frame.timeout_ms / 1000 if frame.timeout_ms else defaults.timeout_s

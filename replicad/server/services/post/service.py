@@ -22,7 +22,8 @@ from replicad.errors import (
 from replicad.log.results import FrameResult
 from replicad.process.metric import Metric, Values
 from replicad.server.services.context import NodeContext, master_changed
-from replicad.server.services.post.intake import QUEUE_BYTES, Intake, SenderWatch
+from replicad.server.services.post.counts import SenderWatch
+from replicad.server.services.post.intake import QUEUE_BYTES, Intake
 from replicad.server.services.post.stream import PostStream
 from replicad.server.services.post.unary import UnaryPosts
 from replicad.server.services.restraint import RestraintService
@@ -73,7 +74,7 @@ class PostService(Service):
         return {
             "posts_total": {str(code): count for code, count in counts.by_code.items()},
             "post_duration_seconds": {concern: histogram.copy() for concern, histogram in counts.durations.items()},
-            "last_post_timestamp_seconds": {name: self._intake.last_post_s.get(name, 0) for name in writers},
+            "last_post_timestamp_seconds": {name: counts.last_post_s.get(name, 0) for name in writers},
             "queue_bytes": None if master is None else master.posts.queue_bytes,
             "queue_limit_bytes": QUEUE_BYTES,
         }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 from replicad.errors import SERVICE_ERRORS, Applied, IdConflict, OutcomeUnknown, Unavailable
 from replicad.log.results import FrameResult, Run
@@ -39,7 +40,7 @@ def test_the_process_is_reported_without_proc_stat(tmp_path: Path) -> None:
 
 
 def test_each_message_of_a_frame_counts_once_by_its_code() -> None:
-    counts = PostCounts()
+    counts = PostCounts(Mock())
     mixed = FrameResult(runs=[Run(0, 5, 10, False), Run(5, 2, 3, True)], errors=[(7, IdConflict())])
     for result in (mixed, FrameResult(error=Unavailable()), FrameResult(error=OutcomeUnknown())):
         counts.completed(result, messages=8, write_concern="all", duration_s=0.5)
