@@ -18,6 +18,7 @@ SUBCOMMANDS = {
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "attacks": Subcommand("attacks", "honest posts and alerts while one host attacks the cluster"),
     "tenants": Subcommand("tenants", "signed tokens for 5,000 tenants: cost, memory and fairness"),
+    "interfaces": Subcommand("interfaces", "CPU time per record of each way into and out of the log"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),
     "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),
     "archive": Subcommand("archive", "archiving, verifying and searching an archive"),

@@ -66,7 +66,7 @@ class Plan:
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=epilog(
         "Subcommands (see `python -m benchmarks SUBCOMMAND --help`):\n"
-        + "\n".join(f"  {name:8}  {subcommand.summary}" for name, subcommand in SUBCOMMANDS.items()),
+        + "\n".join(f"  {name:10}  {subcommand.summary}" for name, subcommand in SUBCOMMANDS.items()),
         """\
 Workloads (every post is signed and synced to disk on a majority):
   W1  sequential posts from one client

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from benchmarks import SUBCOMMANDS, compare, wrk
+from benchmarks import SUBCOMMANDS, compare, interfaces, wrk
 from benchmarks.others.postgresql import PostgreSql
 from replicad.dev import DevCluster, load
 from tests.support.clocks import LIBRARY
@@ -167,3 +167,13 @@ def test_compare_passes_on_only_the_options_after_the_separator() -> None:
     with patch.object(compare, "run", side_effect=compare.CompareError("stop")) as run:
         assert compare.main([str(compare.ROOT), "--rounds", "1", "--", "--workload", "W1"]) == 1
     assert run.call_args.kwargs == {"rounds": 1, "options": ["--workload", "W1"]}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_every_interface_is_measured_at_two_sizes(tmp_path: Path) -> None:
+    ran = CommandLine({}, module="benchmarks").run("interfaces", "--records", "20", "--dir", str(tmp_path))
+    assert ran.code == 0, ran.err
+    for name in (*interfaces.SHIPPERS, *interfaces.WRITERS, *interfaces.READERS):
+        assert re.findall(rf"^{name} +(\d+) ", ran.out, re.MULTILINE) == ["20", "200"]
+    assert not list(tmp_path.iterdir())
