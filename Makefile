@@ -34,7 +34,7 @@ RELEASE_READY := $(RELEASE_VENV)/.ready
 DOCS_READY := $(DOCS_VENV)/.ready
 
 # The parts of `make test-release`, the quickest first.
-GATE := gate-fuzz gate-sign-in gate-archive gate-faults gate-containers gate-packages gate-molecule
+GATE := gate-fuzz gate-sign-in gate-archive gate-speed gate-faults gate-containers gate-packages gate-molecule
 # The parts of `make test-all`. With `make test` and `make test-extended`, they run every test.
 ALL_SUITES := test-portability test-cluster test-thorough test-fuzz test-faults test-sources test-archive test-recipes test-runtime test-hosts test-containers test-dist test-molecule
 COVERED_TESTS := $(addprefix tests/,unit scenario property smoke simulation integration)
@@ -142,6 +142,12 @@ gate-sign-in:  ## sign in by group through oauth2-proxy
 
 gate-archive:  ## restore a cluster from an archive in MinIO
 	$(MAKE) test-archive ARGS="-k 'test_bucket.py and restore'"
+
+gate-speed: previous-release $(READY) deb  ## compare the packaged write speed with the previous release; needs an idle machine
+	scripts/apt_install.sh wrk
+	packaging/build-previous.sh
+	$(PY) -m benchmarks compare $(foreach dir,deb-previous deb,build/$(dir)/replicad-runtime_*_$$(dpkg --print-architecture).deb) \
+	    -- --size 100 --seconds 4s --messages 50000 $(addprefix --workload=,W1 W2 W6 W7 W8/64 W9)
 
 gate-faults: previous-release test-faults  ## run real clusters under network, disk and clock faults
 

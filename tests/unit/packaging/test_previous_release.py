@@ -74,7 +74,7 @@ def test_a_history_without_the_commit_has_no_previous_release(history: Path) -> 
     assert "is not in this history" in refused.stderr
 
 
-@pytest.mark.parametrize("target", ["test-release", "gate-faults", "gate-packages", "gate-molecule"])
+@pytest.mark.parametrize("target", ["test-release", "gate-speed", "gate-faults", "gate-packages", "gate-molecule"])
 def test_the_release_gate_requires_the_previous_release(history: Path, target: str) -> None:
     start_release(history, "1" * 40)
     (history / SCRIPT).chmod(0o755)
