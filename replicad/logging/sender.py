@@ -14,8 +14,19 @@ from replicad.client.substitutes import substitute_id
 from replicad.errors import Erased, ErrorVariant, Forbidden, IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.log.streams import id_in_stream, stream_of
 from replicad.logging.extras import with_fewer_extras
-from replicad.logging.spool import ENCRYPTED_SUFFIX, SUFFIX, LogMessage, MissingKey, Spool, SpoolFile, decode_entry
+from replicad.logging.spool import (
+    ENCRYPTED_SUFFIX,
+    READ_BYTES,
+    SUFFIX,
+    LogMessage,
+    MissingKey,
+    Spool,
+    SpoolFile,
+    decode_entry,
+)
 
+#: The pause after a small post. The entries are on disk, and a busy program's would otherwise get a batch each.
+GATHER_S = 0.02
 RETRY_S = 1.0  # delay after a failure; the client has already retried until its timeout
 
 #: Reports a message to the user. Must be called inside an ``except`` block, because ``logging.Handler.handleError``
@@ -90,7 +101,10 @@ class Sender:
         try:
             self._send_orphaned_files()
             while lines := self.spool.next_lines():
-                self.spool.mark_sent(self._send(lines))
+                sent_bytes = self._send(lines)
+                self.spool.mark_sent(sent_bytes)
+                if sent_bytes < READ_BYTES // 2:
+                    self._stopping.wait(GATHER_S)
                 self._send_orphaned_files()  # also check here, because a busy program's spool is never empty
         except Exception as error:  # the thread must survive any error
             is_outage = isinstance(error, ServiceError) and may_retry(error)
