@@ -15,10 +15,20 @@ from contextlib import closing
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 
-from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull, VerificationError, verify_evidence
+from replicad.client import (
+    Client,
+    NewMessage,
+    NotFound,
+    OffsetExpired,
+    StorageFull,
+    VerificationError,
+    evidence,
+    verify_evidence,
+)
 from replicad.dev.layout import CLUSTER
 from replicad.dev.process import node_env
 from replicad.storage.bootstrap import mark_new_cluster
@@ -80,7 +90,8 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         post(client, "old")
         receipt, _ = client.receipt("old-7", policy=policy)
         lines = client.evidence(text="old")
-        export = chain([next(lines), next(lines)], lines)
+        with patch.object(evidence, "MAX_RECEIPTS", 8):  # otherwise, one request would prove all of the records
+            export = chain([next(lines), next(lines)], lines)
         idle_at = client.add_consumer("idle", "end").position  # only its own record follows, which an archive needs
         begin = clocks.advance(0.5)
         clocks.days += 0.7
