@@ -267,6 +267,9 @@ def _syntax_fault(path: Path, text: str, exc: yaml.MarkedYAMLError) -> str:
         remedy = "indent with spaces, not tabs" if is_indentation else "replace the tab with a space"
     elif mark and mark.line < len(lines) and _BARE_IPV6.search(lines[mark.line]):
         remedy = 'quote IPv6 addresses, as in "[::1]:50052"'
+    elif "\xa0" in text:  # as pasted from a web page
+        line = text.count("\n", 0, text.index("\xa0")) + 1
+        remedy = f"replace the non-breaking space on line {line} with a space, or else {remedy}"
     description = f"{problem} {context}".strip()
     return f"{place}: not valid YAML: {description}; {remedy}"
 

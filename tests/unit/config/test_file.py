@@ -193,6 +193,7 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     ),
     "token": ("role:", "auth_token: hunter2hunter2\nrole:", "replicad.yaml:4: auth_token: a token", "set AUTH_TOKEN"),
     "tab": ("  - name: node-2", "\t- name: node-2", "replicad.yaml:12:1: not valid YAML:", "spaces, not tabs"),
+    "non-breaking space": ("role: master", "role:\xa0master", "replicad.yaml:4:1: not valid", "space on line 4"),
     "tab before comment": ("role: master", "role: master\t# first", "replicad.yaml:4:13: not valid", "with a space"),
     "octal": (
         "role:",
