@@ -85,7 +85,8 @@ async def _with_all_undecided(
 ) -> Explanation:
     """Count the undecided records of the whole range, because the headers precede the pages that would report them."""
     match = read_range.filter
-    if match.include_undecided or not (match.query or match.texts or match.has_times):
+    can_have_any = not match.include_undecided and (match.query or match.texts or match.has_times)
+    if not can_have_any or read_range.level == "local":  # uncommitted records cannot be counted
         return explanation
     request = count_request(
         match,

@@ -132,7 +132,7 @@ def test_the_rarest_values_are_one_click_away(page: Browser, site: Site) -> None
 
 def test_headers_sort_the_rows_and_the_csv(page: Browser, site: Site, tmp_path: Path) -> None:
     query = post_marked(site, [{"time": f"2023-05-0{day}T10:00:00Z", "n": day} for day in (2, 3, 1)])
-    change_requests(page, "url.replace(/limit=[0-9]+/, 'limit=2').replace('format=csv', 'format=csv&limit=2')")
+    change_requests(page, "url.replace(/limit=[0-9]+/, 'limit=2')")
     visit(page, q=query, clock="event", order="arrival", column="n", oldest="true")
     page.wait_for("#rows-state", "earliest arrival first")
     assert column(page, "n") == ["2", "3", "1"]
@@ -302,8 +302,9 @@ def test_a_forged_time_is_not_taken_for_sorted_and_can_be_found(page: Browser, s
     activate(page, "Not in the chart: 1 record dated in the future")
     page.wait_for("#rows-state", "Found 1 record")
     page.wait_for("#rows", "9999-12-31")
-    visit(page, q=query, clock="event", until="2024-01-01", live="true")  # it would never show a new record
-    wait_for_total(page, 1)
+    visit(page, q=query, clock="event", until="2024-01-01", live="true")  # the range would hide every new record
+    page.wait_for(".is-live")
+    page.wait_for("#rows", "9999-12-31")
 
 
 def test_implausible_dates_do_not_flatten_the_chart(page: Browser, site: Site) -> None:

@@ -142,7 +142,7 @@ def test_hostile_records_render_as_text(page: Browser, site: Site) -> None:
     assert page.texts("#record-fields bdi") == ["<b>", "\u2039U+2066\u203a", "offset", "1"]
     assert page.value("document.querySelectorAll('main img, dialog img, b').length") == 0
     close_record(page)
-    assert page.value("document.activeElement.ariaLabel") == f"Open record {marked}"
+    assert page.value("document.activeElement.id") == "scroller"  # a focused row would hold back new ones
 
     open_record(page, binary)
     assert page.texts("#payload")[0].split() == ["000000", "ff", "00", "61", "62", "..ab"]
