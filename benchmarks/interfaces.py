@@ -117,7 +117,7 @@ class Meter:
         assert rig.cluster is not None
         self._rig = rig
         self._directory = directory
-        self._node_pid = rig.cluster.pid(rig.cluster.master.name)
+        self._node_pid = rig.cluster.running()[rig.cluster.master.name]
         [self._gateway_pid] = set(_children(os.getpid())) - {self._node_pid}
         self._env = os.environ | rig.cluster.client_env()
         self._env |= {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "GATEWAY": f"http://{gateway}"}
@@ -128,15 +128,15 @@ class Meter:
         events = [payload_of(event).decode() for event in new_events(count)]
         (self._directory / "events").write_text("".join(f"{event}\n" for event in events))
         writers = {name: self._shipping(name, events) for name in SHIPPERS} | WRITERS
-        for number, (name, command) in enumerate(writers.items()):
-            stream = f"in-{number}-{count}"
+        streams = [f"in-{number}-{count}" for number in range(len(writers))]
+        for stream, (name, command) in zip(streams, writers.items(), strict=True):
             used = self._run(command, stream, count, is_read=False)
             stored = asyncio.run(self._indexed_count(stream))
             if stored != count:
                 sys.exit(f"{name} stored {stored} of {count} records")
             yield name, used
-        read = partial(self._run, stream=stream, count=count, is_read=True)
-        read(f"replicad-cli consumers add {stream} --from start")
+        read = partial(self._run, stream=streams[-1], count=count, is_read=True)
+        read("replicad-cli consumers add $REPLICAD_STREAM --from start")
         for name, command in (READERS | (BASELINES if shutil.which("jq") else {})).items():
             yield name, read(command)
 

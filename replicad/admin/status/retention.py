@@ -63,8 +63,10 @@ def archiver_down(master: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _how_to_release(master: Status, names: Iterable[str]) -> str:
-    """Return a clause on how to stop retention from waiting for these consumers, or "" if it waits for none."""
-    name = next((name for name in names if name in master.wait_for), None)
+    """Return a clause on how to stop retention from waiting for the slowest of these consumers, if it waits for any."""
+    positions = {consumer.name: consumer.position for consumer in master.consumers}
+    awaited = [name for name in names if name in master.wait_for]
+    name = min(awaited, key=lambda name: positions.get(name, 0), default=None)
     if name is None:
         return ""
     unlist = "" if master.wait_for_unset else "delete it from retention.wait_for and "
@@ -83,8 +85,7 @@ def consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
     age = period_text(max(consumer.lag_ms for consumer in late) / 1000)
     summary = f"The consumer {names} is late" if len(late) == 1 else f"The consumers {names} are late"
     remedy = "check the consuming program and its log, or remove the consumer if it is no longer used"
-    furthest_first = sorted(late, key=lambda consumer: consumer.position)
-    remedy += _how_to_release(master, [consumer.name for consumer in furthest_first])
+    remedy += _how_to_release(master, [consumer.name for consumer in late])
     return Verdict(Condition.WARNING, "consumer_late", f"{summary}: records have waited for {age}", remedy)
 
 

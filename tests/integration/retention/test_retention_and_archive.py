@@ -48,7 +48,9 @@ def test_by_default_retention_waits_for_every_archiver_that_an_admin_added(tmp_p
         eventually_true(lambda: "offsite" in client.status().retention_waits, what="it waits for the other archiver")
         assert client.status().begin == 0
         cli = CommandLine(clocks.cluster.client_env(), cwd=tmp_path)
-        assert "replicad-cli consumers remove offsite" in cli.succeeds("status").out
+        eventually_true(
+            lambda: "replicad-cli consumers remove offsite" in cli.succeeds("status").out, what="the remedy"
+        )
 
         cli.succeeds("consumers", "remove", "offsite")
         archive_program(clocks.cluster, tmp_path).succeeds("run", "--once", "archive")
