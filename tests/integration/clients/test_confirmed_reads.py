@@ -11,7 +11,7 @@ from aiohttp import ClientPayloadError
 
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
-from replicad.errors import ErrorVariant, Unavailable
+from replicad.errors import BadRequest, ErrorVariant, Unavailable
 from replicad.gateway.tuning import GatewayTuning
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
@@ -127,3 +127,11 @@ async def test_a_csv_download_that_loses_its_nodes_fails_visibly(tmp_path: Path)
                 await download()
     assert response.status == 200
     assert b"ERROR: this file is incomplete" in received.splitlines()[-1]
+
+
+async def test_an_invalid_query_is_reported_even_without_a_master(cluster: DevCluster) -> None:
+    for other in ("node-1", "node-3"):
+        cluster.send_signal(other, signal.SIGSTOP)
+    async with client_of(cluster, "node-2") as client:
+        with pytest.raises(BadRequest):
+            await client.count(query="user:(")

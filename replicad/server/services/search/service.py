@@ -22,6 +22,7 @@ from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.catalog import SearchIndex
 from replicad.search.index.splits import IndexLimits
 from replicad.search.process.pool import ProcessFailed, ProcessPool
+from replicad.search.request import ParsedRequest
 from replicad.server.services.context import NodeContext
 from replicad.server.services.reading.confirmation import ConfirmationService
 from replicad.server.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
@@ -150,8 +151,7 @@ class SearchService(Service):
         """Search a prefix of the requested range, and return a response with the offset at which to continue."""
         check_texts(request.filter.texts)
         call.trace.set_filter(request.filter, count_by=[*request.by, *filter(None, [request.distinct, request.sum])])
-        parsed = await self._responder.parse(request, call.principal, call.share)
-        response.size = await self._readable_size(request)
+        parsed, response.size = await self._parse_with_size(call, request)
         response.begin = self._runtime.store.begin
         start = response.begin if request.from_offset is None else request.from_offset
         await self._reader.check_kept(start)
@@ -190,6 +190,15 @@ class SearchService(Service):
         else:  # the index counts records without reporting their offsets
             call.trace.returned(response.total, [searched], only_system=False)
         return response.SerializeToString()
+
+    async def _parse_with_size(self, call: Call, request: public.ReadRequest) -> tuple[ParsedRequest, int]:
+        """Parse the request while the master confirms the log size. An invalid request's error takes precedence."""
+        sizing = asyncio.create_task(self._readable_size(request))
+        try:
+            return await self._responder.parse(request, call.principal, call.share), await sizing
+        finally:
+            if not sizing.cancel() and not sizing.cancelled():
+                sizing.exception()  # or asyncio would log it
 
     async def _readable_size(self, request: public.ReadRequest) -> int:
         try:
