@@ -482,6 +482,8 @@ class Monitor:
     def _settings_problem(self) -> str:
         """Describe the setting groups in which this node differs from most peers, or return ""."""
         pings = self._last_pings()
+        if all(ping.digests == self._settings.digests for ping in pings.values()):
+            return ""
         groups: list[str] = []
         nodes: set[str] = set()
         for digest in self._settings.digests:
