@@ -7,6 +7,8 @@ import errno
 import os
 import resource
 import socket
+import struct
+from array import array
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
@@ -24,6 +26,16 @@ CHECK_INTERVAL_S = 1.0
 _ANY_IPV4 = "0.0.0.0"  # noqa: S104 - used only if the operator requested all addresses
 _ANY_IPV6 = "::"
 _LISTEN = "0A"  # TCP_LISTEN in include/net/tcp_states.h
+_SO_ATTACH_FILTER = 26  # see socket(7)
+_SO_DETACH_FILTER = 27
+#: A socket filter in classic BPF. Connections that are accepted in the meantime inherit it, so it drops nothing else.
+_DROP_SYN = array(
+    "B",
+    struct.pack("HBBI", 0x30, 0, 0, 13)  # load the TCP flags
+    + struct.pack("HBBI", 0x45, 0, 1, 0x02)  # unless SYN is set, skip the next instruction
+    + struct.pack("HBBI", 0x06, 0, 0, 0)  # drop the packet
+    + struct.pack("HBBI", 0x06, 0, 0, 0xFFFFFFFF),  # keep it
+)
 
 
 def raise_file_limit() -> None:
@@ -55,6 +67,16 @@ def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
         raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change {key}") from exc
     server.setblocking(False)
     return server
+
+
+def defer_connections(listener: socket.socket, is_deferring: bool) -> None:
+    """Start or stop dropping connection attempts, which the clients' kernels repeat a second later. Raises OSError."""
+    if is_deferring:
+        address, _ = _DROP_SYN.buffer_info()
+        program = struct.pack("HP", len(_DROP_SYN) // 8, address)  # struct sock_fprog
+        listener.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+    else:
+        listener.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
 
 def bind_error(host: str, port: int) -> int:

@@ -6,6 +6,9 @@ shuts them down, which gRPC treats as a client disconnect.
 
 gRPC cannot delay a new connection either. While any address is on probation, we raise SO_RCVLOWAT on the listening
 socket. Accepted sockets inherit it, so the kernel does not report their TLS ClientHello to gRPC until we lower it.
+
+A burst of connections can fill a port faster than we inspect them, and gRPC then refuses honest clients too. We
+therefore count the open files more often, and make new connections wait until we have caught up.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ import stat
 import struct
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
@@ -27,7 +30,7 @@ from replicad.config.live import LiveConfig
 from replicad.errors import RateLimited
 from replicad.limits.callers import entry_of
 from replicad.limits.shares import SHARE
-from replicad.net.listening import max_connections
+from replicad.net.listening import defer_connections, max_connections
 from replicad.process.resources import memory_limit_bytes, rss_bytes
 from replicad.server.transport.connections import Address, Connection, largest_buffers
 from replicad.server.transport.gate import Gate
@@ -84,19 +87,24 @@ class Sockets:
         self._connections = gate.connections
         self._ports = {port for _, port in map(host_and_port, cluster_ports(config).values())}
         # Other nodes must never wait for admission, and only with TLS do they have a port of their own.
-        _, token_port = host_and_port(config.listen)
-        self._holding_port = token_port if config.tls else None
+        _, self._token_port = host_and_port(config.listen)
+        self._holding_port = self._token_port if config.tls else None
         self._message_bytes = max_message_bytes(live)
         self._scarce_memory_bytes = memory_limit_bytes() // 2
         self.limit = max_connections(config.limits.sockets)
         self.count = 0  # the highest connection count of any port
         self._sockets: dict[int, _Socket] = {}  # by inode, oldest first
         self._is_holding = False
+        self._listeners: dict[int, int] = {}  # the token port's descriptors, by inode
+        self._is_paused = False
+        self._scanned_files = 0  # open at the last scan
+        self._other_files = 0  # of those, all but the fullest port's connections
 
     async def run(self) -> None:
         """Check the sockets periodically until canceled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_for_abuse())
+            tasks.create_task(self._watch_for_bursts())
             tasks.create_task(self._watch_for_crowding())
 
     async def _watch_for_abuse(self) -> None:
@@ -108,9 +116,9 @@ class Sockets:
             self._connections.step(now - stepped_at)
             stepped_at = now
             memory_bytes = rss_bytes()
-            is_urgent = (
-                self._connections.has_probation or self._is_holding or memory_bytes > checked_bytes + GROWTH_BYTES
-            )
+            was_paused = self._is_paused
+            has_grown = memory_bytes > checked_bytes + GROWTH_BYTES
+            is_urgent = self._connections.has_probation or self._is_holding or was_paused or has_grown
             if is_urgent or now - checked_at >= CHECK_INTERVAL_S:
                 with suppress(OSError):  # out of file descriptors, which net.listening reports
                     await self._scan()
@@ -118,7 +126,10 @@ class Sockets:
                 await self._measure(elapsed_s=now - checked_at)
                 self._limit_memory(is_scarce=memory_bytes > self._scarce_memory_bytes)
                 self._close_floods()
+                self._close_silent()
                 self._admit()
+                if was_paused:
+                    self._set_paused(False)
                 checked_at = now
                 checked_bytes = memory_bytes
 
@@ -126,7 +137,8 @@ class Sockets:
         """Find the new sockets among this process's files, and forget the closed ones."""
         self._is_holding = self._connections.has_probation
         descriptors = {}  # by inode
-        async for name in _gradually(os.listdir("/proc/self/fd")):  # noqa: PTH208 - only the names are needed
+        names = _descriptor_names()
+        async for name in _gradually(names):
             with suppress(OSError):  # closed in the meantime
                 file = os.fstat(int(name))
                 if stat.S_ISSOCK(file.st_mode):
@@ -138,6 +150,27 @@ class Sockets:
         async for inode in _gradually(sorted(descriptors.keys() - self._sockets.keys())):
             with suppress(OSError), _borrow_socket(descriptors[inode], inode) as borrowed:
                 self._inspect(borrowed, inode)
+        self._other_files = len(names) - max(map(len, self._by_port(self._sockets.values())))
+        self._scanned_files = len(names)
+
+    def _by_port(self, sockets: Collection[_Socket]) -> list[list[_Socket]]:
+        return [[known for known in sockets if known.port == port] for port in self._ports]
+
+    async def _watch_for_bursts(self) -> None:
+        """Pause the token port if new connections could fill it before the next check has made room."""
+        while True:
+            await asyncio.sleep(STEP_S)
+            with suppress(OSError):
+                files = len(_descriptor_names())
+                room = self.limit - (files - self._other_files)
+                if room < min(files - self._scanned_files, self.limit // 2) and not self._is_paused:
+                    self._set_paused(True)
+
+    def _set_paused(self, is_paused: bool) -> None:
+        self._is_paused = is_paused
+        for inode, descriptor in self._listeners.items():
+            with suppress(OSError), _borrow_socket(descriptor, inode) as listener:
+                defer_connections(listener, is_paused)
 
     def _inspect(self, borrowed: socket.socket, inode: int) -> None:
         """Track a socket that a gRPC port has accepted. For the listener, start or stop holding. Raises OSError."""
@@ -147,6 +180,8 @@ class Sockets:
         if port not in self._ports:
             return
         if borrowed.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+            if port == self._token_port:
+                self._listeners[inode] = borrowed.fileno()
             if port == self._holding_port:
                 borrowed.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, HOLD_BYTES if self._is_holding else 1)
             return
@@ -204,6 +239,33 @@ class Sockets:
                 )
                 _shut_down(known)
 
+    def _close_silent(self) -> None:
+        """Close connections that have sent nothing, once they take half the room that the others leave on a port.
+
+        gRPC clients speak first, so these need no grace period, during which they could fill the port.
+        """
+        for sockets in self._by_port(self._open_sockets()):
+            silent: defaultdict[Address, list[_Socket]] = defaultdict(list)
+            for known in sockets:
+                if not (known.received_bytes or known.is_held or known.connection.principal):
+                    silent[known.connection.address].append(known)
+            count = sum(map(len, silent.values()))
+            if count <= self.limit - len(sockets):
+                continue
+            for address, crowd in silent.items():
+                if 2 * len(crowd) * len(silent) >= count:  # spare the addresses with far fewer than the average
+                    self._report_crowding(_Owner(host=address.host), idle=len(crowd), total=len(sockets))
+                    address.penalize()
+                    for known in crowd:
+                        _shut_down(known)
+
+    def _report_crowding(self, owner: _Owner, *, idle: int, total: int) -> None:
+        text = (
+            f"closing {idle} idle connections from {owner.principal or owner.host}: a port has {total} "
+            f"of {self.limit} connections (limits.sockets); stop that client or block its address in a firewall"
+        )
+        self._gate.limit_log.reached("sockets", text, principal=owner.principal, peer=owner.host)
+
     def _report(self, limit: Limit, connection: Connection, why: str) -> None:
         host = connection.address.host
         text = f"disconnecting {connection.owner or 'a client'} at {host}: {why}"
@@ -233,7 +295,7 @@ class Sockets:
         """Update ``count`` and close idle connections on any port above three quarters of its limit."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            by_port = [[known for known in self._open_sockets() if known.port == port] for port in self._ports]
+            by_port = self._by_port(self._open_sockets())
             self.count = max(map(len, by_port))
             if self.count >= self.limit:  # gRPC does not report the connections that it refuses
                 text = f"refusing new connections: a port has all {self.limit} that limits.sockets allows"
@@ -255,11 +317,7 @@ class Sockets:
         for owner in sorted(idle, key=lambda owner: len(idle[owner]), reverse=True):
             if count <= SHARE * self.limit:
                 return
-            text = (
-                f"closing {len(idle[owner])} idle connections from {owner.principal or owner.host}: a port has {count} "
-                f"of {self.limit} connections (limits.sockets); stop that client or block its address in a firewall"
-            )
-            self._gate.limit_log.reached("sockets", text, principal=owner.principal, peer=owner.host)
+            self._report_crowding(owner, idle=len(idle[owner]), total=count)
             for number, known in enumerate(idle[owner], start=1):
                 if not known.connection.calls:  # an RPC may have started during a pause
                     _shut_down(known)
@@ -268,6 +326,10 @@ class Sockets:
                         known.connection.address.penalize()
                     await asyncio.sleep(CLOSE_PAUSE_S)
             count -= len(idle[owner])
+
+
+def _descriptor_names() -> list[str]:
+    return os.listdir("/proc/self/fd")  # noqa: PTH208 - only the names are needed
 
 
 async def _gradually(items: Iterable[T]) -> AsyncIterator[T]:

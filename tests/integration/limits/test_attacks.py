@@ -55,6 +55,14 @@ async def test_attack_on_the_gateway_causes_no_failed_post(name: str, tmp_path: 
 
 
 @SLOW
+async def test_burst_of_idle_connections_causes_no_failed_post(tmp_path: Path) -> None:
+    with attacked_cluster(tmp_path) as site:
+        outcome = await site.attack("idle-grpc", seconds=ATTACK_S)
+        assert "event=limit_reached reason=sockets" in site.cluster.master.log_file.read_text()
+    assert (outcome.failures, outcome.elections) == ([], 0)
+
+
+@SLOW
 async def test_clients_at_a_flooding_address_can_still_connect(tmp_path: Path) -> None:
     with attacked_cluster(tmp_path) as site:
         outcome = await site.attack("anonymous-flood", seconds=ATTACK_S, sources=["127.0.0.1"])

@@ -9,7 +9,7 @@ import socket
 import pytest
 
 from replicad.net import listening
-from replicad.net.listening import max_connections
+from replicad.net.listening import defer_connections, max_connections
 
 
 @pytest.mark.parametrize(
@@ -41,3 +41,18 @@ def test_either_wildcard_covers_ipv4_and_ipv6(wildcard: str) -> None:
             socket.create_connection((host, server.getsockname()[1])).close()
     with listening.listening_socket("::1", 0, key="--listen") as server:
         assert listening.bind_error(wildcard, server.getsockname()[1]) == errno.EADDRINUSE
+
+
+def test_deferred_connection_is_neither_refused_nor_accepted_until_later() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket() as client:
+        listener.settimeout(0.05)
+        defer_connections(listener, True)
+        client.setblocking(False)
+        client.connect_ex(listener.getsockname())
+        with pytest.raises(TimeoutError):
+            listener.accept()
+        defer_connections(listener, False)
+        listener.settimeout(30)
+        accepted, address = listener.accept()
+        accepted.close()
+        assert address == client.getsockname()
