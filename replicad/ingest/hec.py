@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping
 
 from replicad.ingest.batch import Selection
 from replicad.ingest.entry import OWN_HEADERS, TRUNCATED, Entry, Flaw, canonical_json, marked, short_text
-from replicad.ingest.json_stream import check_one_value, members_of, skip_value
+from replicad.ingest.json_stream import members_of, skip_value
 from replicad.ingest.lookahead import Lookahead
 from replicad.ingest.stream import Parser, Stream, Work
 from replicad.log.record import MAX_HEADER_KEY_BYTES, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER, header_key_fault
@@ -101,7 +101,6 @@ def _unwrap(envelope: Entry, defaults: Mapping[str, str]) -> Iterator[Entry | No
     """Yield an envelope's event. Raises ValueError, before yielding an entry, if the envelope is not JSON."""
     if envelope.flaw not in (None, Flaw.NO_ID):
         raise ValueError(envelope.flaw.detail)
-    yield from check_one_value(envelope.payload)
     event = b"null"
     event_count = 0
     headers = _Headers(envelope.headers)

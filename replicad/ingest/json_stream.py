@@ -36,13 +36,18 @@ DECODED_BRACKETS = 500
 Pointer = tuple[str, ...]
 
 _SPACE = re.compile(rb"[ \t\r\n]*").match
+_TEXT = rb'[^"\\]*+(?:\\.[^"\\]*+)*'  # between a string's quotes
+_OTHER = rb'[^"\[\]{}]*+'
+_FLAT = rb'%b(?:"%b"%b)*' % (_OTHER, _TEXT, _OTHER)  # contains no brackets outside strings
 #: Matches from inside a string up to its closing quote.
-_TO_QUOTE = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL).match
+_TO_QUOTE = re.compile(_TEXT, re.DOTALL).match
 #: Matches up to the next bracket, or up to a string that extends beyond the window.
-_TO_BRACKET = re.compile(rb'[^"\[\]{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"\[\]{}]*)*', re.DOTALL).match
+_TO_BRACKET = re.compile(_FLAT, re.DOTALL).match
 #: Matches the longest prefix that does not end inside a string.
-_WHOLE_STRINGS = re.compile(rb'[^"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"]*)*', re.DOTALL).match
-STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
+_WHOLE_STRINGS = re.compile(rb'[^"]*+(?:"%b"[^"]*+)*' % _TEXT, re.DOTALL).match
+STRING = re.compile(rb'"%b"' % _TEXT, re.DOTALL)
+#: Matches a short member name without escapes, and its colon.
+_PLAIN_NAME = re.compile(rb'[ \t\r\n]*+"([^"\\]{0,256}+)"[ \t\r\n]*+:').match
 #: For bytes.translate: brackets become the signed bytes 1 and -1, and all other bytes are deleted.
 _SIGNS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 _NOT_BRACKETS = bytes(set(range(256)) - set(b"[{]}"))
@@ -159,17 +164,39 @@ def _collect_scalars(
 def members_of(content: bytes, *, strict: bool = False) -> Iterator[tuple[str, bytes] | None]:
     """Yield a JSON object's (name, value) pairs. If the content is not an object, no pairs are produced.
 
-    A yielded None lets other requests run. A member whose name exceeds NAME_BYTES is skipped, or raises ValueError if
-    ``strict`` is set.
+    A yielded None lets other requests run. A member whose name exceeds NAME_BYTES is skipped. With ``strict``, it
+    raises ValueError, as does content that is not exactly one JSON value.
+    """
+    stream = Stream(content)
+    if (yield from _peek(stream)) == b"{":
+        for name in _steps(stream, strict=strict):
+            yield None
+            if name is not None:
+                value = yield from _value(stream, constants=_CONSTANTS)
+                yield name, value.content
+    elif strict:
+        yield from skip_value(stream)
+    if strict:
+        yield from _end(stream)
+
+
+def elements_named(content: bytes, name: str) -> Iterator[bytes | None]:
+    """Yield the elements of each of a JSON object's arrays called ``name``. Null counts as an empty array.
+
+    A yielded None lets other requests run.
     """
     stream = Stream(content)
     if (yield from _peek(stream)) != b"{":
         return
-    for name in _steps(stream, strict=strict):
+    for member_name in _steps(stream):
         yield None
-        if name is not None:
-            value = yield from _value(stream, constants=_CONSTANTS)
-            yield name, value.content
+        if member_name == name and (yield from _take(stream, b"[")):
+            for element in _elements(stream):
+                yield None if element is None else element.content
+        elif member_name is not None:
+            value = yield from _value(stream, keep_bytes=0, constants=_CONSTANTS)
+            if member_name == name and value.content != b"null":
+                raise ValueError(f"{name} is not a JSON array")
 
 
 def _steps(stream: Stream, *, strict: bool = False) -> Iterator[str | None]:
@@ -195,6 +222,9 @@ def _steps(stream: Stream, *, strict: bool = False) -> Iterator[str | None]:
 
 def _name(stream: Stream) -> Work[str | None]:
     """Read an object member's name and the colon after it. Return None if the name exceeds NAME_BYTES."""
+    if plain := _PLAIN_NAME(stream.data, stream.at):
+        stream.at = plain.end()
+        return plain[1].decode(errors="replace")
     name = yield from _value(stream, keep_bytes=NAME_BYTES)
     if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
         raise ValueError("a JSON object member has no name")
@@ -214,14 +244,19 @@ def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsi
     Each element is truncated to ``keep_bytes``. A yielded None lets other requests run.
     """
     yield from enter_array(stream, pointer)
+    yield from _elements(stream, keep_bytes=keep_bytes)
+    if pointer:  # each pointer segment opened one bracket
+        yield from _read_enclosed(stream, depth=len(pointer), keep_bytes=0)
+    yield from _end(stream)
+
+
+def _elements(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Iterator[Value | None]:
+    """Yield the elements of an array whose opening bracket has been consumed."""
     has_more = not (yield from _take(stream, b"]"))
     while has_more:
         element = yield from _value(stream, keep_bytes=keep_bytes)
         yield element
         has_more = yield from _comma(stream, b"]")
-    if pointer:  # each pointer segment opened one bracket
-        yield from _read_enclosed(stream, depth=len(pointer), keep_bytes=0)
-    yield from _end(stream)
 
 
 def enter_array(stream: Stream, pointer: Pointer) -> Work[None]:
@@ -308,6 +343,8 @@ def _go_to_index(stream: Stream, index: int) -> Work[bool]:
 
 def _peek(stream: Stream) -> Work[bytes]:
     """Skip whitespace and return the next byte without consuming it, or b"" at EOF."""
+    if (byte := stream.data[stream.at : stream.at + 1]) > b" ":
+        return byte
     while True:
         stream.at = _end_of(_SPACE(stream.data, stream.at))
         if stream.at < len(stream.data) or not (yield from stream.more()):

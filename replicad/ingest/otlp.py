@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 from replicad.errors import ServiceError
 from replicad.ingest.entry import Entry, Flaw, canonical_json, marked, short_text
-from replicad.ingest.json_stream import check_one_value, elements_at, members_of, value_at
+from replicad.ingest.json_stream import check_one_value, elements_named, members_of, value_at
 from replicad.ingest.stream import Stream, Work
 from replicad.log.parsing import fields_in, parse_request
 from replicad.log.source_ids import HASH_CHARS
@@ -304,14 +304,7 @@ def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
     """
     if name == "resourceLogs":  # top level: reject trailing data, which would otherwise be lost
         yield from check_one_value(content)
-    for member in members_of(content):
-        yield None
-        if member is None:
-            continue
-        member_name, array = member
-        if member_name == name and array != b"null":
-            for element in elements_at(Stream(array), ()):
-                yield None if element is None else element.content
+    yield from elements_named(content, name)
 
 
 def _json_has_only(content: bytes, names: tuple[str, ...]) -> Work[bool]:
@@ -346,7 +339,7 @@ def _json_decode(content: bytes, kind: str) -> Fields:
     # Every value follows a comma or an opening bracket, so counting those gives an upper bound.
     if len(content) > MAX_FIELDS and sum(map(content.count, (b",", b"[", b"{"))) > MAX_FIELDS:
         raise ValueError("too many fields")
-    members = _without_null(json.loads(content.decode(errors="replace"), strict=False))
+    members = _without_null(_DECODE_JSON(content.decode(errors="replace")))
     attributes = _json_map(members.get("attributes", ()))
     if kind == "resource":
         return attributes
@@ -412,6 +405,7 @@ def _string(value: object) -> str:
     return value
 
 
+_DECODE_JSON = json.JSONDecoder(strict=False).decode
 _SEVERITIES = [
     f"SEVERITY_NUMBER_{level}{step}"
     for level in ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
