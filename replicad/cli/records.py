@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -133,7 +133,7 @@ class RecordPrinter:
 
         A record without an event time keeps its arrival time. The user is notified the first time this happens.
         """
-        event = _event_of(record, explanation.event_time_fields)
+        [event] = _events_of([record], explanation.event_time_fields)
         if not (self._has_undated or explanation.has_undated) and "true" in event.values("@undated"):
             self._has_undated = True
             self._output.note("records without an event time show their arrival time; find them with @undated:true")
@@ -146,7 +146,7 @@ class RecordPrinter:
     def _print_fields(self, records: Sequence[Record], event_time_fields: Sequence[str]) -> None:
         output = self._output
         names = self._fields
-        rows = {record.offset: self._cells_of(_event_of(record, event_time_fields)) for record in records}
+        rows = {event.record.offset: self._cells_of(event) for event in _events_of(records, event_time_fields)}
         present = {name for cells in rows.values() for name, values in zip(names, cells, strict=True) if values}
         self._missing = [name for name in self._missing if name not in present]
         if output.json:
@@ -184,18 +184,20 @@ def _in_pipe(values: Sequence[str]) -> str:
     return value_in_pipe(values[0] if values else None)
 
 
-def _event_of(record: Record, event_time_fields: Sequence[str] = ()) -> Event:
-    """Wrap the record in an :class:`Event`, which exposes its fields as queries see them."""
+def _events_of(records: Sequence[Record], event_time_fields: Sequence[str] = ()) -> Iterator[Event]:
+    """Wrap each record in an :class:`Event`, which exposes its fields as queries see them."""
     from replicad.query.event import Event, time_fields_with  # noqa: PLC0415 - would slow down startup
 
-    return Event(record, time_fields_with(event_time_fields))
+    time_fields = time_fields_with(event_time_fields)
+    return (Event(record, time_fields) for record in records)
 
 
 def journal_line(record: Record) -> str:
     """Format a systemd journal entry like journalctl, minus the timestamp. Return "" for other records."""
     if b'"__REALTIME_TIMESTAMP"' not in record.payload:
         return ""
-    cells = list(map(_event_of(record).values, _JOURNAL_FIELDS))
+    [event] = _events_of([record])
+    cells = list(map(event.values, _JOURNAL_FIELDS))
     if any(len(values) > 1 for values in cells):  # journalctl encodes binary values as byte arrays
         return ""
     timestamp, message, host, identifier, command, pid = map("".join, cells)

@@ -316,9 +316,9 @@ class Event:
             return (self._payload_cell(),)
         if name in TIME_FIELDS:
             return (time_text(self.time_ms(name), zone),)
-        if is_builtin_field(name):
-            return self.values(name)
         prefix = f"{name}."
+        if is_builtin_field(name) or prefix not in "".join(self.fields):  # much faster than testing each name
+            return self.values(name)
         inside = {
             path.removeprefix(prefix): values[0] if len(values) == 1 else values
             for path, values in self.fields.items()
