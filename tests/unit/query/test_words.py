@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import re
 import time
 from cProfile import Profile
@@ -10,6 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
+from replicad.query import words
 from replicad.query.escapes import ESCAPE_LEVELS, readings_of
 from replicad.query.scanning import STEP_BYTES, matches_in, position_of
 from replicad.query.text import Payload, pattern_test
@@ -80,3 +82,14 @@ def test_a_reading_without_the_letters_of_a_word_is_not_split_into_words() -> No
 def test_a_mark_is_not_composed_with_an_ascii_separator() -> None:
     payload = "a=\u0338 <\ufe00\u0338".encode()
     assert fold(payload) == "a=\u0338 <\u0338".encode()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_converting_only_the_non_ascii_stretch_changes_nothing(seed: int) -> None:
+    rng = random.Random(seed)
+    parts = [*(text.encode() for text in 'aIi1 ="\u0301\u0307\u0338éİß删ก\uff21\ufe0f\u2122\ufb01'), b"\xff", b"\xe2"]
+    for _ in range(2000):
+        piece = b"".join(rng.choices(parts, k=rng.randrange(8)))
+        folded = words._fold_unicode(piece.lower())
+        assert words.fold(piece) == folded, piece
+        assert words.spaced_words(folded).split() == words._separate_unicode(folded.translate(words._ASCII)).split()

@@ -46,7 +46,7 @@ def test_a_damaged_split_is_scanned_and_then_rebuilt(
 ) -> None:
     [split] = log.index.splits
     assert count(log) == RECORDS
-    damage(Path(split.path, "words.txt"))
+    damage(next(Path(split.path).glob("*.words")))
     if restarts:  # a node adopts its splits without hashing them
         log.index.splits = ()
         log.index.check(Path(split.path), commit_size=RECORDS, only_manifest=True)
