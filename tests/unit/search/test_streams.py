@@ -25,6 +25,7 @@ from replicad.search.engine import collectors, execution, lookup, planner
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.engine.planner import MAX_ISOLATED_WORDS
 from replicad.search.engine.prefilter import BlockBytes
+from replicad.search.engine.terms import SplitTerms
 from replicad.search.index.documents import WORDS
 from replicad.search.index.splits import IndexLimits
 from replicad.search.process import pool as process
@@ -94,11 +95,10 @@ def steps_beside(directory: Path, other: object) -> list[object]:
     """Return the responses for some streams, and all record bytes and index results that were used for them."""
     all_steps: list[object] = []
     steps: list[object] = []  # of one query
-    searcher_for = lookup._searcher_for
 
     class RecordingSearcher:
-        def __init__(self, split: Any) -> None:
-            self._searcher = searcher_for(split)
+        def __init__(self, searcher: Any) -> None:
+            self._searcher = searcher
 
         def __getattr__(self, name: str) -> Any:
             def call(*arguments: Any, **options: Any) -> Any:
@@ -108,6 +108,10 @@ def steps_beside(directory: Path, other: object) -> list[object]:
 
             return call
 
+    def recording_terms(searcher: Any, streams: Any) -> SplitTerms:
+        recording: Any = RecordingSearcher(searcher)
+        return SplitTerms(recording, streams)
+
     def block_bytes(*arguments: Any) -> BlockBytes:
         block = BlockBytes(*arguments)
         steps.append(block.content)
@@ -115,7 +119,7 @@ def steps_beside(directory: Path, other: object) -> list[object]:
 
     with (
         closing(SearchedLog(directory, LIMITS, SearchLimits(call_work=1, pause_s=60))) as log,
-        patch.object(lookup, "_searcher_for", RecordingSearcher),
+        patch.object(lookup, "SplitTerms", recording_terms),
         patch.object(execution, "BlockBytes", block_bytes),
     ):
         own = {"user": "mira", "time": 1_700_000_000}

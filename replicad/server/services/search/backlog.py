@@ -26,7 +26,7 @@ from replicad.query.event import AUTHOR, Event
 from replicad.query.record import RecordData
 from replicad.query.values import Equals, EqualsIgnoringCase
 from replicad.search.engine.execution import SearchLimits
-from replicad.search.engine.planner import IndexQuery
+from replicad.search.engine.index_query import IndexQuery
 from replicad.search.engine.prefilter import in_streams
 from replicad.search.index.catalog import SearchIndex
 from replicad.search.offsets import cut_at_multiples

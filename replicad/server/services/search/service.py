@@ -86,7 +86,7 @@ class SearchService(Service):
         """Stop using splits and cached hints that may reveal what these orders have erased."""
         if orders != self._index.orders:
             self._index.set_orders(orders)
-            self._responder.hints.clear_caches()
+            self._responder.clear_caches()
         self._knows_orders.set()
 
     def has_deleted(self, orders: Orders) -> bool:

@@ -134,7 +134,7 @@ def _with_short_calls(init: Any, self: SearchResponder, *args: Any) -> None:
     init(self, runtime, reader, index, pool, _SHORT_CALLS)
     # Let field discovery finish in one call. Otherwise it would resume with each tail response, and the number of those
     # depends on timing.
-    self.hints._recent_fields = RecentFields(
+    self._hints._recent_fields = RecentFields(
         runtime, SearchRunner(runtime, reader, index, pool, replace(_NO_PAUSE, call_work=1 << 60))
     )
 
