@@ -96,8 +96,8 @@ def disk_rows(results: Results, events: int) -> Iterator[Row]:
 
 def search_rows(timings: Mapping[str, Timing]) -> Iterator[Row]:
     for query, timing in timings.items():
-        if PostgreSql.name in timing.times_ms:
-            yield Row(f"W10: {query} query", "ms", timing.times_ms)
+        if PostgreSql.name in timing.first_ms:
+            yield Row(f"W10: {query} query, first run", "ms", dict(timing.first_ms))
 
 
 def markdown(rows: Sequence[Row], systems: Sequence[str]) -> str:

@@ -10,11 +10,16 @@ from pathlib import Path
 from zlib import crc32
 
 from benchmarks.mixed_events import BATCH_EVENTS, Event, event_batch, json_text, mixed_events
-from benchmarks.search.queries import QUIET_STREAM, Answer, history_queries, queries
+from benchmarks.search.queries import FIRST_RUNS, QUIET_STREAM, Answer, first_queries, history_queries, queries
 
 ALL_STREAMS = "tenant.*"
 FIRST_STREAM = "tenant.0"
 QUIET_EVENTS = range(7, 100_000, 500)  # those of QUIET_STREAM, whose sender has long been retired
+
+
+def variant_names(name: str) -> list[str]:
+    """Return the keys of a query's first-run variants in ``Dataset.all_queries``."""
+    return [f"{name}/{number}" for number in range(FIRST_RUNS)]
 
 
 class Dataset:
@@ -28,6 +33,8 @@ class Dataset:
         self._rare_number = middle_batch * BATCH_EVENTS
         self.queries = queries(sample[0]["eventID"])
         self.all_queries = self.queries | history_queries(sample[0]["eventID"])
+        for name, variants in first_queries([event["eventID"] for event in sample[1 : 1 + FIRST_RUNS]]).items():
+            self.all_queries |= zip(variant_names(name), variants, strict=True)
         # The checksum prevents the reuse of data from a different version of the generator.
         self.directory = parent.resolve() / f"{size}x{streams}-{crc32(repr([sample, QUIET_EVENTS]).encode()):08x}"
 

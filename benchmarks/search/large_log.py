@@ -12,6 +12,7 @@ from benchmarks.scale.operations import evict
 from benchmarks.search.dataset import Dataset
 from benchmarks.search.engine import progress
 from benchmarks.search.node import Node
+from benchmarks.search.queries import history_queries
 from benchmarks.search.timing import Timing, time_query
 from benchmarks.search.usage import Meter
 
@@ -24,7 +25,7 @@ def measure(node: Node, dataset: Dataset, *, memory_mib: int, names: Sequence[st
     timings = {}
     with memory_limited(memory_mib * MIB) as prefix, node.session(prefix) as session, Meter(session.pid) as meter:
         session.execute(dataset.queries["common-word"])  # starts a search process
-        for name in names or dataset.all_queries:
+        for name in names or [*dataset.queries, *history_queries(rare_id="")]:
             query = dataset.all_queries[name]
             _drop_page_cache(session.pid)
             cold = session.execute(query)

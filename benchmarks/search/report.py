@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from statistics import geometric_mean
 
 from benchmarks.rig import MIB
 from benchmarks.search.post_latency import EARLY_REBUILD, IDLE, LATE_REBUILD, SCAN, Results
@@ -22,7 +23,15 @@ def query_table(timings: Mapping[str, Timing], systems: Sequence[str]) -> str:
             title += f", **wrong in {system}**"
             notes.append(f"Mismatch in {name}: {system} returned {difference}.")
         rows[title] = timing.times_ms
-    return "\n\n".join([_table("Query (records in the result), ms", rows, systems), *notes])
+    tables = [_table("Query (records in the result), ms", _with_mean(rows), systems)]
+    if first_runs := {name: dict(timing.first_ms) for name, timing in timings.items() if timing.first_ms}:
+        tables.insert(0, _table("First run with a new value, ms", _with_mean(first_runs), systems))
+    return "\n\n".join([*tables, *notes])
+
+
+def _with_mean(rows: _Rows) -> _Rows:
+    systems = set.intersection(*map(set, rows.values()))
+    return rows | {"Geometric mean": {name: geometric_mean(row[name] for row in rows.values()) for name in systems}}
 
 
 def resource_table(resources: Mapping[str, Resources], events: int) -> str:

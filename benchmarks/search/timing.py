@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from benchmarks.indexing import DiskUsage
-from benchmarks.search.dataset import ALL_STREAMS, Dataset
+from benchmarks.search.dataset import ALL_STREAMS, Dataset, variant_names
 from benchmarks.search.engine import Engine, Indexing, Reply, Session, prepare, progress
 from benchmarks.search.queries import Answer, Query
 from benchmarks.search.usage import Meter
@@ -23,8 +23,9 @@ class Timing(NamedTuple):
     """The results for one query. The mappings are keyed by system."""
 
     matches: int  # the number of records in the correct answer
-    times_ms: dict[str, float]  # medians
+    times_ms: dict[str, float]  # medians of repeated runs
     mismatches: dict[str, str]  # descriptions of wrong answers
+    first_ms: Mapping[str, float] = {}  # medians of the variants, each of which has run once
 
 
 class Resources(NamedTuple):
@@ -50,6 +51,9 @@ def measure(
         meters = {system: stack.enter_context(Meter(session.pid)) for system, session in sessions.items()}
         for name in names or dataset.queries:
             timings[name] = time_query(dataset.all_queries[name], sessions, expected[name], runs=runs)
+            if name in dataset.queries:
+                variants = [(dataset.all_queries[key], expected[key]) for key in variant_names(name)]
+                timings[name] = _with_first_runs(timings[name], variants, sessions)
             progress(f"{name}: " + ", ".join(f"{system} {ms:.1f} ms" for system, ms in timings[name].times_ms.items()))
     return timings, {
         system: Resources(indexing[system], sessions[system].disk, meters[system].peak_bytes) for system in sessions
@@ -69,6 +73,22 @@ def time_query(query: Query, sessions: Mapping[str, Session], expected: Answer, 
     }
     times_ms = {system: median(reply.ms for reply in replies) for system, replies in timed.items()}
     return Timing(sum(expected.values()), times_ms, mismatches)
+
+
+def _with_first_runs(
+    timing: Timing, variants: Sequence[tuple[Query, Answer]], sessions: Mapping[str, Session]
+) -> Timing:
+    """Add the first runs of a query's variants, on systems that the query itself has warmed up."""
+    times_ms: dict[str, list[float]] = {system: [] for system in sessions}
+    mismatches = dict(timing.mismatches)
+    for query, expected in variants:
+        for system, session in sessions.items():
+            if sum(times_ms[system]) < BUDGET_MS:
+                reply = session.execute(query)
+                times_ms[system].append(reply.ms)
+                if reply.answer != expected:
+                    mismatches[system] = f"{_difference(reply.answer, expected=expected)} in {query.text}"
+    return timing._replace(mismatches=mismatches, first_ms={system: median(ms) for system, ms in times_ms.items()})
 
 
 def _alternate(query: Query, sessions: Mapping[str, Session], *, runs: int, budget_ms: float) -> dict[str, list[Reply]]:

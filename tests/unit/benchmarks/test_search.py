@@ -3,13 +3,13 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from statistics import mean
 
 from benchmarks.indexing import DiskUsage
 from benchmarks.mixed_events import BATCH_EVENTS, event_batch, json_text, mixed_events
 from benchmarks.search.engine import Reply, Session
-from benchmarks.search.queries import queries
+from benchmarks.search.queries import FIRST_RUNS, first_queries, queries
 from benchmarks.search.report import query_table
 from benchmarks.search.timing import BUDGET_MS, WARM_UP_MS, time_query
 from benchmarks.search.usage import tree_usage
@@ -49,9 +49,17 @@ def test_a_single_wrong_answer_is_reported() -> None:
     timing = time_query(QUERY, sessions, correct.answer, runs=2)
     assert query_table({"phrase": timing}, list(sessions)).splitlines()[2:] == [
         "| phrase (7), **wrong in peer** | 500 | 1,000 | 0.5 |",
+        "| Geometric mean | 500 | 1,000 | 0.5 |",
         "",
         "Mismatch in phrase: peer returned 0 records instead of 7.",
     ]
+
+
+def test_no_first_run_repeats_a_query() -> None:
+    variants = first_queries([f"id-{number}" for number in range(FIRST_RUNS)])
+    assert variants.keys() == queries("id").keys()
+    all_queries = [*queries("id").values(), *chain.from_iterable(variants.values())]
+    assert len({(query.text, query.by) for query in all_queries}) == len(variants) * (1 + FIRST_RUNS)
 
 
 def test_a_very_slow_query_runs_only_once() -> None:

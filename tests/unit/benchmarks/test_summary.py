@@ -23,7 +23,7 @@ def test_replicad_is_compared_with_the_best_client_of_the_best_other_system() ->
     rows = [
         *summary.rate_rows(results),
         *summary.disk_rows(results, events=10),
-        *summary.search_rows({"phrase": Timing(50, {"replicad": 18, "PostgreSQL": 1.5, "Redis": 1}, {})}),
+        *summary.search_rows({"phrase": Timing(50, {}, {}, {"replicad": 18, "PostgreSQL": 1.5, "Redis": 1})}),
     ]
     assert summary.markdown(rows, ["replicad", "PostgreSQL", "Redis"]).splitlines()[2:] == [
         "| W9: bulk events | msg/s | **4,100** | 4,000 | 1,000 | on par |",
@@ -31,7 +31,7 @@ def test_replicad_is_compared_with_the_best_client_of_the_best_other_system() ->
         "| W9: bulk events, including indexing | msg/s | **900** | 300 |  | 3.0 times better |",
         "| W9: disk space per event | bytes | **80** | 400 |  | 5.0 times better |",
         "| W9: disk space per event, with index | bytes | **120** | 720 |  | 6.0 times better |",
-        "| W10: phrase query | ms | 18 | 1.5 | **1.0** | 18 times worse |",
+        "| W10: phrase query, first run | ms | 18 | 1.5 | **1.0** | 18 times worse |",
     ]
 
 
