@@ -40,6 +40,7 @@ from replicad.query.formats.parsed import (
     TEXT,
     Fields,
     ObjectArray,
+    Parsed,
     Values,
     occurrences_in,
     values_from,
@@ -171,13 +172,24 @@ class Measurement(NamedTuple):
 class Event:
     """A searchable view of a record. The payload is parsed lazily and at most once."""
 
-    __slots__ = ("_arrays", "_event_ms", "_extracted", "_fields", "_oversized", "_payload", "_time_fields", "record")
+    __slots__ = (
+        "_arrays",
+        "_event_ms",
+        "_extracted",
+        "_fields",
+        "_json",
+        "_oversized",
+        "_payload",
+        "_time_fields",
+        "record",
+    )
 
     def __init__(self, record: RecordData, time_fields: Sequence[str] = _DEFAULT_TIME_FIELDS) -> None:
         self.record = record
         self._time_fields = time_fields
         self._payload: Payload | None = None
         self._fields: Fields | None = None
+        self._json: Parsed | None = None
         self._oversized: Values | None = None
         self._extracted: Fields = {}
         self._arrays: list[ObjectArray] = []
@@ -233,7 +245,15 @@ class Event:
             return () if value is None else (value,)
         if name == OVERSIZED:
             return self._oversized_values()
-        return (record.extracted[name],) if name in record.extracted else self.fields.get(name, ())
+        return (record.extracted[name],) if name in record.extracted else self._parsed_values(name)
+
+    def _parsed_values(self, name: str) -> Values:
+        """Return a field's values. Only a header can add to a JSON object's own field, so that needs half the work."""
+        if self._fields is None and name not in self.record.headers and not is_builtin_field(name):
+            self._json = self._json or parse_json(self._readable_payload())
+            if self._json and name in self._json.keys:
+                return self._json.keys[name]
+        return self.fields.get(name, ())
 
     def texts(self) -> list[str]:
         """Return the messages of a JSON envelope, or else the entire payload, without a final line break."""
@@ -250,8 +270,7 @@ class Event:
         Fields that are inside the same array are combined only within each of its elements.
         """
         columns = list(map(self.values, names))
-        parents = shared_parents(names) if self._arrays else ()
-        arrays = [array for array in self._arrays if array.path in parents]
+        arrays = self._arrays_around(names)
         if not arrays or not any(columns):
             yield from _product(columns)
             return
@@ -277,8 +296,7 @@ class Event:
         """
         occurrences = occurrences_in(self.values(name))
         columns = list(map(self.values, by))
-        paths = {array.path for array in self._arrays}
-        shared = [frozenset(paths.intersection(shared_parents([field, name]))) for field in by] if paths else []
+        shared = [frozenset(array.path for array in self._arrays_around([field, name])) for field in by]
         if not (occurrences and any(shared)):
             yield Measurement(self.combinations(by), occurrences)
             return
@@ -292,6 +310,13 @@ class Event:
                 yield Measurement(_product(group), own)
         if assigned != len(occurrences):
             raise ValueError("some of them are outside the array that contains a field in `by`")
+
+    def _arrays_around(self, names: Sequence[str]) -> list[ObjectArray]:
+        """Return the arrays that contain all of the fields, or [] if there are fewer than two fields."""
+        parents = shared_parents(names)
+        if not parents or ARRAYS not in self.fields:
+            return []
+        return [array for array in self._arrays if array.path in parents]
 
     def time_ms(self, name: str) -> int:
         """Return the value of a field in TIME_FIELDS, in Unix milliseconds.
@@ -372,7 +397,7 @@ class Event:
         record = self.record
         payload = self._readable_payload()
         program = record.headers.get(PROGRAM_HEADER, "")
-        layers = parse_layers(payload, program=program)
+        layers = parse_layers(payload, program=program, as_json=self._json)
         outermost = layers[0].parsed
         fields = _without_builtin(outermost.keys) if outermost.format == JSON else {}
         has_nested_header = False

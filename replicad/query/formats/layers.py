@@ -61,19 +61,20 @@ class Layer(NamedTuple):
     prefix: str = ""  # for its keys, such as "message."
 
 
-def parse_layers(payload: bytes, *, program: str = "") -> list[Layer]:
+def parse_layers(payload: bytes, *, program: str = "", as_json: Parsed | None = None) -> list[Layer]:
     """Return the payload's layers, outermost first. There is always at least one.
 
     Args:
         payload: The record's content.
         program: The program that wrote it, if the record's headers state one.
+        as_json: The result of :func:`parse_json`, if the caller already has it.
     """
     sender = _UNKNOWN_SENDER
     if program and payload:
         program = program_name(program)
         # Clients can inject entire lines into nginx's error log, so a tag in one of its lines proves nothing.
         sender = Sender(program, is_default=program != "nginx")
-    if outermost := parse_json(payload):
+    if outermost := as_json or parse_json(payload):
         inner = _inside_envelope(outermost, sender, prefix="")
         layers = [Layer(outermost), *islice(inner, MAX_LAYERS)]
     elif len(payload) > MAX_PARSED_BYTES:

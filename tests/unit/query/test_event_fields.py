@@ -128,3 +128,23 @@ def test_event_time_defaults_to_arrival_time() -> None:
     event = event_with({"time": 0.25})
     assert event.time_ms("@event_time") == NOON_MS
     assert matches("@undated:true", event)
+
+
+def test_field_has_the_same_values_before_the_whole_event_is_parsed() -> None:
+    payload = {
+        "user": ["a", "b"],
+        "region": "eu",
+        "@author": "forged",
+        "message": "Mar 14 09:30:00 web-1 sshd[7]: Failed password for root from 10.0.0.1 port 22 ssh2",
+        "source": {"ip": "10.9.9.9"},
+    }
+    headers = {"region": "us"}
+    for name, values in event_with(payload, headers=headers).fields.items():
+        assert event_with(payload, headers=headers).values(name) == values, name
+
+
+def test_values_are_paired_by_array_element_before_the_whole_event_is_parsed() -> None:
+    payload = {"items": [{"name": "a", "size": 1}, {"name": "b", "size": 2}]}
+    assert list(event_with(payload).combinations(["items.name", "items.size"])) == [("a", "1"), ("b", "2")]
+    measurements = event_with(payload).measurements("items.size", by=["items.name"])
+    assert [(list(groups), list(values)) for groups, values in measurements] == [([("a",)], ["1"]), ([("b",)], ["2"])]
