@@ -254,14 +254,14 @@ class Sockets:
                 continue
             for address, crowd in silent.items():
                 if 2 * len(crowd) * len(silent) >= count:  # spare the addresses with far fewer than the average
-                    self._report_crowding(_Owner(host=address.host), idle=len(crowd), total=len(sockets))
+                    self._report_crowding(_Owner(host=address.host), f"{len(crowd)} silent", total=len(sockets))
                     address.penalize()
                     for known in crowd:
                         _shut_down(known)
 
-    def _report_crowding(self, owner: _Owner, *, idle: int, total: int) -> None:
+    def _report_crowding(self, owner: _Owner, closed: str, *, total: int) -> None:
         text = (
-            f"closing {idle} idle connections from {owner.principal or owner.host}: a port has {total} "
+            f"closing {closed} connections from {owner.principal or owner.host}: a port has {total} "
             f"of {self.limit} connections (limits.sockets); stop that client or block its address in a firewall"
         )
         self._gate.limit_log.reached("sockets", text, principal=owner.principal, peer=owner.host)
@@ -278,6 +278,7 @@ class Sockets:
             if known.is_held:
                 held[known.connection.address].append(known)
         for address, waiting in held.items():
+            waiting.sort(key=lambda known: not known.received_bytes)  # silent ones must not delay their neighbors
             admissions = address.admissions if address.probation_s else len(waiting)
             for known in waiting[:admissions]:
                 known.is_held = False
@@ -317,7 +318,7 @@ class Sockets:
         for owner in sorted(idle, key=lambda owner: len(idle[owner]), reverse=True):
             if count <= SHARE * self.limit:
                 return
-            self._report_crowding(owner, idle=len(idle[owner]), total=count)
+            self._report_crowding(owner, f"{len(idle[owner])} idle", total=count)
             for number, known in enumerate(idle[owner], start=1):
                 if not known.connection.calls:  # an RPC may have started during a pause
                     _shut_down(known)
