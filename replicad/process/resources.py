@@ -23,7 +23,8 @@ def rss_bytes() -> int:
     Return 0 if /proc/self/statm cannot be read, for example because the process has run out of file descriptors.
     """
     try:
-        resident_pages = Path("/proc/self/statm").read_text().split()[1]
+        with open("/proc/self/statm", "rb", buffering=0) as file:  # noqa: PTH123 - a Path is slow, and this is frequent
+            resident_pages = file.read().split()[1]
     except OSError:
         return 0
     return int(resident_pages) * os.sysconf("SC_PAGE_SIZE")

@@ -133,7 +133,11 @@ class Indexer:
 
     def _busy_share(self) -> float:
         self._observe_lag()
-        return hurried_share(self._cpus) if self._lag.must_hurry or self._is_starting else BUSY_SHARE
+        return hurried_share(self._cpus) if self._must_hurry else BUSY_SHARE
+
+    @property
+    def _must_hurry(self) -> bool:
+        return self._lag.must_hurry or self._is_starting
 
     def _term_processes(self) -> int:
         if self._live.tuning.index_processes is not None:
@@ -148,6 +152,8 @@ class Indexer:
             await self._check_if_due()
             await self._delete_expired()  # first, because it stands in for the orders that this node never saw
             await self._delete_erased()
+            if self._thread.has_burst_just_begun() and not self._must_hurry:
+                return tuning.index_idle_s
             extend = partial(self._extend, self._runtime.commit_on_disk, processes=self._term_processes())
             if records := await self._thread.run(extend):
                 used_s = self._thread.last_cpu_s

@@ -31,6 +31,8 @@ MAX_REST_S = 10.0  # otherwise a payload that takes seconds to index would pause
 BUSY_LOAD = 0.1  # the fraction of a core above which a replicating node counts as busy
 SAMPLE_S = 0.25  # the period over which that load is measured
 CLOSE_S = 1.5  # how long a shutdown waits for the thread
+#: Indexing waits this long once a node becomes busy. It is about the rest that one step earns, taken in advance.
+HEAD_START_S = 10.0
 BURST_S = 30.0  # how long the lag may exceed its target before indexing speeds up
 RECORD_S = 100e-6  # records that take longer than this to index lower the target proportionally
 MEMORY_S = 0.5  # the half-life of the average indexing cost, in CPU time
@@ -166,7 +168,7 @@ class PacedThread:
         self._thread_cpu_s = 0.0
         self._charged_cpu_s = 0.0  # term processes keep working during a rest, which the next one accounts for
         self._sample = self._take_sample()
-        self._was_busy = False  # between the last two samples
+        self._busy_since: float | None = None  # None unless the node was busy between the last two samples
         self.last_cpu_s = 0.0
 
     async def run(self, work: Callable[[], T]) -> T:
@@ -205,9 +207,17 @@ class PacedThread:
         if elapsed_s >= SAMPLE_S:
             load = (sample.cpu_s - self._sample.cpu_s) / elapsed_s
             is_replicating = sample.size > self._sample.size or sample.batches_read > self._sample.batches_read
-            self._was_busy = is_replicating and load > BUSY_LOAD
+            if not (is_replicating and load > BUSY_LOAD):
+                self._busy_since = None
+            elif self._busy_since is None:
+                self._busy_since = sample.at
             self._sample = sample
-        return self._was_busy
+        return self._busy_since is not None
+
+    def has_burst_just_begun(self) -> bool:
+        """Return whether the node is busy, but has been for less than HEAD_START_S."""
+        self.is_node_busy()
+        return self._busy_since is not None and time.monotonic() < self._busy_since + HEAD_START_S
 
     def _take_sample(self) -> _Sample:
         cpu_s = time.process_time() - self._thread_cpu_s

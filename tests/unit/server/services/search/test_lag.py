@@ -122,6 +122,22 @@ def test_indexer_yields_to_posts_and_catch_up_but_not_to_searches(
     assert not thread.is_node_busy()
 
 
+def test_only_the_start_of_a_burst_has_the_cpu_to_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Mock(now=0)
+    monkeypatch.setattr(
+        "replicad.server.services.search.pacing.time", Mock(monotonic=lambda: clock.now, process_time=lambda: clock.now)
+    )
+    runtime = Mock(batches_read=0)
+    runtime.machine.log.stored_size = 0
+    thread = PacedThread(runtime, Tuning(), Mock(), lambda: BUSY_SHARE)
+    waits = []
+    for posts in [0, *[1] * 30, 0, 1]:
+        clock.now += 1
+        runtime.machine.log.stored_size += posts
+        waits.append(thread.has_burst_just_begun())
+    assert waits == [False, *[True] * 10, *[False] * 21, True]
+
+
 async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_path: Path) -> None:
     live = Mock(tuning=Tuning(index_idle_s=0.001))
     live.config = Mock(node="n1", data_dir=tmp_path, limits=Mock(disk_reserve=1 << 60, scrub_rate=0))
