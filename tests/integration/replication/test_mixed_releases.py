@@ -114,10 +114,12 @@ def test_running_node_keeps_its_index_when_its_code_is_replaced(tmp_path: Path) 
         (installed / "replicad").rename(installed / "replaced")
         (installed / "replicad").symlink_to(ROOT / "replicad")
 
-        assert cli.objects("count", "user:anna")[0]["total"] == 5000
+        # The old node now starts a process in vain for every step, which is slow on a busy machine.
+        count = ("count", "user:anna", "--timeout", f"{PATIENCE_S:g}s")
+        assert cli.objects(*count)[0]["total"] == 5000
         assert "if replicad was upgraded, restart the node" in cluster.master.log_file.read_text()
         cli.succeeds("post", "user=Anna")
-        assert cli.objects("count", "user:anna")[0]["total"] == 5001
+        assert cli.objects(*count)[0]["total"] == 5001
         assert splits_of(cluster) == splits
 
 
