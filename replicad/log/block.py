@@ -55,6 +55,12 @@ class Arrival(NamedTuple):
     author: bytes  # UTF-8
 
 
+def _encoded_runs(arrivals: Iterable[Arrival]) -> Iterator[bytes]:
+    for arrival, run in groupby(arrivals):
+        yield _RUN.pack(len(list(run)), arrival.version, arrival.epoch, arrival.time_ms, len(arrival.author))
+        yield arrival.author
+
+
 @dataclass(frozen=True, slots=True)
 class Block:
     """Consecutive records as parallel lists of equal length. ``salts`` holds 16 bytes per record."""
@@ -92,12 +98,7 @@ class Block:
     def encode(self) -> EncodedBlock:
         """Serialize the block, which must contain fewer than 65,536 records."""
         values = [*self.ids, *self.headers, *self.payloads]
-        parts = [struct.pack(f"<{len(values)}I", *map(len, values)), *values]
-        for arrival, run in groupby(self.arrivals):
-            parts.append(
-                _RUN.pack(len(list(run)), arrival.version, arrival.epoch, arrival.time_ms, len(arrival.author))
-            )
-            parts.append(arrival.author)
+        parts = [struct.pack(f"<{len(values)}I", *map(len, values)), *values, *_encoded_runs(self.arrivals)]
         return EncodedBlock(self.first_offset, len(self.ids), self.salts, b"".join(parts))
 
     def records(self) -> Records:
@@ -154,6 +155,21 @@ class EncodedBlock:
     def ids(self) -> list[bytes]:
         """Decode only the ID column."""
         return [self.content[start:stop] for start, stop in pairwise(self.borders()[: self.count + 1])]
+
+    def cut(self, offsets: range) -> EncodedBlock:
+        """Return the records at a contiguous range of offsets, which must lie within the block."""
+        first = offsets.start - self.first_offset
+        last = offsets.stop - self.first_offset
+        content = self.content
+        borders = self.borders()
+        columns = [(at + first, at + last) for at in range(0, _COLUMNS * self.count, self.count)]
+        parts = [
+            *(content[_LENGTH_BYTES * start : _LENGTH_BYTES * stop] for start, stop in columns),
+            *(content[borders[start] : borders[stop]] for start, stop in columns),
+            *_encoded_runs(self.arrivals(borders[-1])[first:last]),
+        ]
+        salts = self.salts[SALT_BYTES * first : SALT_BYTES * last]
+        return EncodedBlock(offsets.start, len(offsets), salts, b"".join(parts))
 
     def only(self, indexes: Sequence[int]) -> EncodedBlock:
         """Return a copy that keeps IDs, headers and payloads only for the records at ``indexes``.

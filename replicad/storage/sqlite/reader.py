@@ -103,7 +103,7 @@ def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
         return block
     common = range(max(offsets.start, block.first_offset), min(offsets.stop, block.end))
     with parsing_block(common.start):
-        return block.decode(common).encode()
+        return block.cut(common)
 
 
 class LogReader:

@@ -84,5 +84,5 @@ def _within_times(block: EncodedBlock, times: range) -> Iterator[EncodedBlock]:
     for is_within, run in groupby(arrival.time_ms in times for arrival in arrivals):
         stop = start + len(list(run))
         if is_within:
-            yield block.decode(range(start, stop)).encode()
+            yield block.cut(range(start, stop))
         start = stop
