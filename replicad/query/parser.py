@@ -9,11 +9,11 @@ and the ``ambiguity`` module checks individual tokens.
 
 from __future__ import annotations
 
-from functools import lru_cache
 from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from replicad.query.ambiguity import check_field, check_field_name, check_word, check_words_after_value, misplaced_minus
+from replicad.query.caches import private_cache
 from replicad.query.conditions import Condition, HasText, HasValue, Not, Or, all_of
 from replicad.query.event import FLAGS, TIME_FIELDS
 from replicad.query.grammar import Node, syntax_tree
@@ -66,7 +66,7 @@ def query_regexes(query: str, timezone: str = "") -> tuple[tuple[int, str], ...]
     return _parsed(query, timezone).regexes
 
 
-@lru_cache(maxsize=64)  # the request for each page repeats the query
+@private_cache(maxsize=64)  # the request for each page repeats the query
 def _parsed(query: str, timezone: str) -> _Parsed:
     if len(query) > MAX_QUERY_CHARS:
         raise invalid_query(MAX_QUERY_CHARS, f"the query has more than {MAX_QUERY_CHARS} characters; split the query")

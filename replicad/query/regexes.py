@@ -7,9 +7,10 @@ nothing, and a node calls :func:`check_regexes` in a search process.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import cache, lru_cache
+from functools import cache
 from typing import Any
 
+from replicad.query.caches import private_cache
 from replicad.query.case import case_variants
 from replicad.query.scanning import end_step
 from replicad.query.tokens import excerpt, invalid_query
@@ -18,7 +19,7 @@ MAX_REGEXES = 32  # per query
 MAX_REGEX_BYTES = 512 << 10  # for the compiled program and its DFA cache
 
 
-@lru_cache(maxsize=MAX_REGEXES + 1)  # one query and its ``extract`` expression
+@private_cache(maxsize=MAX_REGEXES + 1)  # one query and its ``extract`` expression
 def compile_regex(pattern: str) -> Any:
     """Return an ``re2`` pattern that matches UTF-8 bytes. Raises ValueError if the pattern is invalid or too large."""
     import re2  # noqa: PLC0415 - most commands do not need it
@@ -55,9 +56,13 @@ def check_regexes(regexes: Iterable[tuple[int, str]]) -> None:
             raise invalid_query(position, f"invalid regular expression ({excerpt(str(exc))}); {remedy}") from exc
 
 
-@lru_cache(maxsize=256)  # the plans for all splits escape the same strings
 def escape(text: str, *, ignores_case: bool = False) -> str:
     """Return a regex that matches the text literally, in syntax that both RE2 and tantivy accept."""
+    return _escaped(text, ignores_case)
+
+
+@private_cache(maxsize=256)  # the plans for all splits escape the same strings
+def _escaped(text: str, ignores_case: bool) -> str:
     if ignores_case:
         return "".join(f"[{escape(''.join(case_variants(character)))}]" for character in text)
     return "".join(char if char.isascii() and char.isalnum() else f"\\x{{{ord(char):x}}}" for char in text)

@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable
@@ -63,6 +64,7 @@ class _Worker:
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self._heartbeat_at = 0.0  # monotonic time
+        self._heartbeat_lock = threading.Lock()  # a lookup may use several threads
 
     def serve(self) -> None:
         channel = self._channel
@@ -90,7 +92,8 @@ class _Worker:
     def _heartbeat(self) -> None:
         if time.monotonic() < self._heartbeat_at:
             return
-        if self._channel.is_readable(within_s=0):  # the node sends nothing but CANCEL during a task
-            raise CancelledError
-        self._channel.send(TaskProgress())
+        with self._heartbeat_lock:
+            if self._channel.is_readable(within_s=0):  # the node sends nothing but CANCEL during a task
+                raise CancelledError
+            self._channel.send(TaskProgress())
         self._heartbeat_at = time.monotonic() + HEARTBEAT_S

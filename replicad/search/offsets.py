@@ -29,6 +29,12 @@ def part_within(offsets: range, start: int, stop: int) -> tuple[range, range]:
     return offsets[:count], offsets[count:]
 
 
+def overlap(offsets: range, ascending: range) -> range:
+    """Return the ascending or descending offsets that are also in an ascending range."""
+    own = offsets[:: offsets.step]
+    return range(max(own.start, ascending.start), min(own.stop, ascending.stop))[:: offsets.step]
+
+
 def covering_ranges(offsets: Sequence[int], *, step: int, block_key: Callable[[int], object]) -> list[range]:
     """Return ranges that include all of these ordered offsets, such that no stored block has to be read twice."""
     if isinstance(offsets, range):

@@ -195,8 +195,10 @@ def test_the_index_and_a_scan_agree(seed: int) -> None:
         plan_budget=random.choice([0, 150, 1000, 1000]),
         limited_offsets=random.choice([7, 1000]),
         limited_s=random.choice([0, 60]),
+        slow_split_s=0,
     )
     with new_log(small_limits(random), limits) as log:
+        log.spare_cpus = random.choice([1, 3])
         log.tuning = Tuning(read_bytes=random.choice([1, 200, 1 << 20]))
         log.restart(words=random.random() < 0.8, fields=random.random() < 0.8)
         records = fill(log, random)

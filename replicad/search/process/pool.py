@@ -17,9 +17,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from replicad import __version__
+from replicad.query.caches import SEARCHER, call_for
 from replicad.query.scanning import end_step
 from replicad.search.process.channel import CANCEL, Channel, Crash, Reply, TaskProgress
 
@@ -90,6 +92,10 @@ class ProcessPool:
         if isinstance(result, Exception):
             raise result
         return cast(T, result)
+
+    @property
+    def running_tasks(self) -> int:
+        return len(self._busy)
 
     def warm_up(self) -> float:
         """Start a process unless one is idle, and return the seconds that this took. Raises ProcessFailed."""
@@ -199,7 +205,7 @@ class _Process:
                 if version != __version__:
                     raise InstallationChanged(f"version {version} is installed, but the node runs {__version__}")
                 self._is_ready = True
-            self._channel.send(task)
+            self._channel.send(partial(call_for, SEARCHER.get(), task))
             return self._await_reply(self._hang_s)
         except TimeoutError:
             raise ProcessFailed("stopped responding and was killed", self._offset) from None

@@ -271,7 +271,7 @@ def test_abandoned_grouping_is_not_repeated_and_does_not_shorten_pages(log: Sear
 
     add(log, [("billing", {"a": f"{number:01000}", "b": number}) for number in range(300)])
     by_both = replace(request(stream="billing"), by=("a", "b"))
-    clock = Mock(monotonic=Mock(return_value=0), thread_time=Mock(return_value=0))
+    clock = Mock(monotonic=Mock(return_value=0), thread_time=lambda: 0, process_time=lambda: 0)
     with patch.object(execution, "time", clock), patch.object(collectors, "LARGE_TALLY_BYTES", 128 << 10):
         expected = log.pages(pb.CountResponse, replace(by_both, scan=True), None)
         with patch.object(lookup.Lookup, "_rows", side_effect=slow_failure) as grouping:
@@ -288,7 +288,7 @@ def test_slow_process_startup_does_not_suppress_hints(log: SearchedLog) -> None:
     add(log, [("billing", {})] * 10)
     log.add([(b"not indexed", {})] * 200)
     run = log.query_pool.run
-    clock = Mock(monotonic=Mock(return_value=0), thread_time=Mock(return_value=0))
+    clock = Mock(monotonic=Mock(return_value=0), thread_time=lambda: 0, process_time=lambda: 0)
     with (
         patch.object(execution, "time", clock),
         patch.object(process, "time", clock),

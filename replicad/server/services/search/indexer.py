@@ -30,6 +30,7 @@ from replicad.server.services.search.pacing import IndexLag, PacedThread
 from replicad.text.units import DAY_S
 
 BUSY_SHARE = 1 / 30  # the fraction of a core for indexing while the node is busy with posts
+POST_CPUS = 1.5  # posts cannot use more, because of the GIL
 RETRY_S = 5.0  # the delay after encountering corrupt records, which the scrub repairs
 #: While the log keeps growing, wait for this many records or for IndexLimits.batch_s, because commits are expensive.
 MIN_BACKLOG = 1024
@@ -44,8 +45,8 @@ EVICT_BELOW_BYTES = 128 << 20
 
 
 def hurried_share(cpus: float) -> float:
-    """Return the CPUs for indexing on a busy node whose lag is too high. Posts cannot use much more than one."""
-    return max(0.6 * cpus, cpus - 1.5)
+    """Return the CPUs for indexing on a busy node whose lag is too high."""
+    return max(0.6 * cpus, cpus - POST_CPUS)
 
 
 class Indexer:
@@ -103,6 +104,10 @@ class Indexer:
     def problem(self) -> Problem | None:
         """Return a problem if the index stays far behind the log."""
         return self._lag.problem(node=self._live.config.node, lacks_space=self._is_out_of_space)
+
+    def spare_cpus(self) -> float:
+        """Return the number of CPUs that posts do not need at the moment."""
+        return self._cpus - POST_CPUS if self._thread.is_node_busy() else self._cpus
 
     def evict(self) -> int:
         """Delete splits if the log is about to run out of space, and return the bytes freed.

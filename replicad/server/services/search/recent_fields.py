@@ -50,16 +50,17 @@ class RecentFields:
     def __init__(self, runtime: Runtime, runner: SearchRunner) -> None:
         self._runtime = runtime
         self._runner = runner
-        self._by_streams: dict[Streams, _FieldsOfStreams] = {}
+        # By principal too, because a faster check would reveal that someone else has searched for the field.
+        self._by_streams: dict[tuple[str, Streams], _FieldsOfStreams] = {}
 
     async def unmet(self, needs: Sequence[Precondition], streams: Streams, share: Share) -> UnmetPreconditions:
         """Return the preconditions that no recent record in these streams satisfies. Raises ServiceError."""
-        return await self._fields_of(streams).unmet(needs, share)
+        return await self._fields_of(share.principal, streams).unmet(needs, share)
 
     async def first_empty_stream(self, streams: Streams, share: Share) -> str:
         """Return a pattern that is known to match no committed record, or "". Raises ServiceError."""
         for pattern in streams.patterns:
-            has_records = await self._fields_of(Streams.of([pattern])).has_records(share)
+            has_records = await self._fields_of(share.principal, Streams.of([pattern])).has_records(share)
             if has_records is None:  # the search reached its per-request limit
                 break
             if not has_records:
@@ -69,13 +70,13 @@ class RecentFields:
     def clear(self) -> None:
         self._by_streams.clear()
 
-    def _fields_of(self, streams: Streams) -> _FieldsOfStreams:
+    def _fields_of(self, principal: str, streams: Streams) -> _FieldsOfStreams:
         remembered = sum(fields.remembered for fields in self._by_streams.values())
         if remembered > MAX_REMEMBERED or len(self._by_streams) > MAX_STREAM_SETS:
             self._by_streams.clear()
-        if streams not in self._by_streams:
-            self._by_streams[streams] = _FieldsOfStreams(self._runtime, self._runner, streams)
-        return self._by_streams[streams]
+        if (principal, streams) not in self._by_streams:
+            self._by_streams[principal, streams] = _FieldsOfStreams(self._runtime, self._runner, streams)
+        return self._by_streams[principal, streams]
 
 
 class _FieldsOfStreams:

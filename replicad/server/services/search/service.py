@@ -69,7 +69,14 @@ class SearchService(Service):
         self._query_pool = ProcessPool(hang_s=hang_s, on_failure=self._record_failure)
         new_pool = partial(ProcessPool, hang_s=INDEXING_PATIENCE * hang_s, on_failure=self._record_failure)
         self._indexer = Indexer(node.live, node.runtime, self._index, new_pool, log=node.logger)
-        self._responder = SearchResponder(node.runtime, self._reader, self._index, self._query_pool, SearchLimits())
+        self._responder = SearchResponder(
+            node.runtime,
+            self._reader,
+            self._index,
+            self._query_pool,
+            SearchLimits(),
+            spare_cpus=self._indexer.spare_cpus,
+        )
         self._knows_orders = asyncio.Event()
 
     def methods(self) -> Methods:

@@ -129,13 +129,13 @@ def _wrap(owner: type, name: str, wrapper: Callable[..., Any], *, when: Callable
     setattr(owner, name, wrapped)
 
 
-def _with_short_calls(init: Any, self: SearchResponder, *args: Any) -> None:
+def _with_short_calls(init: Any, self: SearchResponder, *args: Any, **options: Any) -> None:
     runtime, reader, index, pool, _ = args
-    init(self, runtime, reader, index, pool, _SHORT_CALLS)
+    init(self, runtime, reader, index, pool, _SHORT_CALLS, **options)
     # Let field discovery finish in one call. Otherwise it would resume with each tail response, and the number of those
     # depends on timing.
     self._hints._recent_fields = RecentFields(
-        runtime, SearchRunner(runtime, reader, index, pool, replace(_NO_PAUSE, call_work=1 << 60))
+        runtime, SearchRunner(runtime, reader, index, pool, replace(_NO_PAUSE, call_work=1 << 60), **options)
     )
 
 
