@@ -138,6 +138,16 @@ def test_a_start_adds_the_ports_of_the_node_to_the_reserved_ones(fresh: Host) ->
         assert fresh.output(f"echo {before} >{reserved}; systemctl start replicad; cat {reserved}") == after
 
 
+def test_a_start_runs_the_unit_that_limits_read_ahead(fresh: Host) -> None:
+    """A container has no disk of its own, so test_read_ahead.py checks the effect."""
+    directory = "/run/systemd/system/replicad-read-ahead.service.d"
+    settings = r"[Unit]\nConditionVirtualization=\n[Service]\nEnvironment=DATA_DIRS=/run/replicad*\n"
+    fresh.ssh(f"mkdir {directory}; printf '{settings}' >{directory}/test.conf; systemctl daemon-reload")
+    shown = fresh.output("systemctl start replicad; systemctl show replicad-read-ahead -p ConditionResult -p Result")
+    fresh.ssh(f"rm -r {directory}; systemctl daemon-reload")
+    assert set(shown.split()) == {"ConditionResult=yes", "Result=success"}
+
+
 def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
     units = ("replicad.service", "replicad@x.service", "replicad-gateway.service")
     verified = fresh.ssh(f"systemd-analyze verify {' '.join(units)} /lib/systemd/system/replicad-archive*", check=False)

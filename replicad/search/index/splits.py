@@ -15,6 +15,7 @@ import json
 import os
 import re
 import shutil
+import sys
 import unicodedata
 from contextlib import suppress
 from dataclasses import asdict, dataclass
@@ -33,6 +34,7 @@ from replicad.text.zones import zone_fingerprints
 
 FORMAT = 9  # splits in any other format are rebuilt
 SEALED_NS = 10**18  # whole seconds, which any file system can store
+FOOTER_BYTES = 4096
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
 
@@ -153,6 +155,15 @@ def check_unmodified(split: Split) -> None:
             raise BrokenSplit(f"{name}: {exc.strerror}") from exc
         if status.st_size != size_bytes or status.st_mtime_ns != SEALED_NS:
             raise BrokenSplit(f"{name} has been modified")
+
+
+def prefetch_footers(split: Split) -> None:
+    """Start reading the end of each file, where tantivy begins. Its page fault would read far more. Raises OSError."""
+    if sys.platform != "linux":
+        return
+    for name, size_bytes in split.file_sizes:
+        with open(f"{split.path}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - a Path is slower
+            os.posix_fadvise(file.fileno(), max(0, size_bytes - FOOTER_BYTES), 0, os.POSIX_FADV_WILLNEED)
 
 
 def mark_sealed(path: Path) -> None:
