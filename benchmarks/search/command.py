@@ -89,11 +89,7 @@ def _run(options: argparse.Namespace) -> int:
             indexing_speed.compare(nodes, dataset, runs=options.runs)
             return 0
         if options.memory:
-            timings = large_log.measure(
-                nodes[0], dataset, memory_mib=options.memory, names=options.query, runs=options.runs
-            )
-            print(report.query_table(timings, ["cold", "warm"]))
-            return 1 if any(result.mismatches for result in timings.values()) else 0
+            return max(_measure_cold(node, dataset, options) for node in nodes)
         prepare(nodes[0], dataset, reindex=options.reindex)
         print(f"Events: {dataset.size:,}. Streams: {dataset.streams:,}. Token: {options.limited or 'unrestricted'}.\n")
         if options.post_latency:
@@ -101,6 +97,17 @@ def _run(options: argparse.Namespace) -> int:
             print(report.latency_table(results, [node.name for node in nodes]))
             return 0
         return _compare_queries(nodes, peers, dataset, options)
+
+
+def _measure_cold(node: Node, dataset: Dataset, options: argparse.Namespace) -> int:
+    timings = large_log.measure(node, dataset, memory_mib=options.memory, names=options.query, runs=options.runs)
+    print(
+        node.name,
+        report.query_table(timings, ["cold", "warm", large_log.READ_COLUMN], ratios=False),
+        sep="\n\n",
+        end="\n\n",
+    )
+    return 1 if any(result.mismatches for result in timings.values()) else 0
 
 
 def _compare_queries(
@@ -153,8 +160,8 @@ def _parse(argv: list[str]) -> argparse.Namespace:
         parser.error("--events, --streams, --runs and --seconds must be positive")
     if (options.opensearch or options.postgresql) and (options.limited or options.post_latency):
         parser.error("--limited and --post-latency apply only to replicad; omit --opensearch and --postgresql")
-    if options.memory and (options.opensearch or options.postgresql or options.baseline or options.limited):
-        parser.error("--memory measures only this checkout, with an unrestricted token")
+    if options.memory and (options.opensearch or options.postgresql or options.limited):
+        parser.error("--memory measures only replicad, with an unrestricted token")
     return options
 
 

@@ -14,11 +14,13 @@ from benchmarks.search.engine import progress
 from benchmarks.search.node import Node
 from benchmarks.search.queries import history_queries
 from benchmarks.search.timing import Timing, time_query
-from benchmarks.search.usage import Meter
+from benchmarks.search.usage import Meter, tree_usage
+
+READ_COLUMN = "MiB read when cold"
 
 
 def measure(node: Node, dataset: Dataset, *, memory_mib: int, names: Sequence[str], runs: int) -> dict[str, Timing]:
-    """Return the timings by query, with "cold" and "warm" in place of systems. Requires root."""
+    """Return the timings by query, with "cold", "warm" and READ_COLUMN in place of systems. Requires root."""
     node.load(dataset)
     expected = dataset.expected()
     evict(node.directory)  # pages that are already cached would not count toward the limit
@@ -28,11 +30,13 @@ def measure(node: Node, dataset: Dataset, *, memory_mib: int, names: Sequence[st
         for name in names or [*dataset.queries, *history_queries(rare_id="")]:
             query = dataset.all_queries[name]
             _drop_page_cache(session.pid)
+            before_bytes = tree_usage(session.pid).read_bytes
             cold = session.execute(query)
+            read_mib = (tree_usage(session.pid).read_bytes - before_bytes) / MIB
             timing = time_query(query, {"warm": session}, expected[name], runs=runs)
             if cold.answer != expected[name]:
                 timing.mismatches["cold"] = "another result"
-            timings[name] = timing._replace(times_ms={"cold": cold.ms, **timing.times_ms})
+            timings[name] = timing._replace(times_ms={"cold": cold.ms, **timing.times_ms, READ_COLUMN: read_mib})
             progress(f"{name}: cold {cold.ms:.1f} ms, warm {timing.times_ms['warm']:.1f} ms")
     print(f"Peak memory without the page cache: {meter.peak_bytes // MIB} of {memory_mib} MiB.\n")
     return timings

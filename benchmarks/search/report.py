@@ -14,7 +14,7 @@ from benchmarks.workloads import Measured
 _Rows = dict[str, dict[str, float]]  # keyed by row title and system
 
 
-def query_table(timings: Mapping[str, Timing], systems: Sequence[str]) -> str:
+def query_table(timings: Mapping[str, Timing], systems: Sequence[str], *, ratios: bool = True) -> str:
     rows: _Rows = {}
     notes = []
     for name, timing in timings.items():
@@ -23,7 +23,7 @@ def query_table(timings: Mapping[str, Timing], systems: Sequence[str]) -> str:
             title += f", **wrong in {system}**"
             notes.append(f"Mismatch in {name}: {system} returned {difference}.")
         rows[title] = timing.times_ms
-    tables = [_table("Query (records in the result), ms", _with_mean(rows), systems)]
+    tables = [_table("Query (records in the result), ms", _with_mean(rows) if ratios else rows, systems, ratios=ratios)]
     if first_runs := {name: dict(timing.first_ms) for name, timing in timings.items() if timing.first_ms}:
         tables.insert(0, _table("First run with a new value, ms", _with_mean(first_runs), systems))
     return "\n\n".join([*tables, *notes])
@@ -58,8 +58,8 @@ def latency_table(results: Results, systems: Sequence[str]) -> str:
     return _table("Background work", rows, systems)
 
 
-def _table(heading: str, rows: _Rows, systems: Sequence[str]) -> str:
-    ours, *others = systems
+def _table(heading: str, rows: _Rows, systems: Sequence[str], *, ratios: bool = True) -> str:
+    ours, *others = systems if ratios else systems[:1]
     columns = [*systems, *(f"{ours} / {other}" for other in others)]
     lines = [f"| {heading} | {' | '.join(columns)} |", "|---|" + "--:|" * len(columns)]
     for title, figures in rows.items():
