@@ -19,10 +19,11 @@ from binascii import unhexlify
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from replicad.query.scanning import position_of, replace_matches
+from replicad.query.scanning import STEP_BYTES, position_of, replace_matches
 
 ESCAPE_LEVELS = 3  # a journal message may be JSON that contains a URL with another URL as a parameter
 
+_MANY_BACKSLASHES = 16
 _SHORT_ESCAPES = {b"\\%c" % name: b"%c" % byte for name, byte in zip(b'"\\/bfnrt', b'"\\/\b\f\n\r\t', strict=True)}
 # These patterns follow a backslash. A run of Unicode escapes never splits a UTF-16 surrogate pair.
 _UNICODE_RUN = rb"u[0-9A-Fa-f]{4}(?:\\u[0-9A-Fa-f]{4}){0,255}(?:\\u[Dd][C-Fc-f][0-9A-Fa-f]{2})?"
@@ -65,7 +66,7 @@ def readings_of(payload: bytes) -> Iterator[bytes]:
     yield payload
     reading = payload
     if b"\\" in payload:
-        reading = replace_matches(_JSON_ESCAPE, _backslash_escape, payload)
+        reading = _decode_json_escapes(payload)
         if reading != payload:
             yield reading
     outer = payload
@@ -89,6 +90,17 @@ def decode_backslashes(text: str) -> str:
     if b"\\" in _ESCAPE_IN_STRING.sub(b"", content):
         return text
     return replace_matches(_ESCAPE_IN_STRING, _backslash_escape, content).decode(errors="replace")
+
+
+def _decode_json_escapes(payload: bytes) -> bytes:
+    if len(payload) <= STEP_BYTES and payload.count(b"\\") >= _MANY_BACKSLASHES and b"\0" not in payload:
+        # A Windows event has about eighty escapes, and a call for each would take longer than parsing it.
+        decoded = payload.replace(b"\\\\", b"\0")
+        if b"\\u" not in decoded:
+            for escape, byte in _SHORT_ESCAPES.items():
+                decoded = decoded.replace(escape, byte)
+            return decoded.replace(b"\0", b"\\")
+    return replace_matches(_JSON_ESCAPE, _backslash_escape, payload)
 
 
 def _decode_level(reading: bytes, *, outer: bytes) -> bytes:

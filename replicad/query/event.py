@@ -533,6 +533,8 @@ def _is_json_container(header: str) -> bool:
 
 def _without_builtin(fields: Fields) -> Fields:
     """Return a copy without the names that a payload is not allowed to use."""
-    if "@" not in "".join(fields):  # much faster than testing each name
+    if fields.keys().isdisjoint(BUILTIN_FIELDS) and HEADER_PREFIX not in "".join(
+        fields
+    ):  # faster than testing each name
         return dict(fields)
     return {name: values for name, values in fields.items() if not is_builtin_field(name)}

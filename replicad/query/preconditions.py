@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
+from replicad.query.addresses import packed_ipv4
 from replicad.query.conditions import And, Condition, HasField, HasValue, Or
 from replicad.query.hints import Hint, HintCode
 from replicad.query.times import time_ns
@@ -55,7 +56,7 @@ class _AnyAddress(_Kind):
     network_text: str  # InNetwork also accepts this literal string
 
     def accepts(self, value: str) -> bool:
-        return value == self.network_text or any(addresses_of(value))
+        return value == self.network_text or packed_ipv4(value) is not None or any(addresses_of(value))
 
 
 def has_any_value(field: str) -> Precondition:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 from itertools import combinations, cycle
+from unittest.mock import patch
 
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replicad.query import escapes
 from replicad.query.text import pattern_test
 from replicad.query.words import words_in
 from tests.support.texts import checked_accepts, words_of
@@ -44,3 +46,14 @@ def test_a_payload_has_the_words_of_its_values(value: str, other: str, are_escap
     payload = f'{{{key}:["{spelled}",{json.dumps(number)}]}}'
     assert json.loads(payload)[other][0] == value
     assert {*words_in(value), *words_in(json.dumps(number))} <= set(words_of(payload.encode()).split())
+
+
+@given(
+    st.lists(st.sampled_from([b"\\", b"\\\\", b'"', b"/", b"n", b"t", b"x", b"u0041", b"u005c", b"\0"]), max_size=40)
+)
+def test_many_json_escapes_are_decoded_like_a_few(parts: list[bytes]) -> None:
+    payload = b"".join(parts)
+    with patch.object(escapes, "_MANY_BACKSLASHES", 0):
+        in_bulk = list(escapes.readings_of(payload))
+    with patch.object(escapes, "_MANY_BACKSLASHES", len(payload) + 1):
+        assert in_bulk == list(escapes.readings_of(payload))

@@ -55,7 +55,7 @@ def _message(start: str, peer: str = "", action: str | None = None, outcome: str
     return _Message(re.compile(start, re.ASCII), re.compile(peer, re.ASCII) if peer else None, action, outcome)
 
 
-#: The first entry whose start matches is used. Each start begins with a literal, which makes SSHD_SIGNATURE fast.
+#: The first entry whose start matches is used. Each start begins with a word and a space; see SSHD_FIRST_WORDS.
 _MESSAGES = (
     _message(rf"Accepted {_METHOD} for ", _FROM_BEFORE_DETAILS, "ssh_login", "success"),
     # sshd logs an attempt with an empty password as the "none" method.
@@ -78,7 +78,8 @@ _MESSAGES = (
     _message(r"Disconnected from user ", f" {_PEER}{_END}", "ssh_logout"),
     # Clients that have not named a user
     _message(rf"Connection (?:from|closed by|reset by) {_ADDRESS}"),
-    _message(rf"Disconnect(?:ed from|ing) {_ADDRESS}"),
+    _message(rf"Disconnected from {_ADDRESS}"),
+    _message(rf"Disconnecting {_ADDRESS}"),
     _message(rf"Received (?:disconnect|request) from {_ADDRESS}"),
     _message(rf"Unable to negotiate with {_ADDRESS}"),
     _message(rf"Did not receive identification string from {_ADDRESS}"),
@@ -117,6 +118,10 @@ _MESSAGES = (
 
 #: A regex that finds these messages anywhere in a payload.
 SSHD_SIGNATURE = "|".join(re.sub(r"\?P<\w+>", "?:", message.start.pattern) for message in _MESSAGES)
+#: The first word of each message ends with one of these.
+SSHD_FIRST_WORDS = {
+    word for message in _MESSAGES for word in re.findall(r"\w[\w:,]{2,}", message.start.pattern.partition(" ")[0])
+}
 
 
 def parse_sshd(text: str, *, repetitions: str = "1") -> Parsed:
