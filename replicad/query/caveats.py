@@ -1,7 +1,8 @@
 """Derive the reasons why a result may be incomplete even though it has matches.
 
 A *caveat* pairs a hint with a condition. The hint applies if any record in the searched range satisfies the condition.
-Each condition includes the unaffected parts of the query, so that unrelated records do not cause hints.
+Each condition starts with its *cause*, such as a timestamp without a year. The unaffected parts of the query follow, so
+that unrelated records do not cause hints.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
+from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import (
     And,
     Condition,
@@ -23,6 +25,7 @@ from replicad.query.conditions import (
     Not,
     Or,
     all_of,
+    any_of,
     leaves_of,
     required_parts,
 )
@@ -83,6 +86,15 @@ def caveats_of(
     if any(map(_is_payload_field, names)) and REPEATED not in names and measured != EVENT_COUNT:
         caveats.append(Caveat(_REPEATED_HINT, all_of([has_any_value(REPEATED), condition])))
     return tuple(caveats)
+
+
+def causes_of(caveats: Sequence[Caveat]) -> Condition:
+    """Return a condition that each caveat's condition implies, and that stays the same if the query's values change."""
+    causes = []
+    for caveat in caveats:
+        cause, *others = required_parts(caveat.condition)
+        causes.append(all_of([cause, NOT_SYSTEM]) if NOT_SYSTEM in others else cause)
+    return any_of(causes)
 
 
 def _in_envelopes(condition: Condition, by: Sequence[str]) -> Iterator[Caveat]:

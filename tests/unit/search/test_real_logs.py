@@ -197,6 +197,17 @@ def test_partial_results_have_a_hint(log: SearchedLog, query: str, match: object
     assert hint_codes(log, f"{query} @author:other") == []
 
 
+def test_a_query_with_a_new_value_skips_only_records_that_cause_no_hint(log: SearchedLog) -> None:
+    post(log, {"user": "anna", "time": T}, {"user": "li", "time": T})
+    assert hint_codes(log, "user:anna @event_time:2025-03-14") == []
+    post(log, "Mar 14 09:30:00 web-1 app: hi")
+    assert hint_codes(log, "anna @event_time:2025-03-14") == []
+    assert hint_codes(log, "hi @event_time:2025-03-14") == ["assumed_year"]
+    assert hint_codes(log, "li @event_time:2025-03-14") == []
+    assert hint_codes(log, "app @event_time:2025-03-14", offsets=range(2)) == []
+    assert hint_codes(log, "app @event_time:2025-03-14", offsets=range(3)[::-1]) == ["assumed_year"]
+
+
 def test_message_fields_match_words(log: SearchedLog) -> None:
     colored = {"__CURSOR": "c", "MESSAGE": list(b"\x1b[1mFailed password")}
     elsewhere = {"message": "404 in İstanbul", "note": FAILED}
