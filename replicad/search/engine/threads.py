@@ -17,7 +17,12 @@ T = TypeVar("T")
 
 
 def results_in_order(
-    search: Callable[[Split], T], splits: Sequence[Split], *, threads: int, slow_s: float, pause_at: float
+    search: Callable[[Split], T],
+    splits: Sequence[Split],
+    *,
+    threads: int,
+    are_slow: Callable[[int], bool],
+    pause_at: float,
 ) -> Generator[Callable[[], T], None, None]:
     """Yield a function that returns the result of ``search``, for each of the first one or more splits.
 
@@ -28,17 +33,15 @@ def results_in_order(
         search: Must be thread-safe if there are several threads.
         splits: In search order.
         threads: The maximum number of splits to search at once.
-        slow_s: Threads are used only once the splits have taken this long on average.
+        are_slow: Returns whether threads would pay, given the number of splits searched so far.
         pause_at: The monotonic time after which no further split is begun.
     """
-    started = time.monotonic()
     for searched, split in enumerate(splits, 1):
         yield partial(search, split)
-        now = time.monotonic()
-        if threads > 1 and len(splits) > searched + 1 and now - started >= searched * slow_s:
+        if threads > 1 and len(splits) > searched + 1 and are_slow(searched):
             yield from _in_threads(search, splits[searched:], threads=threads, pause_at=pause_at)
             return
-        if now >= pause_at:
+        if time.monotonic() >= pause_at:
             return
 
 

@@ -17,10 +17,12 @@ import re
 import shutil
 import sys
 import unicodedata
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass
+from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from tantivy import tantivy
 
@@ -35,8 +37,11 @@ from replicad.text.zones import zone_fingerprints
 FORMAT = 10  # splits in any other format are rebuilt
 SEALED_NS = 10**18  # whole seconds, which any file system can store
 FOOTER_BYTES = 4096
+MAX_OPEN_SPLITS = 128  # in a search process; each costs a thread, and six memory mappings per segment
 MANIFEST_NAME = "split.json"
 SPLIT_NAME = re.compile(r"[0-9]{20}-[0-9]{20}-[0-9a-f]{64}")  # start, stop and the manifest's SHA-256
+
+_UNUSED_SUFFIXES = (".store", ".fieldnorm", ".managed.json")  # for stored fields, scoring and writing
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +81,6 @@ class Split(NamedTuple):
     erasures: str = ""  # the chain digest of the last applied erasure order that lists one of the offsets
     has_oversized: bool = False  # see replicad.query.undecided
     has_wide: bool = False  # see Kind.WIDE
-    file_sizes: tuple[tuple[str, int], ...] = ()  # by name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,7 +113,6 @@ class Manifest:
             self.erasures,
             self.has_oversized,
             self.has_wide,
-            tuple(self.file_sizes.items()),
         )
 
 
@@ -146,22 +149,36 @@ def read_manifest(directory: Path, expected_format: str) -> Manifest | None:
         raise BrokenSplit(f"{MANIFEST_NAME} is malformed") from exc
 
 
+@lru_cache(MAX_OPEN_SPLITS)  # the path contains the manifest's checksum
+def file_sizes(split_path: str) -> Mapping[str, int]:
+    """Return the size of each file by name. Raises BrokenSplit or OSError."""
+    content = Path(split_path, MANIFEST_NAME).read_bytes()
+    if not split_path.endswith(hashlib.sha256(content).hexdigest()):
+        raise BrokenSplit(f"SHA-256 mismatch in {MANIFEST_NAME}")
+    return cast(dict[str, int], json.loads(content)["file_sizes"])
+
+
 def check_unmodified(split: Split) -> None:
-    """Raise BrokenSplit if a file has been written, replaced or deleted since it was hashed."""
-    for name, size_bytes in split.file_sizes:
+    """Raise BrokenSplit if a file that affects results has been written, replaced or deleted since it was hashed."""
+    try:
+        directory = os.open(split.path, os.O_RDONLY)  # this precedes every lookup, so resolve the path only once
         try:
-            status = os.stat(f"{split.path}/{name}")  # noqa: PTH116 - a Path would take longer than the system call
-        except OSError as exc:
-            raise BrokenSplit(f"{name}: {exc.strerror}") from exc
-        if status.st_size != size_bytes or status.st_mtime_ns != SEALED_NS:
-            raise BrokenSplit(f"{name} has been modified")
+            for name, size_bytes in file_sizes(split.path).items():
+                if not name.endswith(_UNUSED_SUFFIXES):
+                    status = os.stat(name, dir_fd=directory)
+                    if status.st_size != size_bytes or status.st_mtime_ns != SEALED_NS:
+                        raise BrokenSplit(f"{name} has been modified")
+        finally:
+            os.close(directory)
+    except OSError as exc:
+        raise BrokenSplit(str(exc)) from exc
 
 
 def prefetch_footers(split: Split) -> None:
     """Start reading the end of each file, where tantivy begins. Its page fault would read far more. Raises OSError."""
     if sys.platform != "linux":
         return
-    for name, size_bytes in split.file_sizes:
+    for name, size_bytes in file_sizes(split.path).items():
         with open(f"{split.path}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - a Path is slower
             os.posix_fadvise(file.fileno(), max(0, size_bytes - FOOTER_BYTES), 0, os.POSIX_FADV_WILLNEED)
 

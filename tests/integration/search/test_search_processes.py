@@ -128,7 +128,7 @@ def test_four_term_processes_build_the_same_index(tmp_path: Path, failures: list
             assert (len(log.term_pool._idle), log.index.records, failures) == (processes, 1000, [])
             phrase = Filter(query='"Failed password" OR eventSource:ec2*')
             assert log.search(phrase, limit=7) == log.search(phrase, scan=True) != []
-            results.append(([split._replace(path="", file_sizes=()) for split in log.index.splits], postings_of(log)))
+            results.append(([split._replace(path="") for split in log.index.splits], postings_of(log)))
     assert results[0] == results[1]
 
 
