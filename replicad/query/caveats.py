@@ -34,7 +34,7 @@ from replicad.query.formats.headers import REPEATED
 from replicad.query.formats.layers import MESSAGE_PREFIXES
 from replicad.query.formats.sshd import EVENT_COUNT
 from replicad.query.hints import Hint, HintCode
-from replicad.query.preconditions import has_any_value, kind_of
+from replicad.query.preconditions import AnyAddress, has_any_value, kind_of
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, ValueTest
 
@@ -120,7 +120,10 @@ def _unreadable_values(condition: Condition) -> Iterator[Caveat]:
         )
         hint = HintCode.UNREADABLE_VALUES.hint(text, field=name, type=type_name)
         others = _parts_without(condition, partial(_is_under, name))
-        yield Caveat(hint, all_of([HasValue(name, _Unreadable(kind)), *others]))
+        if isinstance(kind, AnyAddress):  # a cause must not depend on the network; see causes_of()
+            others.append(Not(HasValue(name, Equals(kind.network_text))))
+        cause = _Unreadable(AnyAddress("") if isinstance(kind, AnyAddress) else kind)
+        yield Caveat(hint, all_of([HasValue(name, cause), *others]))
 
 
 def _array_elements(condition: Condition) -> Iterator[Caveat]:

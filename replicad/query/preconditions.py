@@ -50,7 +50,7 @@ class _AnyTime(_Kind):
 
 
 @dataclass(frozen=True)
-class _AnyAddress(_Kind):
+class AnyAddress(_Kind):
     NAME = "address"
 
     network_text: str  # InNetwork also accepts this literal string
@@ -108,5 +108,5 @@ def kind_of(test: ValueTest) -> _Kind | None:
         case TimeRange():
             return _AnyTime()
         case InNetwork(text):
-            return _AnyAddress(text)
+            return AnyAddress(text)
     return None

@@ -232,6 +232,7 @@ def test_hints_do_not_contradict_results(log: SearchedLog) -> None:
     with patch.object(recent_fields, "RECENT_RECORDS", 5):
         assert not notes_of(log, "old:(1 OR 2) size:>1")
         assert not notes_of(log, "*", by=("code", "old"))
+        notes_of(log, "NOT old:1 NOT size:>1")  # with so little work per request, the check takes several
         field_note, kind_note = notes_of(log, "NOT old:1 NOT size:>1")
     assert "in the newest 5 records" in field_note
     assert "no number" in kind_note

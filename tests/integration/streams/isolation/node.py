@@ -66,7 +66,9 @@ async def _test_the_stream_last(collect: Any, self: Any, collector: Any, *args: 
 
 async def _remember_fields_by_name(unmet: Any, self: Any, needs: Any, streams: Streams, share: Any) -> Any:
     """Cache fields by principal name, which leaks if an unrestricted token with the same name queried first."""
-    return await unmet(self, needs, _streams_by_name.setdefault(share.principal, streams), share)
+    if not streams.is_limited:
+        _streams_by_name[share.principal] = streams
+    return await unmet(self, needs, _streams_by_name.get(share.principal, streams), share)
 
 
 async def _prove_any_offset(respond: Any, self: Any, request: Any, call: Any, *args: Any) -> Any:
