@@ -1,4 +1,4 @@
-"""CPU time, memory use and disk reads of a process and all its descendants, read from /proc (see proc(5))."""
+"""CPU time and memory use of a process and all its descendants, read from /proc (see proc(5))."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ STALL_S = 600.0  # time allowed for background work that shows no progress
 class Usage(NamedTuple):
     cpu_s: float  # includes children that have exited
     anonymous_bytes: int  # resident memory, excluding mapped files and shared memory
-    read_bytes: int  # from the disk, including read-ahead
 
 
 def tree_usage(root_pid: int) -> Usage:
@@ -34,17 +33,15 @@ def tree_usage(root_pid: int) -> Usage:
             ticks[int(process.name)] = sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
     total_ticks = 0
     pages = 0
-    read_bytes = 0
     pending = [root_pid]
     while pending:
         pid = pending.pop()
         pending += children[pid]
         total_ticks += ticks.get(pid, 0)
-        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+        with suppress(FileNotFoundError, ProcessLookupError):
             _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
             pages += resident - shared
-            read_bytes += int(Path(f"/proc/{pid}/io").read_text().partition("read_bytes:")[2].split()[0])
-    return Usage(total_ticks / os.sysconf("SC_CLK_TCK"), pages * os.sysconf("SC_PAGE_SIZE"), read_bytes)
+    return Usage(total_ticks / os.sysconf("SC_CLK_TCK"), pages * os.sysconf("SC_PAGE_SIZE"))
 
 
 def wait_until_idle(pid: int) -> None:
