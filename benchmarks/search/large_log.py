@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from benchmarks.others.system import run
 from benchmarks.rig import MIB
 from benchmarks.scale.ids import memory_limited
 from benchmarks.scale.operations import evict
@@ -14,7 +15,7 @@ from benchmarks.search.engine import progress
 from benchmarks.search.node import Node
 from benchmarks.search.queries import history_queries
 from benchmarks.search.timing import Timing, time_query
-from benchmarks.search.usage import Meter, tree_usage
+from benchmarks.search.usage import Meter
 
 READ_COLUMN = "MiB read when cold"
 
@@ -30,9 +31,8 @@ def measure(node: Node, dataset: Dataset, *, memory_mib: int, names: Sequence[st
         for name in names or [*dataset.queries, *history_queries(rare_id="")]:
             query = dataset.all_queries[name]
             _drop_page_cache(session.pid)
-            before_bytes = tree_usage(session.pid).read_bytes
             cold = session.execute(query)
-            read_mib = (tree_usage(session.pid).read_bytes - before_bytes) / MIB
+            read_mib = _cached_bytes(node.directory) / MIB
             timing = time_query(query, {"warm": session}, expected[name], runs=runs)
             if cold.answer != expected[name]:
                 timing.mismatches["cold"] = "another result"
@@ -40,6 +40,12 @@ def measure(node: Node, dataset: Dataset, *, memory_mib: int, names: Sequence[st
             progress(f"{name}: cold {cold.ms:.1f} ms, warm {timing.times_ms['warm']:.1f} ms")
     print(f"Peak memory without the page cache: {meter.peak_bytes // MIB} of {memory_mib} MiB.\n")
     return timings
+
+
+def _cached_bytes(directory: Path) -> int:
+    """Return how much of a node's data is in the page cache. Its disk reads would also include its own code."""
+    files = [str(path) for path in directory.glob("*/data/**/*") if path.is_file()]
+    return sum(map(int, run(["fincore", "--bytes", "--noheadings", "--output=RES", *files]).split()))
 
 
 def _drop_page_cache(pid: int) -> None:

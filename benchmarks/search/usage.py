@@ -13,7 +13,7 @@ from typing import NamedTuple, Self
 from benchmarks.others.system import BenchmarkError
 
 SAMPLE_S = 0.2
-IDLE_S = 1.0
+IDLE_S = 2.5  # a node that verifies its index rests every other second
 IDLE_LOAD = 0.05  # fraction of one CPU
 STALL_S = 600.0  # time allowed for background work that shows no progress
 
