@@ -143,7 +143,7 @@ def test_writer_finishes_the_batch_if_term_processes_fail(log: SearchedLog) -> N
 def test_split_that_crashes_a_lookup_is_scanned(log: SearchedLog, failures: list[ProcessFailed]) -> None:
     log.add(ORDINARY)
     log.build()
-    expected = log.count(Filter(query="ordinary"))  # maps the files
+    expected = log.count(Filter(query="NOT other"))  # maps the files; the same query would reuse its plan
     for file in log.data_dir.glob("search/*/*.term"):
         # The mapping now raises SIGBUS, although the file looks unmodified, as after an I/O error.
         stat = file.stat()
