@@ -5,7 +5,7 @@ manifest with the SHA-256 of every file, and its directory name contains the SHA
 stores the log's Merkle root, which ties the split to the records that it was built from.
 
 Hashing takes too long to precede every use. Instead, each file gets the modification time SEALED_NS once its hash is
-known, and a search does not use a split in which a file has another time or size.
+known, and a search does not use a split in which a file that it may read has another time or size.
 """
 
 from __future__ import annotations
