@@ -48,7 +48,7 @@ class Listed(NamedTuple):
 SECTIONS: dict[str, dict[str, Listed]] = {
     "Messages": {
         "post": Listed("post", "Post a message, or one message per line of standard input."),
-        "import": Listed("importing.command", "Import log files, directories or an S3 bucket through a gateway."),
+        "import": Listed("importing", "Import log files, directories or an S3 bucket through a gateway."),
         "list": Listed("listing", "Print records from the log."),
         "tail": Listed("tail", "Print records from the log and wait for new ones."),
         "count": Listed("count", "Count records, optionally grouped by field value or time."),

@@ -21,16 +21,16 @@ from replicad.client.read.reading import run_cursor
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import PostResult, RecordBatches, Status
-from replicad.errors import Applied, ErrorVariant, Forbidden, NotFound, ServiceError, Unavailable
+from replicad.errors import Applied, BadRequest, ErrorVariant, Forbidden, NotFound, ServiceError, Unavailable
 from replicad.gateway.claims import ClaimingConnections
-from replicad.gateway.groups import FrameGroups, PostGroups
+from replicad.gateway.groups import PostGroups
 from replicad.gateway.tuning import GatewayTuning
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Request
 from replicad.wire.health import MASTER, POSTS
-from replicad.wire.v1.log_pb2 import PostFrame, PrincipalRequest, PrincipalResponse
+from replicad.wire.v1.log_pb2 import FindOwnRequest, OwnRecord, PostFrame, PrincipalRequest, PrincipalResponse
 
 CONNECT_TIMEOUT_S = 10.0
 CHECK_INTERVAL_S = 1.0  # health check interval
@@ -70,7 +70,6 @@ class ClusterClient:
         self._post_nodes = _nodes(addresses, self._verified, tuning)  # health checks point its route at the master
         self._master = ""  # master address from the latest health checks, or "" if none was found
         self._groups = PostGroups(self._post_nodes)
-        self._frame_groups = FrameGroups(self.post_frame)
         self._faults: dict[str, str] = {}  # latest health check error by address; "" if the node responded
         self._ready: set[str] = set()  # addresses where a post with the default write concern can commit
         self._surveys: dict[str, asyncio.Task[dict[str, StatusResult]]] = {}  # running surveys, keyed by token
@@ -174,9 +173,15 @@ class ClusterClient:
         """Like :meth:`post`, but for a frame. Return one result per message."""
         return await self._post_nodes.post_frame(frame, master=self._master, token=token)
 
-    async def post_file_frame(self, token: str, frame: PostFrame) -> list[PostResult]:
-        """Like :meth:`post_frame`, but share the RPC with the client's other uploads if the frame is small."""
-        return await self._frame_groups.post(token, frame)
+    async def find_own(self, token: str, ids: Sequence[str]) -> Sequence[OwnRecord]:
+        """Look up source entry IDs among the caller's own records. Raises ServiceError."""
+        try:
+            response = await self._post_nodes.call(rpcs.FIND_OWN, FindOwnRequest(ids=ids), token=token)
+        except BadRequest as exc:
+            if exc.variant == ErrorVariant.OLD_RELEASE:  # the import must wait for the upgrade, not skip its files
+                raise Unavailable(exc.message) from exc
+            raise
+        return response.records
 
     async def principal(self, token: str, *, timeout_s: float) -> PrincipalResponse:
         """Return a verified token's name, roles and streams. Raises ServiceError."""

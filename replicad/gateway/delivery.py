@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-from replicad.client.lines.defaults import LineDefaults
 from replicad.client.post.messages import record_headers_bytes
 from replicad.client.retry import copy_error
 from replicad.errors import (
@@ -29,8 +29,7 @@ from replicad.errors import (
 )
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.metrics import GatewayMeter
-from replicad.ingest import FILE, JOURNAL, Source
-from replicad.ingest.dating import FileDefaults
+from replicad.ingest import FILE, IMPORT, JOURNAL, Source
 from replicad.ingest.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
 from replicad.ingest.routing import Routing
 from replicad.log.record import HISTORY_HEADER, MAX_HEADERS, encode_each_once
@@ -43,6 +42,12 @@ RETRY_S = 0.5  # delay before retrying a batch, unless the node specifies one
 BATCH_MESSAGES = 3000  # stays within a node's per-request limit
 BATCH_HEADERS = FRAME_HEADERS - MAX_HEADERS  # likewise, with room for the message that reaches this threshold
 BATCH_BYTES = 960 << 10  # flush threshold; larger batches take a node longer to validate
+
+
+class Defaults(Protocol):
+    """Provides the headers that are not part of the IDs."""
+
+    def next_headers(self, line: bytes, /) -> Mapping[str, str]: ...
 
 
 class _Unrecognized(NamedTuple):
@@ -69,7 +74,7 @@ class Delivery:
         *,
         sender: SenderIdentity,
         routing: Routing,
-        defaults: LineDefaults | FileDefaults,
+        defaults: Defaults,
         payload_bytes: int,
     ) -> None:
         self._cluster = cluster
@@ -89,6 +94,9 @@ class Delivery:
         self._entries = 0
         self.records = 0  # committed so far, including the duplicates
         self.duplicates = 0
+        self._origin = 0  # of the entries that are being added
+        self._queued = 0  # messages
+        self._duplicates_by_origin = Counter[int]()
         self.other_settings = 0  # duplicates that keep an earlier time zone, year or program
         self.unrecognized = 0  # entries with a flaw
         self.first_unrecognized: _Unrecognized | None = None
@@ -126,6 +134,8 @@ class Delivery:
                 self.first_unrecognized = _Unrecognized(self._entries, message.id, entry.flaw, entry.flaw.detail)
             if self._batch_bytes + headers_bytes > BATCH_BYTES:  # nodes allow an excess of only one payload
                 await self._send()
+            message.origin = self._origin
+            self._queued += 1
             self._batch.append(message)
             self._batch_bytes += len(message.id) + len(message.payload) + headers_bytes
             self._batch_headers += len(message.headers)
@@ -180,7 +190,7 @@ class Delivery:
         After an error, a shipper restarts its upload from the beginning, so without retries a long upload might never
         complete.
         """
-        if self._source in (JOURNAL, FILE):  # these uploads have no size limit
+        if self._source in (JOURNAL, FILE, IMPORT):  # these can be too large for a rate limit's burst
             return not isinstance(error, Unauthorized | Forbidden | IdConflict)
         return isinstance(error, RateLimited) and self.records > 0
 
@@ -192,23 +202,24 @@ class Delivery:
             headers=encode_each_once([message.headers for message in batch], record_headers_bytes),
             write_concern="majority",
         )
-        post = self._cluster.post_file_frame if self._source is FILE else self._cluster.post_frame
-        results = await post(self._token, frame)
+        results = await self._cluster.post_frame(self._token, frame)
 
         conflicting = []
-        duplicates = 0
+        origins = []  # of the duplicates
         for message, result in zip(batch, results, strict=True):
             if isinstance(result, Erased) and result.is_own:  # the ID is derived from the content, so this is a retry
-                duplicates += 1
+                origins.append(message.origin)
             elif isinstance(result, IdConflict) and result.variant == ErrorVariant.OTHER_HEADERS:
                 await self._accept_other_headers(message, result)
-                duplicates += 1
+                origins.append(message.origin)
             elif isinstance(result, IdConflict | Erased):
                 conflicting.append(replace(message, id=id_after_conflict(message.id)))
             elif isinstance(result, ServiceError):
                 raise result
             elif result.duplicate:
-                duplicates += 1
+                origins.append(message.origin)
+        duplicates = len(origins)
+        self._duplicates_by_origin.update(origins)
         committed = len(batch) - len(conflicting)
         self.records += committed
         self.duplicates += duplicates

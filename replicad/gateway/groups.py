@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from itertools import islice
 from typing import NamedTuple
 
 from replicad.client.nodes import Nodes
 from replicad.client.retry import copy_error
-from replicad.client.types import PostResult
 from replicad.errors import BadRequest, Forbidden, ServiceError, TooLarge
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.net.event_loop import TICK_S
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.v1.log_pb2 import PostFrame
 
 GROUP_POSTS = 32  # a full group is sent immediately, so that the next one fills while it commits
 POST_BYTES = 16 << 10  # larger posts are sent individually, so that a group always fits in one request
 GATHER_S = 0.01  # maximum time that a group waits for more posts
-FRAME_MESSAGES = 32  # like POST_BYTES, for a frame
 
 #: Resolves to the result of a grouped post, or to None if the post must be resent individually.
 _Waiter = asyncio.Future[pb.PostResponse | ServiceError | None]
@@ -135,67 +131,3 @@ async def _gather(lane: _Lane, group: _Group) -> None:
         await asyncio.sleep(TICK_S)
     if lane.group is group:
         lane.group = []
-
-
-_PostFrame = Callable[[str, PostFrame], Awaitable[list[PostResult]]]
-
-
-class _Frame(NamedTuple):
-    frame: PostFrame
-    waiter: asyncio.Future[list[PostResult] | None]  # None if the frame must be resent individually
-
-
-class FrameGroups:
-    """Combines the small frames of a client that uploads many files at once, because a node's cost is mostly per RPC.
-
-    While one RPC is in flight, the frames that follow it wait, and are then sent together. If that fails as a whole,
-    each is resent individually, so that it gets its own error.
-
-    Args:
-        post_frame: Posts a frame with a token.
-    """
-
-    def __init__(self, post_frame: _PostFrame) -> None:
-        self._post_frame = post_frame
-        self._waiting: dict[tuple[str, str], list[_Frame]] = {}  # by token and client address
-        self._sending: set[asyncio.Task[None]] = set()  # asyncio keeps only weak references to tasks
-
-    async def post(self, token: str, frame: PostFrame) -> list[PostResult]:
-        """Post a frame. All frames must have the same write concern and timeout. Raises ServiceError."""
-        # The list of headers is either empty or complete, so the two kinds of frame cannot be combined.
-        if frame.headers and len(frame.ids) <= FRAME_MESSAGES and frame.ByteSize() <= POST_BYTES:
-            key = token, CURRENT_PEER.get()
-            if key not in self._waiting:
-                self._waiting[key] = []
-                task = asyncio.create_task(self._send_all(key))
-                self._sending.add(task)
-                task.add_done_callback(self._sending.discard)
-            waiting = _Frame(frame, asyncio.get_running_loop().create_future())
-            self._waiting[key].append(waiting)
-            if (results := await waiting.waiter) is not None:
-                return results
-        return await self._post_frame(token, frame)
-
-    async def _send_all(self, key: tuple[str, str]) -> None:
-        token, _ = key
-        waiting = self._waiting[key]
-        group: list[_Frame] = []
-        try:
-            while waiting:
-                group = waiting[:GROUP_POSTS]
-                del waiting[:GROUP_POSTS]
-                combined = PostFrame()
-                for frame, _ in group:
-                    combined.MergeFrom(frame)
-                results = iter(await self._post_frame(token, combined))
-                for frame, waiter in group:
-                    own_results = list(islice(results, len(frame.ids)))
-                    if not waiter.done():  # the client may have disconnected
-                        waiter.set_result(own_results)
-        except ServiceError:
-            pass  # each caller resends its own frame
-        finally:
-            del self._waiting[key]
-            for _, waiter in group + waiting:
-                if not waiter.done():
-                    waiter.set_result(None)

@@ -35,6 +35,7 @@ from replicad.gateway.body import Body
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.delivery import STALL_TIMEOUT_S, Delivery
 from replicad.gateway.ids import IdKeyFile
+from replicad.gateway.import_delivery import ImportDelivery
 from replicad.gateway.limits import Reservation, TokenLimits
 from replicad.gateway.log_delivery import LogDelivery
 from replicad.gateway.logins import Logins, require_role
@@ -48,7 +49,7 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.ingest import BATCH, FILE, HEC, HEC_RAW_PATH, KUBERNETES, OTLP, Source, options
+from replicad.ingest import BATCH, FILE, HEC, HEC_RAW_PATH, IMPORT, KUBERNETES, OTLP, Source, options
 from replicad.ingest.compression import ZSTD_WINDOW_BYTES
 from replicad.ingest.entry import SenderIdentity
 from replicad.ingest.journal import parse_journal
@@ -99,12 +100,15 @@ class Ingest:
             token = requests.token_of(request)
             async with self._limits.admitted(request, token, peer) as memory:
                 # An import begins with an empty request, whose response must reflect the latest deletions.
-                principal = await self._logins.principal(token, refresh=source is FILE and not request.body_exists)
+                is_import_check = source in (FILE, IMPORT) and not request.body_exists
+                principal = await self._logins.principal(token, refresh=is_import_check)
                 principal_name = principal.name
                 # The nodes check the role on every post, but an empty request posts nothing. Senders use empty requests
                 # to test their configuration, so these must also fail if the token cannot write.
                 require_role(principal, Role.WRITER)
                 sender = self._id_key.sender(principal)
+                if source is IMPORT:
+                    return await self._import(request, token, principal, memory)
                 parse = _parser(source, request)
                 routing = await self._routing(source, request, token, principal)
                 body = _body(source, request, throttle=partial(self._limits.wait_to_expand, token))
@@ -128,6 +132,34 @@ class Ingest:
             self._meter.log_unrecognized(source.name, delivery.warning, peer, principal_name)
         return _response(source, request, delivery, principal)
 
+    async def _import(
+        self, request: web.BaseRequest, token: str, principal: PrincipalResponse, memory: Reservation
+    ) -> web.Response:
+        """Serve a request of ``replicad-cli import``. Raises ServiceError."""
+        options.checked_options(request.query.items(), ("stream", "stream_from", "stream_prefix", "lookup"))
+        routing = await self._routing(IMPORT, request, token, principal)
+        body = Body(request, max_bytes=IMPORT.max_bytes, remedy="send smaller requests")
+        await memory.hold(
+            min(FILE.max_bytes if body.size_bytes is None else body.size_bytes, FILE.max_bytes),
+            timeout_s=STALL_TIMEOUT_S,
+        )
+        content = bytearray()
+        while part := await body.part(timeout_s=READ_TIMEOUT_S):
+            content += part
+        delivery = ImportDelivery(
+            self._cluster,
+            self._meter,
+            IMPORT,
+            token,
+            sender=self._id_key.sender(principal),
+            routing=routing,
+            payload_bytes=self._payload_bytes,
+        )
+        with closing(delivery):
+            work = delivery.look_up if "lookup" in request.query else delivery.post
+            fields = await self._limits.time_slice(token).run(work(bytes(content)))
+        return json_response(to_json(fields | _losses(principal)))
+
     def _delivery(
         self, source: Source, request: web.BaseRequest, token: str, *, sender: SenderIdentity, routing: Routing
     ) -> Delivery:
@@ -147,7 +179,7 @@ class Ingest:
         """Determine how to route a request's entries to streams. Raises ServiceError."""
         routing = (
             options.batch_routing(request.query)
-            if source in (BATCH, FILE, HEC)
+            if source in (BATCH, FILE, HEC, IMPORT)
             else Routing(options.stream_to_post(request.query))
         )
         if routing.prefix and not Streams.of(principal.streams).includes(f"{routing.prefix}*"):
@@ -166,10 +198,7 @@ def _response(
     fields: dict[str, object] = {"records": delivery.records, "duplicates": delivery.duplicates}
     if isinstance(delivery, LogDelivery):
         fields["identity"] = "position" if delivery.earlier_name else "content"
-        if principal.keep_ms:
-            fields["keep_s"] = principal.keep_ms / 1000
-        if principal.has_erasures:
-            fields["has_erasures"] = True
+        fields |= _losses(principal)
     if delivery.other_settings:
         fields["other_settings"] = delivery.other_settings
     if delivery.first_unrecognized:
@@ -178,6 +207,12 @@ def _response(
     if source is HEC:
         return hec.success(**fields) if delivery.unrecognized else hec.success()
     return json_response(to_json(fields))
+
+
+def _losses(principal: PrincipalResponse) -> dict[str, object]:
+    """Return the fields that tell an import how the log has removed records."""
+    fields = {"keep_s": principal.keep_ms / 1000, "has_erasures": principal.has_erasures}
+    return {name: value for name, value in fields.items() if value}
 
 
 def _adapt_to_otlp(response: web.Response, error: ServiceError, content_type: str) -> None:

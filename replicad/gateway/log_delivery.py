@@ -10,26 +10,20 @@ user has also changed a setting, in which case the upload fails rather than pret
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from hashlib import sha256
 from typing import Any
 
 from replicad.errors import IdConflict, Unavailable
 from replicad.gateway.delivery import Delivery, other_settings_error
-from replicad.ingest.batch import position_key
-from replicad.ingest.dating import EVENT_TIME_KEY, SEARCHED_BYTES, TIMESTAMP
-from replicad.ingest.entry import UNRECOGNIZED, Entry, EntryMessage, messages_of
+from replicad.ingest.batch import by_position
+from replicad.ingest.dating import SEARCHED_BYTES, TIMESTAMP
+from replicad.ingest.entry import Entry, EntryMessage, messages_of
+from replicad.ingest.imports import log_prefix, new_chain
 from replicad.ingest.options import LogImport
-from replicad.log.record import IMPORT_PREFIX, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER
+from replicad.log.record import PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER
 
-LOG_HASH_CHARS = 16  # only groups a file's IDs; the hash at their end makes them unique
 BANNER_LINES = 100  # that may precede a file's first timestamp
 
 _PARAMETERS = {TIMEZONE_HEADER: "`timezone`", YEAR_HEADER: "`year`", PROGRAM_HEADER: "`program`"}
-
-
-def _by_position(entry: Entry, name: str) -> Entry:
-    return entry._replace(key=position_key(name, entry.position))
 
 
 class LogDelivery(Delivery):
@@ -42,10 +36,8 @@ class LogDelivery(Delivery):
     def __init__(self, upload: LogImport, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, defaults=upload.defaults, **options)
         self._upload = upload
-        self._position_prefix = f"{upload.log}/"  # of the keys that the parser assigns
-        self._chain = sha256(sha256(upload.log.encode()).digest())
-        log_hash = self._sender.hash_of(self._sender.name.encode() + b"\xfb" + upload.log.encode())
-        self._key_prefix = f"import/{log_hash[:LOG_HASH_CHARS]}/"
+        self._chain = new_chain(upload.log)
+        self._key_prefix = log_prefix(self._sender, upload.log)
         self._number = 0  # of the last entry, from 1
         self._ignores_own_keys = False
         self._has_same_settings = False
@@ -82,25 +74,22 @@ class LogDelivery(Delivery):
         self._start = []
         self.earlier_name = await self._find_earlier_name(first=start[0], last=start[-1])
         # The earlier import did not select IDs, or it would not have identified this entry by position.
-        self._ignores_own_keys = self._has_own_key(start[0]) and bool(self.earlier_name)
+        self._ignores_own_keys = start[0].key is not None and bool(self.earlier_name)
         if self._upload.is_lookup:
             self.duplicates = int(await self._is_stored(self._identified(start[0])))
             return
         for entry in start:
             await self._add_next(entry)
 
-    def _has_own_key(self, entry: Entry) -> bool:
-        return not (entry.key or "").startswith(self._position_prefix)
-
     def _identified(self, entry: Entry) -> Entry:
         """Return the file's next entry with the key and hash from which its ID is derived."""
         self._number += 1
         self._chain.update(len(entry.payload).to_bytes(8))
         self._chain.update(entry.payload)
-        if self._has_own_key(entry) and not self._ignores_own_keys:
+        if entry.key is not None and not self._ignores_own_keys:
             return entry
         if self.earlier_name:
-            return _by_position(entry, self.earlier_name)
+            return by_position(entry, self.earlier_name)
         key = f"{self._key_prefix}{self._number:012}"
         # This is several times faster than entry._replace().
         return Entry(key, entry.payload, entry.headers, "", entry.flaw, entry.stream_value, chain=self._chain.digest())
@@ -109,8 +98,8 @@ class LogDelivery(Delivery):
         """Return a name under which the log contains both entries, or else the first, or "". Raises ServiceError."""
         fallback = ""
         for name in self._upload.files:
-            if await self._is_stored(_by_position(first, name)):
-                if last is first or await self._is_stored(_by_position(last, name)):
+            if await self._is_stored(by_position(first, name)):
+                if last is first or await self._is_stored(by_position(last, name)):
                     return name
                 fallback = fallback or name
         return fallback
@@ -129,20 +118,7 @@ class LogDelivery(Delivery):
         stored = await self._stored_headers(message)
         if stored is None:
             raise Unavailable(f"the record at offset {conflict.offset} has just been deleted; try again")
-        if changed := self._changed_settings(stored=stored, posted=message.headers):
-            raise other_settings_error(conflict, _PARAMETERS.get(changed[0], f"header {changed[0][:32]!r}"))
+        if changed := self._upload.defaults.changed_setting(stored=stored, posted=message.headers):
+            raise other_settings_error(conflict, _PARAMETERS.get(changed, f"header {changed[:32]!r}"))
         self._has_same_settings = True
         self.other_settings = int(stored.get(YEAR_HEADER) != message.headers.get(YEAR_HEADER))
-
-    def _changed_settings(self, *, stored: Mapping[str, str], posted: Mapping[str, str]) -> list[str]:
-        """Return the headers that differ because of what the user stated, rather than what was derived."""
-        defaults = self._upload.defaults
-        derived = {UNRECOGNIZED}
-        if not defaults.is_year_stated:
-            derived.add(YEAR_HEADER)
-        if defaults.timezone and stored.get(TIMEZONE_HEADER) == defaults.timezone:
-            derived.add(TIMEZONE_HEADER)
-            if EVENT_TIME_KEY in defaults.derived_headers:
-                derived.add(EVENT_TIME_KEY)
-        keys = sorted((stored.keys() | posted.keys()) - derived)
-        return [key for key in keys if stored.get(key) != posted.get(key) and not key.startswith(IMPORT_PREFIX)]

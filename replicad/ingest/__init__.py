@@ -29,6 +29,8 @@ class Source(NamedTuple):
 BATCH = Source("batch", "JSON or lines", max_bytes=16 << 20)
 #: Used instead of BATCH when the query string contains `file=` or `log=`.
 FILE = Source("batch", "a complete event file", max_bytes=16 << 20, is_streamed=True)
+#: Entries that ``replicad-cli import`` has already parsed. The limit leaves room for one of the largest size.
+IMPORT = Source("batch", "a request of replicad-cli import", max_bytes=FILE.max_bytes + (4 << 20))
 OTLP = Source("otlp", "an OTLP logs request", max_bytes=16 << 20)
 KUBERNETES = Source("kubernetes", "an audit.k8s.io EventList", max_bytes=16 << 20, is_streamed=True)
 #: The limit is lower because converting an entry to JSON can increase its size eightfold.
@@ -39,9 +41,12 @@ HEC = Source("hec", "an HTTP Event Collector request", max_bytes=16 << 20, is_st
 HEC_EVENT_PATH = "/services/collector/event"
 HEC_RAW_PATH = "/services/collector/raw"
 
+IMPORT_PATH = "/v1/import"
+
 #: Sources keyed by URL path.
 SOURCES = {
     "/v1/batch": BATCH,
+    IMPORT_PATH: IMPORT,
     "/v1/logs": OTLP,
     "/v1/kubernetes": KUBERNETES,
     "/upload": JOURNAL,

@@ -22,7 +22,7 @@ from replicad.ingest.entry import Entry, Flaw, key_of, marked, short_text
 from replicad.ingest.framing import Frame, FrameKind, Framer
 from replicad.ingest.json_stream import Pointer, decoded, index_of, is_small, scalars_at, value_at
 from replicad.ingest.lookahead import Lookahead
-from replicad.ingest.stream import WINDOW_BYTES, Stream, Work
+from replicad.ingest.stream import WINDOW_BYTES, Parser, Stream, Work
 
 #: Matches a line within an entry that looks like the start of another event. Pretty-printed JSON does not match,
 #: because it breaks the line after "{".
@@ -49,20 +49,20 @@ class Selection:
         if not self.pointers:
             return Entry(None, payload, {})
         if is_small(payload):
-            return self.entry_of(payload, decoded(payload), _text_at)
+            return self.entry_of(payload, decoded(payload), text_at)
         scalars = yield from scalars_at(payload, self.pointers)
         texts = {}
         for pointer in self.pointers:
-            texts[pointer] = _text_at(decoded(scalars.get(pointer, b"null")), ())
+            texts[pointer] = text_at(decoded(scalars.get(pointer, b"null")), ())
             yield
         return self.entry_of(payload, texts, getitem)
 
-    def entry_of(self, payload: bytes, document: Any, text_at: Callable[[Any, Pointer], str]) -> Entry:
-        """Build an entry from an already parsed payload, looking up values with ``text_at(document, pointer)``."""
-        key_values = [text_at(document, pointer) for pointer in self.key]
+    def entry_of(self, payload: bytes, document: Any, look_up: Callable[[Any, Pointer], str]) -> Entry:
+        """Build an entry from an already parsed payload, looking up values with ``look_up(document, pointer)``."""
+        key_values = [look_up(document, pointer) for pointer in self.key]
         headers = {}
         for name, pointer in self._headers:
-            if value := text_at(document, pointer):
+            if value := look_up(document, pointer):
                 headers[name] = short_text(value)
         return Entry(key_of(key_values), payload, headers)
 
@@ -72,9 +72,11 @@ def parse_batch(
     *,
     selection: Selection,
     array_pointer: Pointer = (),
-    file: str = "",
+    is_file: bool = False,
     is_streamed: bool = False,
     is_strict: bool = False,
+    keeps_wrappers: bool = False,
+    converted_from: str | None = None,
 ) -> Iterator[Entry | None]:
     """Yield the body's entries. A yielded None lets other requests run.
 
@@ -82,19 +84,20 @@ def parse_batch(
         stream: The request body.
         selection: Selects each entry's key and headers.
         array_pointer: Location of the event array in each document (``each=``), or () if unspecified.
-        file: Name of the uploaded file. If set, entries are yielded as the body arrives, and each entry's key defaults
-            to the file name and its position in the file. Otherwise, the body is read in full first and is never
-            rejected because of its content.
+        is_file: Yield the entries as the body arrives, with their positions. Otherwise, the body is read in full first
+            and is never rejected because of its content.
         is_streamed: The body has no size limit, so read only its first ``FILE.max_bytes`` before yielding entries.
         is_strict: Reject a malformed event array, whose remaining events would otherwise become one entry.
+        keeps_wrappers: Set each entry's ``wrapper``.
+        converted_from: The caller has converted the body to UTF-8, from this wide encoding unless it is "".
 
     Raises:
         ValueError: The file is truncated, or its first entry indicates that the wrong file was uploaded.
     """
     body = Lookahead(stream)
-    yield from body.detect_encoding()
-    max_bytes = FILE.max_bytes if file or is_streamed else sys.maxsize
-    if not file:
+    yield from body.detect_encoding(converted_from)
+    max_bytes = FILE.max_bytes if is_file or is_streamed else sys.maxsize
+    if not is_file:
         yield from body.fill(max_bytes)  # store nothing if the body turns out to be oversized or corrupt
     # A pointer that starts with an index, such as id=/0, implies that each event is an array.
     pointers = selection.key or selection.pointers
@@ -104,6 +107,7 @@ def parse_batch(
         array_pointer=array_pointer,
         events_are_arrays=events_are_arrays,
         max_bytes=max_bytes,
+        keeps_wrappers=keeps_wrappers,
     )
     is_first = True
     for frame in framer.frames():
@@ -113,7 +117,7 @@ def parse_batch(
         if is_strict and framer.has_broken_array:
             raise ValueError(f"an array of events is truncated or malformed at byte {frame.position}")
         if frame.document is not None:
-            entry = selection.entry_of(frame.content, frame.document, _text_at)
+            entry = selection.entry_of(frame.content, frame.document, text_at)
         elif frame.kind is FrameKind.PIECE:
             entry = Entry(None, frame.content, {})
         else:
@@ -124,24 +128,28 @@ def parse_batch(
         # Fast path: an entry that has a key cannot have a flaw unless each= is used.
         is_as_announced = entry.key is not None and not array_pointer
         if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, array_pointer)):
-            if file and is_first:
+            if is_file and is_first:
                 _check_first_entry(flaw)
             entry = marked(entry, flaw)
-        if file:
-            key = entry.key or position_key(file, frame.position)
+        if is_file:
+            key, payload, headers, _, flaw, stream_value = entry[:6]
             is_json = frame.kind in _JSON_KINDS
-            entry = Entry(
-                key, entry.payload, entry.headers, "", entry.flaw, entry.stream_value, frame.position, is_json
-            )
+            entry = Entry(key, payload, headers, "", flaw, stream_value, frame.position, is_json, b"", framer.wrapper)
         is_first = False
         yield entry
-    if file and framer.ends_in_array:
+    if is_file and framer.ends_in_array:
         raise ValueError("unexpected end of input inside an array; export the file again")
 
 
-def position_key(file: str, position: int) -> str:
-    """Return the key of a file's entry that has no ID of its own."""
-    return f"{file}/{position:012}"
+def by_position(entry: Entry, file: str) -> Entry:
+    """Return an entry with the key that it has in an upload with ``file=``, unless it has an ID of its own."""
+    return entry._replace(key=f"{file}/{entry.position:012}")
+
+
+def parse_by_position(stream: Stream, *, parse: Parser, file: str) -> Iterator[Entry | None]:
+    """Yield the entries from ``parse``, and identify those without an ID by their position in a file."""
+    for entry in parse(stream):
+        yield by_position(entry, file) if entry and entry.key is None else entry
 
 
 def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
@@ -158,7 +166,7 @@ def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
         if _INNER_EVENT.search(payload, start, start + 2 * WINDOW_BYTES):  # a match can cross the window's end
             return ""
     if is_small(payload):
-        return _text_at(decoded(payload, unique=True), pointer)
+        return text_at(decoded(payload, unique=True), pointer)
     return (yield from _unique_text_at(payload, pointer))
 
 
@@ -209,7 +217,7 @@ def _check_first_entry(flaw: Flaw) -> None:
         )
 
 
-def _text_at(value: Any, pointer: Pointer) -> str:
+def text_at(value: Any, pointer: Pointer) -> str:
     """Return the value at the pointer as a string, or "" if it is missing."""
     for step in pointer:
         if isinstance(value, dict):
@@ -233,4 +241,4 @@ def _unique_text_at(payload: bytes, pointer: Pointer) -> Work[str]:
         return ""
     if not value or value.startswith((b"{", b"[")):
         return ""
-    return _text_at(decoded(value), ())
+    return text_at(decoded(value), ())

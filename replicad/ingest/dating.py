@@ -12,8 +12,9 @@ from contextlib import suppress
 from datetime import date, datetime, timedelta, tzinfo
 
 from replicad.client.lines.defaults import Day, LineDefaults, yearless_day
+from replicad.ingest.entry import OWN_HEADERS
 from replicad.ingest.json_stream import decoded, is_small
-from replicad.log.record import TIMEZONE_HEADER, YEAR_HEADER
+from replicad.log.record import IMPORT_PREFIX, TIMEZONE_HEADER, YEAR_HEADER
 from replicad.query.event import USUAL_TIME_FIELDS
 from replicad.query.times import EPOCH, MONTH, record_time
 from replicad.text.zones import parse_zone
@@ -96,6 +97,18 @@ class FileDefaults:
             self.derived_headers.update(derived)
             return self._headers | derived
         return self._headers
+
+    def changed_setting(self, *, stored: Mapping[str, str], posted: Mapping[str, str]) -> str:
+        """Return a header of an entry that differs because of what the user has stated, or "" if there is none."""
+        derived = set(OWN_HEADERS)
+        if not self.is_year_stated:
+            derived.add(YEAR_HEADER)
+        if self.timezone and stored.get(TIMEZONE_HEADER) == self.timezone:
+            derived.add(TIMEZONE_HEADER)
+            if EVENT_TIME_KEY in self.derived_headers:
+                derived.add(EVENT_TIME_KEY)
+        keys = sorted(key for key in (stored.keys() | posted.keys()) - derived if not key.startswith(IMPORT_PREFIX))
+        return next((key for key in keys if stored.get(key) != posted.get(key)), "")
 
     def _year_of(self, line: bytes, day: Day) -> int | None:
         """Return the year for the first line of a day, or None to leave it to the nodes."""

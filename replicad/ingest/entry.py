@@ -81,6 +81,9 @@ class Entry(NamedTuple):
     5. ``position`` and ``is_json`` describe the entry's frame, and are set only for files.
     6. ``chain`` is a hash of the file's entries up to this one. If set, it takes the place of the headers and the
        payload in the record ID.
+    7. ``wrapper`` is the document around the entry's array, or its start, if the parser was asked to keep it.
+    8. ``original`` is set by an import that has converted the entry, and then takes the place of the payload in its
+       hashes. If only that is set, the entry is not stored.
     """
 
     key: str | None
@@ -92,6 +95,8 @@ class Entry(NamedTuple):
     position: int = 0
     is_json: bool = False
     chain: bytes = b""
+    wrapper: bytes = b""
+    original: bytes = b""
 
 
 @dataclass(frozen=True)
@@ -120,6 +125,7 @@ class EntryMessage:
     id: str
     payload: bytes
     headers: Mapping[str, str]
+    origin: int = 0  # the number of its file, if a request has several
 
 
 def short_text(text: str) -> str:

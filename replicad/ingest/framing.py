@@ -39,6 +39,7 @@ from replicad.ingest.stream import WINDOW_BYTES, Stream, Work
 WASTED_PASSES = 8
 FIRST_WINDOW_BYTES = 1024  # initial read size for an attempt; most events are shorter
 MAX_INDENT = 32  # indentation is capped because each depth requires a separate regex
+WRAPPER_BYTES = 2 << 20  # of a larger document, only the part before its array is kept
 SAMPLE_BYTES = 256  # sample size for binary detection
 BINARY_CONTROLS = 3  # a sample is binary if it contains at least this many distinct control characters
 BINARY_INVALID_SHARE = 1 / 32  # and more than this fraction of it is invalid UTF-8
@@ -134,9 +135,20 @@ class Framer:
         array_pointer: Location of the event array in each document, or () if unspecified.
         events_are_arrays: Whether each event is itself a JSON array. If so, such arrays are not split into elements.
         max_bytes: Maximum frame size.
+        keeps_wrappers: Set ``wrapper`` to the document that contains the array at ``array_pointer``.
     """
 
-    def __init__(self, body: Lookahead, *, array_pointer: Pointer, events_are_arrays: bool, max_bytes: int) -> None:
+    def __init__(
+        self,
+        body: Lookahead,
+        *,
+        array_pointer: Pointer,
+        events_are_arrays: bool,
+        max_bytes: int,
+        keeps_wrappers: bool = False,
+    ) -> None:
+        self._keeps_wrappers = keeps_wrappers
+        self.wrapper = b""
         self._body = body
         self._array_pointer = array_pointer
         self._events_are_arrays = events_are_arrays
@@ -170,7 +182,11 @@ class Framer:
             if self._array_pointer:
                 head_bytes = yield from self._measure(partial(json_stream.enter_array, pointer=self._array_pointer))
                 if head_bytes:
+                    if self._keeps_wrappers:
+                        size_bytes = yield from self._measure(json_stream.skip_value, max_bytes=WRAPPER_BYTES)
+                        self.wrapper = bytes(body.data[: size_bytes or head_bytes])
                     yield from self._array(head_bytes, self._array_pointer)
+                    self.wrapper = b""
                     return
             if (yield from self._is_array_of_events()):
                 yield from self._array(head_bytes=len(b"["), pointer=())

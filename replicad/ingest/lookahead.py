@@ -43,8 +43,11 @@ class Lookahead:
         self._has_all = False  # the stream has reached EOF
         self._decoder: codecs.IncrementalDecoder | None = None  # None unless the stream must be converted to UTF-8
 
-    def detect_encoding(self) -> Work[None]:
-        """Detect a UTF-16 or UTF-32 body and convert it to UTF-8. Call this before any other method."""
+    def detect_encoding(self, converted_from: str | None = None) -> Work[None]:
+        """Convert a UTF-16 or UTF-32 body to UTF-8, unless the caller has. Call this before any other method."""
+        if converted_from is not None:
+            self.converted_from = converted_from
+            return
         yield from self.fill(MATCH_BYTES)
         self.converted_from = wide_encoding(self.data)
         if self.converted_from:

@@ -19,14 +19,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import date
 from difflib import get_close_matches
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from multidict import MultiDict, MultiMapping
 
 from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.errors import BadRequest
 from replicad.ingest import hec
-from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.batch import Selection, parse_batch, parse_by_position
 from replicad.ingest.dating import FileDefaults
 from replicad.ingest.entry import OWN_HEADERS, short_text
 from replicad.ingest.envelopes import parse_unwrapped
@@ -67,8 +67,8 @@ class Selectors(NamedTuple):
     options: dict[str, str]  # all other query parameters
 
 
-def batch_parser(query: Query, *, is_strict: bool = False) -> Parser:
-    """Return the parser for a batch request or file upload. See :func:`parse_batch` for ``is_strict``."""
+def batch_parser(query: Query, **parse_options: Any) -> Parser:
+    """Return the parser for a batch request or file upload. ``parse_options`` are those of :func:`parse_batch`."""
     known = ("each", "file", "log", "stream_from", "stream_prefix", "unwrap", *DEFAULT_OPTIONS)
     if "log" in query:
         query = MultiDict(without(query, "file", *_IMPORT_OPTIONS))  # see log_import()
@@ -77,7 +77,9 @@ def batch_parser(query: Query, *, is_strict: bool = False) -> Parser:
     selection = _selection(selectors)
     array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
     file = next((_file_name(option, options[option]) for option in ("log", "file") if option in options), "")
-    parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, file=file, is_strict=is_strict)
+    parse = partial(parse_batch, selection=selection, array_pointer=array_pointer, is_file=bool(file), **parse_options)
+    if "file" in options:
+        return _with_unwrapping(partial(parse_by_position, parse=parse, file=file), options)
     return _with_unwrapping(parse, options)
 
 

@@ -20,7 +20,7 @@ EXTRAS = {
         "tantivy",
         "zstandard",
     ),
-    "gateway": ("aiohttp", "multidict"),
+    "gateway": ("aiohttp", "dateutil", "multidict"),
     "archive": ("pyarrow", "boto3"),
 }
 #: The oldest tested version in each grpcio series that a node accepts. pyproject.toml gives the reason.

@@ -120,6 +120,9 @@ class Readable(Protocol):
         ``limit`` must not exceed MAX_KEY_OFFSETS. Raises CorruptionError.
         """
 
+    def offsets_with_names(self, names: Sequence[str]) -> list[list[int]]:
+        """Like :meth:`offsets_with_key`, but for the NAME of each of several IDs, and with MAX_KEY_OFFSETS as limit."""
+
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         """Return the greatest reserved ID in ``[start, stop)`` among the first ``size`` records, and its offset."""
 

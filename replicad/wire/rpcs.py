@@ -177,6 +177,15 @@ BATCHES = Rpc(
 FULL_STATUS_REQUEST = internal.StatusRequest(knows_erasure=True)
 FULL_STATUS = Rpc(f"{_INTERNAL}/Status", internal.StatusRequest, internal.StatusResponse, _OBSERVERS)
 PRINCIPAL = Rpc(f"{_INTERNAL}/Principal", internal.PrincipalRequest, internal.PrincipalResponse, _CLIENTS)
+FIND_OWN_IDS = 1000  # per request; each may cost two block reads
+FIND_OWN = Rpc(
+    f"{_INTERNAL}/FindOwn",
+    internal.FindOwnRequest,
+    internal.FindOwnResponse,
+    (Role.READER, Role.WRITER),
+    Shape.UNARY_WITH_RECORDS,
+    is_forwarded=True,
+)
 # The signatures authorize an erasure. The role only keeps out callers who could not have seen the records.
 ERASE = Rpc(f"{_INTERNAL}/Erase", internal.EraseRequest, internal.EraseResponse, _READERS)
 ORDERS = Rpc(f"{_INTERNAL}/Orders", internal.OrdersRequest, internal.OrdersResponse, _READERS, Shape.UNARY_WITH_RECORDS)
@@ -229,6 +238,7 @@ FOR_LIMITED: frozenset[Rpc[Any, Any]] = frozenset(
         FIELDS,
         OUTCOME,
         RECEIPT,
+        FIND_OWN,
         LIST_CONSUMERS,
         COMMIT_CONSUMER,
         STATUS,

@@ -349,6 +349,10 @@ class MemoryStore:
         ]
         return sorted(self.find_ids(ids).values())[:limit]
 
+    def offsets_with_names(self, names: Sequence[str]) -> list[list[int]]:
+        ids = [[message_id for message_id in self._ids if message_id.startswith(f"{name}~")] for name in names]
+        return [sorted(self.find_ids(namesakes).values()) for namesakes in ids]
+
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         self._check_open()
         candidates = [

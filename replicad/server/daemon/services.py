@@ -24,6 +24,7 @@ from replicad.server.services.id_filters import IdFilterService
 from replicad.server.services.issuer_keys import IssuerKeyService
 from replicad.server.services.keys import KeyService
 from replicad.server.services.outcome import OutcomeService
+from replicad.server.services.own_records import OwnRecordsService
 from replicad.server.services.post.service import PostService
 from replicad.server.services.proofs.service import ProofService
 from replicad.server.services.proofs.timestamps import TimestampService
@@ -78,6 +79,7 @@ class Services:
             restraint,
             silence,
             outcomes,
+            OwnRecordsService(node),
             retention,
             reloader,
             self.keys,

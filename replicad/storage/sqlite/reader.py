@@ -345,9 +345,12 @@ class LogReader:
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:
         invariant(limit <= MAX_KEY_OFFSETS, f"limit {limit} exceeds the ID index's per-key limit")
-        names = names_for(key, streams)
+        return sorted(set[int]().union(*self.offsets_with_names(names_for(key, streams))))[:limit]
+
+    def offsets_with_names(self, names: Sequence[str]) -> list[list[int]]:
         with self._looking_up(lambda waiting: lookup_of(waiting, names)) as (_, lookup):
-            return sorted({offset for index in range(len(names)) for offset in lookup.key_offsets(index)})[:limit]
+            offsets = {index: sorted(lookup.key_offsets(index)) for index in lookup.matching()}
+        return [offsets.get(index, []) for index in range(len(names))]
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         with self.snapshot() as connection:

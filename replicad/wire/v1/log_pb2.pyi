@@ -6,6 +6,30 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class FindOwnRequest(_message.Message):
+    __slots__ = ("ids",)
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class FindOwnResponse(_message.Message):
+    __slots__ = ("records",)
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedCompositeFieldContainer[OwnRecord]
+    def __init__(self, records: _Optional[_Iterable[_Union[OwnRecord, _Mapping]]] = ...) -> None: ...
+
+class OwnRecord(_message.Message):
+    __slots__ = ("index", "id", "headers", "has_namesakes")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    HEADERS_FIELD_NUMBER: _ClassVar[int]
+    HAS_NAMESAKES_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    id: str
+    headers: bytes
+    has_namesakes: bool
+    def __init__(self, index: _Optional[int] = ..., id: _Optional[str] = ..., headers: _Optional[bytes] = ..., has_namesakes: bool = ...) -> None: ...
+
 class ArchiverReport(_message.Message):
     __slots__ = ("consumer", "error")
     CONSUMER_FIELD_NUMBER: _ClassVar[int]

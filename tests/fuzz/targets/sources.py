@@ -15,10 +15,14 @@ from unittest.mock import patch
 
 from multidict import MultiDict
 
-from replicad.cli.importing.files import BadFile, LocalFile
-from replicad.cli.importing.survey import Choices, NoEvents, survey
-from replicad.cli.importing.years import derive_years
 from replicad.errors import BadRequest
+from replicad.importer.files import BadFile, LocalFile
+from replicad.importer.hashes import hashed
+from replicad.importer.options import Options
+from replicad.importer.reader import NoEvents
+from replicad.importer.survey import Survey
+from replicad.importer.years import derive_years
+from replicad.ingest.imports import Request, runs_in
 from replicad.ingest.compression import STEP_BYTES
 from replicad.ingest.entry import Entry, SenderIdentity, messages_of
 from replicad.ingest.envelopes import parse_unwrapped
@@ -96,19 +100,24 @@ def _import(data: bytes) -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory, "export.csv" if len(data) % 2 else "auth.log-20250314")
         path.write_bytes(data)
-        choices = Choices(MultiDict(timezone="Europe/Berlin"), allows_undated=True)
-        result = survey(LocalFile(path, path.stat()), choices, lambda _: None, now_s=time.time())
-        body = b"".join(result.body(lambda _: None))
-    query = MultiDict(result.query, log="log")
-    if result.times.yearless.days:
-        [years] = derive_years([(result.file, result.times.yearless)], today=date(2027, 1, 1))
-        query.update(years.parameters())
-    defaults = log_import(query, today=date(2027, 1, 1)).defaults
-    # Binary data is detected by looking ahead, possibly into an entry that is then held back.
-    if not (result.file.is_compressed or (result.has_held_back and re.search(rb"[\0-\x08\x0e-\x1f]", data))):
-        entries = entries_of(batch_parser(query), body)
-        assert len(entries) == result.entries
-        check_accepted(entry._replace(headers=defaults.next_headers(entry.payload)) for entry in entries)
+        options = Options(MultiDict(timezone="Europe/Berlin"), allows_undated=True)
+        survey = Survey(LocalFile(path, path.stat()), options, now_s=time.time())
+        survey.check(lambda _: None)
+        if survey.times.yearless.days:
+            [years] = derive_years([(survey.file, survey.times.yearless)], today=date(2027, 1, 1))
+            survey.query.update(years.parameters())
+        request = Request()
+        for entry in hashed(survey.labeled_entries(), "log"):
+            request.add(entry.item(), entry.labels)
+    assert request.entries == survey.entries
+    _import_request(request.encode())
+
+
+def _import_request(body: bytes) -> None:
+    for run in runs_in(body):
+        for entry in run.entries(SenderIdentity("importer", None), ""):
+            assert entry.key
+            check_accepted([entry._replace(headers={**entry.headers, **run.labels})])
 
 
 def _imported_files() -> list[bytes]:
@@ -118,6 +127,9 @@ def _imported_files() -> list[bytes]:
         b'{"Records": [{"eventID": "1", "eventTime": "2025-03-14T09:30:00Z"}]}',
         b'{"total": 1, "data": [{"ts": 1741944600}]}\n{\n  "created": "2025-03-14 09:30:00",\n',
         "time\tuser\n2025-03-14T09:30:00Z\tmira\n".encode("utf-16"),
+        b"Report\nDate;Time;User\n14/03/2025;9:30 PM;\n",
+        b"#Fields: date time c-ip\n2025-03-14 09:30:00 -\n",
+        b"3/14/25 9:30:00 PM failed\n\tat main\n",
     ]
 
 

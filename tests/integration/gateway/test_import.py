@@ -146,29 +146,20 @@ def test_nothing_of_a_bad_file_is_imported(stage: Stage, tmp_path: Path) -> None
     assert stage.payloads("bad") == [b"good", b"padded", b"odd name"]
 
 
-def test_gateway_that_does_not_confirm_the_log_parameter_is_refused(stage: Stage, tmp_path: Path) -> None:
-    """One gateway rejects unknown parameters, as release 0.8 does, and the other ignores them."""
+def test_older_gateway_is_refused(stage: Stage, tmp_path: Path) -> None:
     (tmp_path / "auth.log").write_bytes(lines("Mar 14"))
     bodies = []
 
     class OldGateway(BaseHTTPRequestHandler):
-        rejects = True
-
         def do_POST(self) -> None:
             bodies.append(self.headers.get("Content-Length"))
-            is_rejected = self.rejects and "log=" in self.path
-            body = b'{"name": "BAD_REQUEST", "detail": "unknown"}' if is_rejected else b'{"records": 0}'
-            self.send_response(400 if is_rejected else 200)
+            self.send_response(404)
             self.end_headers()
-            self.wfile.write(body)
+            self.wfile.write(b'{"name": "NOT_FOUND", "detail": "unknown path"}')
 
     with ThreadingHTTPServer(("127.0.0.1", 0), OldGateway) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        for rejects in (True, False):
-            OldGateway.rejects = rejects
-            stage.cli.fails(
-                ExitCode.CONFIG, "import", f"--gateway=http://127.0.0.1:{server.server_port}", str(tmp_path)
-            )
+        stage.cli.fails(ExitCode.CONFIG, "import", f"--gateway=http://127.0.0.1:{server.server_port}", str(tmp_path))
         server.shutdown()
     assert set(bodies) == {"0"}
 

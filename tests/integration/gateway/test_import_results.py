@@ -6,8 +6,10 @@ import gzip
 import json
 import os
 import shutil
+import subprocess
+import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -106,7 +108,25 @@ def site(first_site: Site) -> Site:
 
 SIGN_INS = [{"id": str(number), "createdDateTime": TIME, "userPrincipalName": "mira"} for number in range(3)]
 AUDIT_DATA = json.dumps({"CreationTime": TIME, "Operation": "UserLoginFailed"})
-CREATED = f'{{"created": "{TIME}"}}\n'
+CREATED = f'{{"paid": "{TIME}"}}\n'
+STORE = ["--overlap=store"]
+SUBSCRIPTION = {
+    "owner": "1111",
+    "logEvents": [{"id": "1", "timestamp": 1741944600000, "message": f"{TIME} hello"}],
+    "logStream": "i-0web",
+}
+
+
+def microsoft_365(*numbers: int) -> str:
+    events = (json.dumps({"CreationTime": TIME, "Id": f"id-{number}", "Operation": "Login"}) for number in numbers)
+    rows = ('{},"{}"\n'.format(index, event.replace('"', '""')) for index, event in enumerate(events))
+    return "ResultIndex,AuditData\n" + "".join(rows)
+
+
+def okta(*numbers: int) -> str:
+    return "".join(f'{{"uuid": "{number}", "published": "{TIME}", "eventType": "login"}}\n' for number in numbers)
+
+
 #: The files, the options, a query, and how many records match it on the day of the events.
 SEARCHES: dict[str, tuple[dict[str, Any], list[str], str, int]] = {
     "CloudTrail": ({"trail.json.gz": {"Records": TRAIL}}, [], "eventName:GetSecretValue", 3),
@@ -122,14 +142,21 @@ SEARCHES: dict[str, tuple[dict[str, Any], list[str], str, int]] = {
         1,
     ),
     "envelope": ({"rows.jsonl": {"AuditData": AUDIT_DATA}}, ["--unwrap=/AuditData"], "Operation:UserLoginFailed", 1),
-    "selected time": ({"shop.jsonl": CREATED}, ["--header=event_time:/created"], "*", 1),
+    "selected time": ({"shop.jsonl": CREATED}, ["--header=event_time:/paid"], "*", 1),
     "large event": ({"big.json": {"time": TIME, "user": "mira", "policy": "x" * 70_000}}, [], "user:mira", 1),
     "zone abbreviation": ({"pg.log": "2025-03-14 10:30:00.123 CET [7] LOG: x\n"}, ["--timezone=Europe/Berlin"], "*", 1),
     "constant header": ({"access.log": ACCESS}, ["--header=host=web-1"], "@header.host:web-1", 1),
-    "two hosts": ({"web-1/access.log": ACCESS, "web-2/access.log": ACCESS * 2}, [], "*", 3),
-    "one of them": ({"web-1/a.log": ACCESS, "web-2/a.log": ACCESS * 2}, [], "@header.import.file:web-2/a.log", 2),
-    "two logs": ({"shop.access.log": ACCESS, "blog.access.log": ACCESS}, [], "*", 2),
-    "addresses as names": ({"10.0.0.1": ACCESS, "10.0.0.2": ACCESS}, ["--source=relay"], "import.source:relay", 2),
+    "two hosts": ({"web-1/access.log": ACCESS, "web-2/access.log": ACCESS * 2}, STORE, "*", 3),
+    "one of them": ({"web-1/a.log": ACCESS, "web-2/a.log": ACCESS * 2}, STORE, "@header.import.file:web-2/a.log", 2),
+    "two logs": ({"shop.access.log": ACCESS, "blog.access.log": ACCESS}, STORE, "*", 2),
+    "addresses": ({"10.0.0.1": ACCESS, "10.0.0.2": ACCESS}, ["--source=relay", *STORE], "import.source:relay", 2),
+    "overlapping exports": ({"a.csv": microsoft_365(1, 2, 2, 3), "b.csv": microsoft_365(3, 4, 5)}, [], "*", 5),
+    "Okta": ({"a.jsonl": okta(3, 2, 1), "b.jsonl": okta(5, 4, 3, 2, 1)}, [], "*", 5),
+    "empty cell": ({"a.csv": f"time,error\n{TIME},\n{TIME},denied\n"}, [], "NOT error:*", 1),
+    "stack trace": ({"app.log": f"{TIME} failed\njava.lang.Error: order\n\tat main\n"}, [], "order", 1),
+    "origin": ({"logs.json": SUBSCRIPTION}, ["--unwrap=/message"], "wrapper.owner:1111 wrapper.logStream:i-0web", 1),
+    "W3C": ({"u_ex.log": "#Fields: date time c-ip\n2025-03-14 09:30:00 192.0.2.7\n"}, [], "c-ip:192.0.2.7", 1),
+    "code page": ({"a.csv": f"time,user\n{TIME},Jürgen\n".encode("cp1252")}, ["--encoding=cp1252"], "user:Jürgen", 1),
     "compressed copy": ({"access.log": ACCESS, "access.log.gz": ACCESS}, [], "*", 1),
     "hidden directory": ({"access.log": ACCESS, ".snapshot/access.log": ACCESS}, [], "*", 1),
 }
@@ -278,23 +305,132 @@ def test_rerun_with_other_settings_fails_and_stores_nothing(site: Site, change: 
 
 
 @pytest.mark.parametrize(
-    ("content", "change"),
+    ("content", "change", "code"),
     [
-        ({"Records": TRAIL[:1]}, "--header=op:/eventName"),
-        ({"Records": TRAIL[:1]}, "--id=/eventName"),
-        (SIGN_INS[0], "--id=/id"),
+        ({"Records": TRAIL[:1]}, "--header=op:/eventName", ExitCode.STORAGE),
+        ({"Records": TRAIL[:1]}, "--id=/eventName", 0),
+        (SIGN_INS[0], "--id=/id", 0),
     ],
 )
-def test_rerun_with_an_option_that_changes_the_ids_fails(site: Site, content: object, change: str) -> None:
+def test_rerun_with_an_option_that_changes_the_ids_adds_nothing(
+    site: Site, content: object, change: str, code: int
+) -> None:
     site.write({"events.json": content})
     site.load()
-    site.load(change, code=ExitCode.STORAGE)
+    site.load(change, code=code)
     assert site.count() == 1
     site = site.fresh()
     site.write({"events.json": content})
     site.load(change)
     site.load(change)
     assert site.count() == 1
+
+
+def numbered(numbers: Iterable[int], text: str = "request") -> str:
+    start = datetime.fromisoformat(TIME)
+    return "".join(f"{start + timedelta(seconds=number):%FT%TZ} {text}\n" for number in numbers)
+
+
+#: What is imported first, what the directory is then, and how many entries of that are new.
+OVERLAPS: dict[str, tuple[dict[str, str], dict[str, str], int]] = {
+    "moved and grown": ({"a/app.log": numbered(range(3))}, {"b/app.log": numbered(range(500))}, 497),
+    "secret removed": ({"app.log": numbered(range(50))}, {"app.log": numbered([0, *range(2, 50)])}, 0),
+    "first line removed": ({"app.log": numbered(range(2))}, {"app.log": numbered(range(1, 50))}, 48),
+    "next export": ({"1.log": numbered(range(900))}, {"2.log": numbered(range(1800, 898, -1))}, 901),
+    "wider export": ({"1.log": numbered(range(5000, 5070))}, {"2.log": numbered(range(20_000))}, 19_930),
+    "repeated line": ({"1.log": numbered([0, 0])}, {"2.log": numbered([0, 0, 0])}, 1),
+    "stack trace": (
+        {"1.log": f"{numbered([0])}\tat main\n"},
+        {"2.log": f"{numbered([-1])}\tat main\n{numbered([0])}"},
+        2,
+    ),
+    "undated": ({"job.log": "started\ndeleted\nok\n"}, {"job.log": "started\ndeleted\nFAILED\n"}, 1),
+}
+
+
+@pytest.mark.parametrize("way", ["skip", "store"])
+@pytest.mark.parametrize("name", OVERLAPS)
+def test_overlap_stops_the_file_until_the_user_decides(site: Site, name: str, way: str) -> None:
+    before, after, new = OVERLAPS[name]
+    site.write(before)
+    site.load("--allow-undated")
+    total = site.count()
+    shutil.rmtree(site.directory)
+    site.write(after, "2025-03-16")
+    assert f"--overlap={way}" in site.load("--allow-undated", code=ExitCode.STORAGE).err
+    assert site.count() == total
+    if way == "store":  # but the start of an edited log is certainly the same
+        new = sum(text.count("\n") for text in after.values()) - (name == "secret removed")
+    for _ in range(2):
+        site.load("--allow-undated", f"--overlap={way}")
+        assert site.count() == total + new
+
+
+def test_equal_lines_that_are_evidently_different_events_are_stored(site: Site) -> None:
+    health_check = numbered([50], "GET /health")
+    site.write({f"{host}/a.log": numbered(range(9), host) + health_check + numbered([99], host) for host in "ab"})
+    site.write({"busy.log.1": numbered([1000, 1001]), "busy.log": numbered([1001, 1002])})
+    site.load()
+    assert (site.count("health"), site.count("request")) == (2, 4)
+
+
+def test_small_files_share_their_commits(site: Site) -> None:
+    site.write({f"{number}.log": numbered([number]) for number in range(300)})
+    files = site.load("--output=json").objects
+    assert [(file["records"], file["duplicates"]) for file in files] == [(1, 0)] * 300
+    assert len({record.time_ms for record in site.records()}) < 10
+
+
+def test_entry_that_the_gateway_splits_is_stored_once(site: Site) -> None:
+    site.write({"a.log": f"{TIME} {'x ' * 1_500_000}\n"})
+    assert [site.load("--output=json").objects[0]["duplicates"] for _ in range(2)] == [0, 3]
+
+
+@pytest.mark.parametrize("body", ["x", '[0,{},{},"","",[],[9]]\nshort', '[0,{"a":1},{},"","",["k"],[0]]\n', "[" * 9999])
+def test_malformed_request_is_rejected(site: Site, body: str) -> None:
+    assert site.post("/v1/import", f"{body}\n").status_code == 400
+
+
+@pytest.fixture(scope="module")
+def release_0_9(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("0.9")
+    archive = subprocess.run(["git", "archive", "c986ccb4", "replicad"], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip("needs the repository's history")
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    return directory
+
+
+#: Files that this release reads differently, and a line to append to each.
+CONVERTED = {
+    "app.log": (f"{TIME} failed\n\tat main\n", f"{TIME} new\n"),
+    "audit.csv": (f"time,user,error\n{TIME},mira,\n   \n{TIME},bo,denied\n", f"{TIME},new,\n"),
+    "microsoft.csv": (microsoft_365(1, 2), microsoft_365(3).partition("\n")[2]),
+    "okta.jsonl": (okta(1, 2), okta(3)),
+    "u_ex.log": ("#Fields: date time c-ip\n2025-03-14 09:30:00 192.0.2.7\n", "2025-03-14 09:30:01 192.0.2.8\n"),
+    "table.txt": (f"time\tamount [EUR]\n{TIME}\t5\n", f"{TIME}\t6\n"),
+    "mac.log": (f"{TIME} a\r{TIME} b\n".replace("\n", "\r"), ""),
+    "logs.json": (json.dumps(SUBSCRIPTION), ""),
+    "job.log": ("started\n", "finished\n"),
+}
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_import_that_0_9_began_continues(site: Site, release_0_9: Path, is_scheduled: bool) -> None:
+    options = ["--allow-undated", "--finished"]
+    if is_scheduled:
+        options += [f"--state={site.directory}-state", "--modified-since=7d"]
+    site.write({name: content for name, (content, _) in CONVERTED.items()}, NOW)
+    command = [sys.executable, "-m", "replicad.cli", "import", f"--stream={site.stream}", *options, site.directory]
+    subprocess.run(command, cwd=release_0_9, env=os.environ | site.cli.env, check=True, capture_output=True)
+    total = site.count()
+    site.write({name: content + line for name, (content, line) in CONVERTED.items()}, NOW)
+    for _ in range(2):
+        site.load(*options)
+        assert site.count() == total + sum(bool(line) for _, line in CONVERTED.values())
+    site.write({"audit.csv": CONVERTED["audit.csv"][0].replace("bo", "redacted")}, NOW)
+    site.load(*options, code=ExitCode.STORAGE)
+    assert site.count("redacted") == 0
 
 
 @pytest.mark.parametrize("rotated", ["old/auth.log.1", "auth.log.1.old"])
@@ -310,8 +446,8 @@ def test_other_kinds_of_rotation_add_nothing(site: Site, rotated: str) -> None:
 
 def test_remedy_for_one_file_does_not_duplicate_the_others(site: Site) -> None:
     site.write({"auth.log": WEEK_1, "shop.jsonl": CREATED * 2})
-    assert "--header event_time:/created" in site.load(code=ExitCode.STORAGE).err
-    site.load("--header=event_time:/created")
+    assert "--time-field=paid" in site.load(code=ExitCode.STORAGE).err
+    site.load("--time-field=paid")
     assert (site.count(), site.count("@undated:true")) == (4, 0)
 
 
@@ -340,7 +476,7 @@ def test_files_that_0_8_imported_are_told_apart_despite_a_banner(site: Site) -> 
 def test_table_that_0_8_imported_as_text_is_not_converted_unasked(site: Site) -> None:
     site.write({"audit.csv": f"timestamp,user\n{TIME},mira\n"})
     site.load_as_in_0_8("audit.csv")
-    site.load(code=ExitCode.STORAGE)
+    assert "continues as text" in site.load().err
     site.load("--format=lines")
     assert site.count() == 2
     site.load("--format=csv")
@@ -380,6 +516,7 @@ def test_ids_never_change(site: Site) -> None:
     site.write({"auth.log.1": WEEK_1, "audit.csv": f"time,user\n{TIME},Zoë\n", "notes.txt.1": "undated\n"})
     site.load("--source=web-1", "--allow-undated")
     ids = sorted(record.id.removeprefix(f"{site.stream}:") for record in site.records())
+    print(ids)
     assert ids == [
         "import/0eb33bd73f52c5ae/000000000001~0c26bbee8d39dae898749b63",
         "import/2ec46b12a1e77601/000000000001~9e875a3e1cb1cb059fa20cdd",
@@ -412,7 +549,7 @@ class _Rotating:
     """A log that is written and rotated as by logrotate. Its lines repeat, and its clock advances only on request."""
 
     def __init__(self, directory: Path) -> None:
-        directory.mkdir()
+        directory.mkdir(parents=True)
         self._current = directory / "app.log"
         self._current.touch()
         self._rotated: list[Path] = []  # newest first
@@ -445,6 +582,23 @@ class _Rotating:
         self._current.write_bytes(b"")
         self.lines.append([])
 
+    def move(self, name: str) -> None:
+        directory = self._current.parent.rename(self._current.parent.with_name(name))
+        self._current = directory / self._current.name
+        self._rotated = [directory / path.name for path in self._rotated]
+
+    def copy(self, name: str) -> None:
+        self.finish()
+        shutil.copy(self._current, self._current.with_name(name))
+
+    def remove_line(self, index: int) -> None:
+        """Edit the current file."""
+        self.finish()
+        lines = self._current.read_bytes().splitlines(keepends=True)
+        if lines:
+            del lines[index % len(lines)]
+            self._current.write_bytes(b"".join(lines))
+
     def compress(self) -> None:
         for index, path in enumerate(self._rotated):
             if path.suffix != ".gz":
@@ -453,34 +607,52 @@ class _Rotating:
                 path.unlink()
 
 
-STEPS = st.sampled_from(["a", "a", "b", "half", "tick", "rename", "copytruncate", "compress", "import"])
+STEPS = ["a", "a", "b", "half", "tick", "rename", "copytruncate", "compress", "import", "import"]
+EDITS = ["move", "copy", "remove first", "remove second"]
 
 
 @pytest.mark.timeout(900)
-@given(st.lists(STEPS, min_size=8, max_size=30))
-def test_rotation_between_imports_neither_loses_nor_repeats_lines(first_site: Site, steps: list[str]) -> None:
+@given(st.lists(st.sampled_from(STEPS + EDITS), min_size=8, max_size=30), st.booleans())
+def test_rotation_between_imports_neither_loses_nor_repeats_lines(
+    first_site: Site, steps: list[str], has_equal_lines: bool
+) -> None:
+    """With equal lines, the user cannot tell either, and stores them. Otherwise, a match is always the same event."""
     site = first_site.fresh()
-    log = _Rotating(site.directory)
-    for step in steps:
+    log = _Rotating(site.directory / "logs")
+    has_stored_again = False
+
+    def load() -> None:
+        nonlocal has_stored_again
+        result = site.cli.run("import", "--stream", site.stream, str(site.directory))
+        if result.code:
+            assert "--overlap=skip" in result.err
+            has_stored_again |= has_equal_lines
+            site.load("--overlap=store" if has_equal_lines else "--overlap=skip")
+
+    for number, step in enumerate(steps):
         match step:
-            case "a" | "b":
-                log.append(word=step)
-            case "half":
-                log.append(cut=5)
+            case "a" | "b" | "half":
+                log.append(word=step if has_equal_lines else str(number), cut=5 * (step == "half"))
             case "tick":
                 log.tick()
             case "rename" | "copytruncate":
                 log.rotate(copies=step == "copytruncate")
             case "compress":
                 log.compress()
+            case "move":
+                log.move(f"moved-{number}")
+            case "copy":
+                log.copy(f"copy-{number}")
+            case "remove first" | "remove second" if not has_equal_lines:
+                log.finish()
+                load()
+                log.remove_line(step == "remove second")
             case "import":
-                site.load()
+                load()
     log.finish()
-    site.load()
+    load()
     written = Counter(line for lines in log.lines for line in lines)
     stored = Counter(record.payload for record in site.records())
     assert stored >= written
     assert stored.keys() == written.keys()
-    first_lines = [lines[0] for lines in log.lines if lines]
-    if len(set(first_lines)) == len(first_lines):
-        assert stored == written
+    assert has_stored_again or stored == written

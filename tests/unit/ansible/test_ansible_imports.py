@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from replicad.cli.importing.command import command
+from replicad.cli.importing import command
 from replicad.text.units import DURATION_UNITS
 from tests.support.programs import ROOT
 from tests.unit.ansible.collection import plugin

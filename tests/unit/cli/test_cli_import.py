@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import shlex
 import tarfile
@@ -13,10 +14,11 @@ from typing import Any
 import pytest
 from multidict import MultiDict
 
-from replicad.cli.importing.files import LocalFile
-from replicad.cli.importing.rotation import name_of
-from replicad.cli.importing.survey import Choices, survey
 from replicad.errors import ExitCode
+from replicad.importer.files import LocalFile
+from replicad.importer.options import Options
+from replicad.importer.rotation import name_of
+from replicad.importer.survey import Survey
 from tests.support.commandline import CommandLine, CommandResult
 from tests.support.log_files import NOW, TIME, TRAIL, ssh, write
 
@@ -32,6 +34,12 @@ def by_name(directory: Path, *options: str) -> dict[str, dict[str, Any]]:
     result = preview(directory, *options)
     assert result.code == 0, result.err
     return {Path(file["path"]).name: file for file in result.objects}
+
+
+def checked(path: Path, options: Options) -> Survey:
+    survey = Survey(LocalFile(path, path.stat()), options, now_s=2e9)
+    survey.check(lambda _: None)
+    return survey
 
 
 def notes_of(result: CommandResult) -> dict[str, str]:
@@ -67,12 +75,18 @@ def test_wrappers_are_split_and_events_are_not(tmp_path: Path) -> None:
         ("unknown.json", {"total": 2, "data": EVENTS}, "--each /data"),
         ("nested.json", {"result": {"the rows": EVENTS}}, "--each '/result/the rows'"),
         ("dated.json", {"timestamp": TIME, "items": EVENTS}, "--each /items"),
-        (
-            "shop.jsonl",
-            f'{{"id": 1741944600, "a/b": {{"created": "{TIME}"}}}}\n' * 2,
-            "--header 'event_time:/a~1b/created'",
-        ),
-        ("entra.csv", f"Date (UTC),User\n{TIME},mira\n{TIME},bo\n", "--header 'event_time:/Date (UTC)'"),
+        ("pages.json", f"{json.dumps({'timestamp': TIME, 'data': EVENTS[:1]})}\n" * 2, "--each /data"),
+        ("shop.jsonl", f'{{"id": 1741944600, "a/b": {{"created": "{TIME}"}}}}\n' * 2, "--time-field=/a~1b/created"),
+        ("german.csv", f"Zeit (MEZ),User\n{TIME},mira\n{TIME},bo\n", "--time-field='Zeit (MEZ)'"),
+        ("two.csv", "Tag;Uhr\n14.03.2025;09:30\n15.03.2025;09:30\n", "--time-field=Tag --time-field=Uhr"),
+        ("rivals.csv", "time,timestamp\n" + f"{TIME},2019-05-01T00:00:00Z\n" * 2, "--time-field=time"),
+        ("order.csv", "time,user\n03/04/2025 09:30,mira\n05/04/2025 09:30,bo\n", "--time-format=dmy"),
+        ("order.log", "03/04/2025 09:30:00 a\n05/04/2025 09:30:00 b\n", "--time-format=mdy"),
+        ("inside.log", "INFO 2025-03-14 09:30:00 a\n" * 2, "--time-format=ymd"),
+        ("digits.log", "250314 093000 148 INFO a\n" * 2, "--time-format='%y%m%d %H%M%S'"),
+        ("windows.csv", f"time,user\n{TIME},Möller\n{TIME},Müller\n".encode("cp1252"), "--encoding=cp1252"),
+        ("windows.jsonl", f'{{"time": "{TIME}", "user": "Möller"}}\n'.encode("cp1252") * 2, "--encoding=cp1252"),
+        ("wide.csv", f"time,user\n{TIME},Doe, Mira\n", "--format lines"),
         ("no-header.csv", f"{TIME},mira\n{TIME},bo\n", "--format lines"),
         ("bad-quote.csv", f'time,user\n{TIME},"mira"x\n', "--format lines"),
         ("notes.txt", "one\ntwo\n", "--allow-undated"),
@@ -90,7 +104,9 @@ def test_remedies_for_other_files(tmp_path: Path) -> None:
     write(tmp_path / "huge.json", {"data": [{"time": TIME, "text": "x" * 10_000}] * 2000})
     write(tmp_path / "pages.json", [{"value": EVENTS}] * 2)
     write(tmp_path / "postgresql.log", "2025-03-14 10:30:00.123 CET [7] LOG:  checkpoint\n")
-    write(tmp_path / "title.csv", f"Audit report,,\ntime,user,action\n{TIME},mira,login\n")
+    write(tmp_path / "short.csv", f"time,user,action\n{TIME},mira,login\n\n{TIME},login\n")
+    write(tmp_path / "half.csv", f"time,user\n{TIME},mira\n2025-03-14 25:30,bo\n")
+    write(tmp_path / "iis.log", "#Fields: date time c-ip\n2025-03-14 09:30:00\n")
     write(tmp_path / "late.log", "no time\n" * 1000 + ssh(TIME))
     write(tmp_path / "quote.csv", f'time,note\n{TIME},ok\n{TIME},"oops\n{TIME},ok\n', NOW)
     write(tmp_path / "quote.tsv", f'time\tnote\n{TIME}\t"x\n{TIME}\thidden\n{TIME}\ty"\n')
@@ -105,7 +121,9 @@ def test_remedies_for_other_files(tmp_path: Path) -> None:
     assert "--each /data" in notes["huge.json"]
     assert "jq" in notes["pages.json"]
     assert "--timezone" in notes["postgresql.log"]
-    assert "not a header" in notes["title.csv"]
+    assert "line 4 has 2 cells" in notes["short.csv"]
+    assert "line 3: cannot read the time '2025-03-14 25:30'" in notes["half.csv"]
+    assert "line 2 has 2 cells" in notes["iis.log"]
     assert "first 1,000 entries" in notes["late.log"]
     assert "--each /value" in notes_of(preview(tmp_path, "--allow-undated"))["pages.json"]
 
@@ -117,6 +135,8 @@ def test_remedies_for_other_files(tmp_path: Path) -> None:
         ("a.csv", f'\ufeff"time","note"\r\n\r\n"{TIME}","Zoë, ""b""\nc"\r\n"time","note"\r\n,\r\n'),
         ("a.csv", f'sep=;\r\ntime; note\r{TIME};"Zoë, ""b""\nc"\r'),
         ("a.CSV.gz", f'#TYPE System.Object\r\ntime,note\r\n{TIME},"Zoë, ""b""\nc"'.encode("utf-16")),
+        ("a.csv", f'Audit report,\n# from {TIME}\n\ntime,note\n \n{TIME},"Zoë, ""b""\nc",,\n# end\n'),
+        ("a.csv", f'time,empty,note\n{TIME}, ,"Zoë, ""b""\nc"\n'),
         ("export.txt", f'time\tnote\n{TIME}\t"Zoë, ""b""\nc"\n'),
     ],
 )
@@ -127,12 +147,120 @@ def test_row_becomes_an_object(tmp_path: Path, name: str, content: object) -> No
 
 
 def test_no_cell_is_lost(tmp_path: Path) -> None:
-    write(tmp_path / "a.csv", f'time,a,a,,AuditData\n{TIME},1,2,3,"{{""cut",5\n{TIME},1\n')
-    rows = [json.loads(entry["text"]) for entry in by_name(tmp_path)["a.csv"]["sample"]]
+    write(tmp_path / "a.csv", f'time,a,a,,AuditData\n{TIME},1,2,3,"{{""cut"\n')
+    write(tmp_path / "b.csv", f"time,user,target\n{TIME},mira,db\ntime,target,user\n{TIME},db,jonas\n")
+    rows = [json.loads(entry["text"]) for file in by_name(tmp_path).values() for entry in file["sample"]]
     assert rows == [
-        {"time": TIME, "a": "1", "a_3": "2", "column_4": "3", "AuditData": '{"cut', "column_6": "5"},
-        {"time": TIME, "a": "1"},
+        {"time": TIME, "a": "1", "a_3": "2", "column_4": "3", "AuditData": '{"cut'},
+        {"time": TIME, "user": "mira", "target": "db"},
+        {"time": TIME, "user": "jonas", "target": "db"},
     ]
+
+
+EVENING = "2025-03-14T21:30"
+BERLIN = ["--timezone=Europe/Berlin"]
+
+
+@pytest.mark.parametrize(
+    ("content", "options"),
+    [
+        *(
+            (f'timestamp,user\n"{spelling}",mira\n', [])
+            for spelling in (
+                "3/14/2025 9:30:00 PM",
+                "3/14/25 21:30",
+                "14.03.2025 21:30",
+                "14/03/2025 22:30:00 +0100",
+                "14-Mar-25 09:30:00.123 PM",
+                "March 14, 2025 at 9:30 pm",
+                "Fri Mar 14 2025 22:30:00 GMT+0100",
+                "2025-03-14 22:30 (UTC+01:00)",
+                "2025-3-14 22:30 Europe/Berlin",
+            )
+        ),
+        ("timestamp,user\n14.03.2025 22:30 CET,mira\n", BERLIN),
+        ("Date (UTC),user\n2025-03-14 21:30:00,mira\n", BERLIN),
+        ("time,timezone,user\n2025-03-14 22:30:00,Europe/Berlin,mira\n", []),
+        ("date,time,user\n2025-03-14,21:30:00,mira\n", []),
+        ("timestamp,time,user\n2025-03-14,9:30 PM,mira\n", []),
+        (f"event_time,user,created_at\n{EVENING}Z,mira,2019-05-01T00:00:00Z\n", []),
+        ("time,user\n20250314213000,mira\n", ["--time-format=%Y%m%d%H%M%S"]),
+        ("".join(f"field_{number:04}," for number in range(2100)) + f"time\nx{',' * 2100}{EVENING}Z\n", []),
+    ],
+    ids=lambda value: str(value)[-60:],
+)
+def test_time_column_is_read_whole(tmp_path: Path, content: str, options: list[str]) -> None:
+    write(tmp_path / "a.csv", content)
+    [entry] = by_name(tmp_path, *options)["a.csv"]["sample"]
+    assert entry["event_time"][:16] == EVENING
+
+
+@pytest.mark.parametrize(
+    "value", ["14.03.2025 22:30 CST", "March 2025 21:30", "14 March 21:30", "13/13/2025 21:30", "3/14/2025 21:30 or so"]
+)
+def test_time_that_cannot_be_read_whole_is_quoted(tmp_path: Path, value: str) -> None:
+    write(tmp_path / "a.csv", f"time,user\n{TIME},mira\n{value},bo\n")
+    result = preview(tmp_path)
+    assert (result.code, value in notes_of(result)["a.csv"]) == (ExitCode.STORAGE, True)
+    assert by_name(tmp_path, "--allow-undated")["a.csv"]["undated"] == 1
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "times"),
+    [
+        ("04/03/2025 09:30:00 a\n14/03/2025 09:30:00 b\n", [], ["2025-03-04T09:30", "2025-03-14T09:30"]),
+        (f"{TIME} a\r{EVENING}:00Z b\r", [], [TIME[:16], EVENING]),
+        (f"{EVENING}:00Z failed\njava.lang.Error\n\tat main\n", [], [EVENING] * 3),
+        ("Mar 14 21:30:00 web-1 app[7]: failed\n\tat main\n", ["--year=2025"], [EVENING] * 2),
+        (
+            "[12.31 09:30] a\n[01.01 09:30] b\n",
+            ["--time-format=%m.%d %H:%M", "--year=2024"],
+            ["2024-12-31T09:30", "2025-01-01T09:30"],
+        ),
+        ("- 1741987800 node-7 a\n", ["--time-format=%s"], [EVENING]),
+        ('{"time": "03/04/2025 9:30:00 PM", "category": "a", "operationName": "b"}', BERLIN, ["2025-03-04T21:30"]),
+    ],
+)
+def test_entries_are_dated(tmp_path: Path, content: str, options: list[str], times: list[str]) -> None:
+    write(tmp_path / "a.log", content)
+    assert [entry["event_time"][:16] for entry in by_name(tmp_path, *options)["a.log"]["sample"]] == times
+
+
+def test_logs_that_declare_their_columns(tmp_path: Path) -> None:
+    iis = (
+        "#Software: IIS\r\n#Fields: date time c-ip cs(User-Agent)\r\n2025-03-14 21:30:00 192.0.2.7 curl/8\r\n"
+        "#Fields: date time cs-username c-ip\r\n2025-03-14 21:30:01 - 192.0.2.8\r\n"
+    )
+    write(tmp_path / "u_ex250314.log", iis)
+    write(tmp_path / "cloudfront.gz", "#Version: 1.0\n#Fields: date time c-ip x\n2025-03-14\t21:30:00\t192.0.2.7\ta b\n")
+    write(tmp_path / "vpc.log.gz", "version srcaddr dstport start end\n2 192.0.2.7 - 1741987800 1741987860\n")
+    samples = {name: file["sample"] for name, file in by_name(tmp_path, *BERLIN).items()}
+    assert {entry["event_time"][:16] for sample in samples.values() for entry in sample} == {EVENING}
+    day = {"date": "2025-03-14", "time": "21:30:00", "c-ip": "192.0.2.7"}
+    assert {name: [json.loads(entry["text"]) for entry in sample] for name, sample in samples.items()} == {
+        "u_ex250314.log": [day | {"cs-User-Agent": "curl/8"}, day | {"time": "21:30:01", "c-ip": "192.0.2.8"}],
+        "cloudfront.gz": [day | {"x": "a b"}],
+        "vpc.log.gz": [{"version": "2", "srcaddr": "192.0.2.7", "start": "1741987800", "end": "1741987860"}],
+    }
+
+
+def test_stray_byte_in_a_text_log_is_reported(tmp_path: Path) -> None:
+    write(tmp_path / "a.log", f"{TIME} rené\n".encode("cp1252"))
+    result = preview(tmp_path)
+    assert (result.code, "--encoding" in notes_of(result)["a.log"]) == (0, True)
+
+
+def test_file_beyond_a_limit_does_not_block_the_others(tmp_path: Path) -> None:
+    write(tmp_path / "columns.csv.gz", f"time,user\n{TIME},bo\n{TIME},anna{',' * 3_000_000}\n")
+    write(tmp_path / "names.csv.gz", f"time,{'n' * 200_000}\n" + f"{TIME},\n" * 2000)
+    write(tmp_path / "bomb.log.gz", gzip.compress(f"{TIME} {'x' * 1_000_000}\n".encode() * 70))
+    with (tmp_path / "lastlog").open("wb") as file:
+        file.seek(292 * 1_234_500_001)
+        file.write(b"\x10\x3a\x41\x6bpts/0".ljust(292, b"\0"))
+    write(tmp_path / "copytruncate.log.gz", bytes(1 << 20) + ssh(TIME).encode())
+    result = preview(tmp_path, "--finished")
+    assert notes_of(result).keys() == {"columns.csv.gz", "names.csv.gz", "bomb.log.gz", "lastlog"}
+    assert [file["entries"] for file in result.objects] == [1]
 
 
 def test_preview_counts_every_entry_and_parses_large_ones(tmp_path: Path) -> None:
@@ -140,7 +268,7 @@ def test_preview_counts_every_entry_and_parses_large_ones(tmp_path: Path) -> Non
     write(tmp_path / "big.json", {"time": TIME, "user": "mira", "policy": "x" * 70_000})
     files = by_name(tmp_path)
     counts = [files["a.log"][key] for key in ("entries", "undated", "unparsed", "first_date", "last_date")]
-    assert counts == [5, 2, 1, "2025-03-14", "2025-04-01"]
+    assert counts == [5, 1, 1, "2025-03-14", "2025-04-01"]
     assert files["big.json"]["sample"][0]["fields"]["user"] == ["mira"]
 
 
@@ -154,13 +282,13 @@ def test_import_counts_like_the_preview_without_parsing_every_entry(tmp_path: Pa
         "2025-03-14 09:30:00 CET started",
     ]
     write(tmp_path / "a.log", "\n".join(lines))
-    file = LocalFile(tmp_path / "a.log", (tmp_path / "a.log").stat())
     results = []
     for counts_unparsed in (True, False):
-        times = survey(file, Choices(MultiDict(), counts_unparsed=counts_unparsed), lambda _: None, now_s=2e9).times
+        options = Options(MultiDict(), allows_undated=True, counts_unparsed=counts_unparsed)
+        times = checked(tmp_path / "a.log", options).times
         results.append((times.undated, times.dates(), times.yearless.days))
     assert results[0] == results[1]
-    assert results[0][0] == 4
+    assert results[0][0] == 3
 
 
 @pytest.mark.parametrize("name", ["auth.log", "audit.csv"])
@@ -170,8 +298,8 @@ def test_memory_does_not_grow_with_the_file(tmp_path: Path, name: str) -> None:
     for lines in (2_000, 20_000):
         write(path, "time,text\n" + f"{TIME},{'x' * 500}\n" * lines)
         tracemalloc.start()
-        result = survey(LocalFile(path, path.stat()), Choices(MultiDict()), lambda _: None, now_s=2e9)
-        assert sum(map(len, result.body(lambda _: None))) > 500 * lines
+        survey = checked(path, Options(MultiDict()))
+        assert sum(len(entry.payload) for entry, _ in survey.labeled_entries()) > 500 * lines
         peaks.append(tracemalloc.get_traced_memory()[1])
         tracemalloc.stop()
     assert peaks[1] < 1.5 * peaks[0]
@@ -242,19 +370,3 @@ def test_stated_year_continues_across_files(tmp_path: Path) -> None:
 def test_rotation_suffix_is_removed_from_the_name(tmp_path: Path, name: str, log: str) -> None:
     (tmp_path / "sibling").touch()
     assert name_of(tmp_path / name).log == tmp_path / log
-
-
-def test_only_files_that_start_alike_cause_a_note(tmp_path: Path) -> None:
-    write(tmp_path / "a.log.1", "# comment\n" + ssh("2025-03-03T09:00:00Z"))
-    write(tmp_path / "a.log", "# comment\n" + ssh("2025-03-04T09:00:00Z"))
-    write(tmp_path / "b.log.1", ssh(TIME))
-    write(tmp_path / "b.log", ssh(TIME, TIME))
-    assert [name for name, note in notes_of(preview(tmp_path)).items() if "starts like" in note] == ["b.log"]
-
-
-def test_name_that_may_be_rotated_causes_a_note(tmp_path: Path) -> None:
-    write(tmp_path / "myapp.1", ssh(TIME))
-    write(tmp_path / "undated.log.1", "text\n")
-    write(tmp_path / "auth.log.1", ssh(TIME))
-    [note] = [line for line in preview(tmp_path, "--allow-undated").err.splitlines() if "rotation" in line]
-    assert [name in note for name in ("myapp.1", "undated.log.1", "auth.log.1")] == [True, True, False]

@@ -17,6 +17,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest
 from replicad.config.role import Role
 from replicad.gateway.hec import HEALTH_PATH
 from replicad.gateway.page import page_files
+from replicad.ingest import IMPORT_PATH, imports
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.rpcs import Rpc
@@ -131,6 +132,7 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         rpcs.TAIL_STORED: [rpcs.TAIL_STORED.request(blocks=True)],
         **{rpc: [requests[rpc] for requests in searches] + further.get(rpc, []) for rpc in searches[0]},
         rpcs.OUTCOME: [pb.OutcomeRequest(id=record_id) for record_id in stage.ids],
+        rpcs.FIND_OWN: [internal.FindOwnRequest(ids=[record_id]) for record_id in stage.ids],
         rpcs.RECEIPT: [
             *(pb.ReceiptRequest(id=record_id) for record_id in stage.ids),
             *(pb.ReceiptRequest(offset=offset) for offset in stage.offsets),
@@ -218,6 +220,10 @@ def _post_cases(stage: Stage) -> dict[str, HttpCase]:
         )
     raw = "/services/collector/raw"
     cases[raw] = HttpCase(_WRITER, [Request(f"{raw}?{stream}&id=/id", "POST", b'{"id":1}') for stream in streams])
+    entries = imports.Request()
+    entries.add(imports.Item(b"order", {}, "", key="hr:order"), {})
+    targets = [f"{IMPORT_PATH}?{stream}&{lookup}" for stream in streams for lookup in ("lookup=true", "")]
+    cases[IMPORT_PATH] = HttpCase(_WRITER, [Request(target, "POST", entries.encode()) for target in targets])
     return cases
 
 

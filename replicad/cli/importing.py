@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 import time
@@ -19,16 +20,8 @@ from click.core import ParameterSource
 from multidict import MultiDict
 
 from replicad.address import is_loopback
-from replicad.cli.connect import run_until_signal
-from replicad.cli.errors import Failure, Interrupted
-from replicad.cli.importing.files import BadFile
-from replicad.cli.importing.job import LABEL_CHARS, RERUN, Job
-from replicad.cli.importing.locations import Excludes, LocalPaths, Location
-from replicad.cli.importing.report import Report, name_text, some_names
-from replicad.cli.importing.schedule import NAME_VARIABLE, Schedule
-from replicad.cli.importing.state import locked_state
-from replicad.cli.importing.survey import Choices
-from replicad.cli.importing.upload import Uploader
+from replicad.cli.errors import INTERRUPTED, Failure
+from replicad.cli.import_report import Report
 from replicad.cli.options import (
     Session,
     epilog,
@@ -41,10 +34,22 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.client.settings import CA_VARIABLE, TOKEN_VARIABLE, checked_token
-from replicad.errors import BadRequest, ExitCode, TargetError
-from replicad.ingest.options import MAX_SELECTED, batch_parser, batch_routing, log_import, without
+from replicad.errors import BadRequest, CommandRejected, ExitCode, TargetError
+from replicad.importer.files import BadFile
+from replicad.importer.job import LABEL_CHARS, Job
+from replicad.importer.listener import name_text, some_names
+from replicad.importer.locations import Excludes, LocalPaths, Location
+from replicad.importer.options import Options, defaults_of
+from replicad.importer.posting import RERUN
+from replicad.importer.schedule import NAME_VARIABLE, Schedule
+from replicad.importer.spelling import ORDERS, pattern_regex
+from replicad.importer.state import locked_state
+from replicad.importer.upload import Uploader
+from replicad.ingest.json_stream import parse_pointer
+from replicad.ingest.options import MAX_SELECTED, batch_parser, batch_routing
 from replicad.log.record import IMPORT_PREFIX
 from replicad.process.libraries import install_remedy
+from replicad.process.termination import unwinding_on_termination
 from replicad.text.human import escape_text
 
 PROBED_FILES = 5
@@ -61,9 +66,10 @@ _SELECTS_HEADER = re.compile(r"[^:=]*(?::|$)|[^:]*:/(?!/)")
     epilog=epilog(
         """\
 Rerunning an import with the same token name adds only new lines, even if
-  the files have been rotated or compressed. When in doubt, it says so.
-A file is skipped, and the exit code is 11, if it is corrupt, binary or
-  unreadable, has no event times, or wraps its events in an unknown way.
+  the files have been rotated or compressed.
+A file is skipped, and the exit code is 11, if it is corrupt, if a value in it
+  is ambiguous or cannot be read whole, or if it may be a copy of a file that
+  has been imported. The message names the option that settles it.
 JSON fields: one object per file, with path, format, entries, first_date,
   last_date, year_from, undated, unrecognized, held_back, records and
   duplicates. With --dry-run, the last two are replaced by unparsed and
@@ -123,9 +129,28 @@ Examples:
     type=click.Choice(("auto", "csv", "lines")),
     default="auto",
     show_default=True,
-    help="auto recognizes CSV, TSV and cloud exports; lines stores each line or JSON document as it is.",
+    help="auto recognizes CSV, TSV, W3C and cloud exports; lines stores each line or JSON document as it is.",
 )
-@click.option("--allow-undated", is_flag=True, help="Also store files in which no event time is found.")
+@click.option("--encoding", metavar="NAME", help="For files without a byte order mark, as in cp1252.  [default: UTF-8]")
+@click.option(
+    "--time-field",
+    "time_fields",
+    multiple=True,
+    metavar="NAME",
+    help="The column, field or JSON pointer with the event time. Repeat it for a separate date and time of day.",
+)
+@click.option(
+    "--time-format",
+    metavar="FORMAT",
+    help="For times that are not recognized: dmy, mdy or ymd, a strptime pattern, or %s for Unix time.",
+)
+@click.option("--allow-undated", is_flag=True, help="Also store entries whose event time is missing or cannot be read.")
+@click.option(
+    "--overlap",
+    type=click.Choice(("skip", "store")),
+    help="What to do with entries that match those from another file: skip them as the same events, or store them as "
+    "different ones.",
+)
 @click.option("--finished", is_flag=True, help="No file is still being written, so store unterminated last lines.")
 @click.option("--each", metavar="POINTER", help="JSON pointer to each document's array of events, such as /data.")
 @click.option(
@@ -165,43 +190,52 @@ def command(
     restored_at: datetime | None,
     source: str | None,
     file_format: str,
+    encoding: str | None,
+    time_fields: tuple[str, ...],
+    time_format: str | None,
     allow_undated: bool,
+    overlap: str | None,
     finished: bool,
     gateway: SplitResult | None,
     ca: str | None,
     timeout_s: float,
-    **options: Any,
+    **parameters: Any,
 ) -> None:
     """Import log files, directories or an S3 bucket through a gateway.
 
     Each line, JSON event or CSV row becomes a record. Files may be compressed with gzip, zstd, xz or bzip2, and are
     checked completely before the first one is posted. Search the records with `--clock event`.
     """
-    if state and (modified_since is None or options["year"] or dry_run):
+    if state and (modified_since is None or parameters["year"] or dry_run):
         raise click.UsageError("--state requires --modified-since, and cannot be combined with --year or --dry-run")
     if missed and not state:
         raise click.UsageError("--missed requires --state")
     if modified_since and modified_since > datetime.now(UTC):
         raise click.UsageError("--modified-since is in the future, so nothing would be imported")
     since_ns = int(modified_since.timestamp() * 1e9) if modified_since else EARLIEST_NS
-    query = _query_of(session, options)
-    choices = Choices(
+    query = _query_of(session, parameters)
+    options = Options(
         query,
         file_format,
+        encoding=_encoding(encoding),
+        time_fields=time_fields,
+        time_format=time_format or "",
+        overlap=overlap or "",
         allows_undated=allow_undated or bool(state),
         is_finished=finished,
         counts_unparsed=dry_run,
         is_scheduled=bool(state),
     )
+    _check_time_options(options)
     gap = None
     with closing(Report(Output(session), is_scheduled=bool(state))) as report, _as_failure():
         location = _location(paths, source, exclude, report, is_scheduled=bool(state))
         if dry_run and not check:
-            Job(location, choices, report).run_once(None, since_ns=since_ns)
+            Job(location, options, report, None).run_once(since_ns=since_ns)
         else:
             url, token = _credentials(gateway)
-            uploader = Uploader(url, token=token, ca=ca, timeout_s=timeout_s)
-            losses = run_until_signal(uploader.check(MultiDict(without(query, "label"))))
+            uploader = Uploader(url, query, token=token, ca=ca, timeout_s=timeout_s, on_retry=report.note_retry)
+            losses = uploader.check()
             if check:
                 _check_access(location, report)
             elif state:
@@ -210,25 +244,57 @@ def command(
                         earlier_runs, location, report, losses, restored_at=restored_at, now_s=time.time()
                     )
                     files = schedule.select(since_ns=since_ns, missed=missed, stream=query.get("stream", ""))
-                    Job(location, choices, report, schedule).run(files, uploader)
+                    Job(location, options, report, uploader, schedule).run(files)
                     gap = schedule.gap()
             else:
-                Job(location, choices, report).run_once(uploader, since_ns=since_ns)
+                Job(location, options, report, uploader).run_once(since_ns=since_ns)
+        if not check:
+            report.summarize(is_preview=dry_run)
     _raise_problems(report, gap)
 
 
 @contextmanager
 def _as_failure() -> Iterator[None]:
     try:
-        yield
-    except Interrupted as exc:
-        raise Failure("interrupted", exit_code=exc.exit_code, name="INTERRUPTED", remedy=RERUN) from None
+        with unwinding_on_termination():
+            yield
+    except (KeyboardInterrupt, SystemExit) as exc:
+        exit_code = exc.code if isinstance(exc, SystemExit) and isinstance(exc.code, int) else INTERRUPTED
+        raise Failure("interrupted", exit_code=exit_code, name="INTERRUPTED", remedy=RERUN) from None
+    except BadRequest as exc:
+        raise click.UsageError(exc.message) from exc
     except TargetError as exc:  # it can quote an object's name
         raise Failure(escape_text(str(exc)), exit_code=exc.exit_code) from exc
 
 
+def _encoding(name: str | None) -> str:
+    """Return the canonical name of an encoding, or "" for UTF-8. Raises click.UsageError."""
+    try:
+        b"\0\0\0\0".decode(name or "utf-8")  # unlike a lookup, this rejects codecs such as base64
+        canonical = codecs.lookup(name or "utf-8").name
+    except (LookupError, ValueError) as exc:
+        raise click.UsageError(f"--encoding {name!r} is unknown; use a name such as cp1252 or shift_jis") from exc
+    return "" if canonical.startswith("utf-8") else canonical
+
+
+def _check_time_options(options: Options) -> None:
+    """Raises click.UsageError."""
+    if len(options.time_fields) > 2 or "" in options.time_fields:
+        raise click.UsageError("--time-field needs a name; specify it once, or twice for a date and a time of day")
+    option = "--time-field"
+    try:
+        for name in options.time_fields:
+            if name.startswith("/"):
+                parse_pointer(name)
+        option = "--time-format"
+        if options.time_format not in ("", *ORDERS):
+            pattern_regex(options.time_format)
+    except ValueError as exc:
+        raise click.UsageError(f"{option}: {exc}") from exc
+
+
 def _query_of(session: Session, options: dict[str, Any]) -> MultiDict[str]:
-    """Convert the options to the gateway's parameters, most of which have the same names. Raises click.UsageError."""
+    """Convert options to the parameters of /v1/batch, most of which have the same names. Raises click.UsageError."""
     query = MultiDict[str]()
     for header in options.pop("header"):
         if header.startswith(IMPORT_PREFIX):
@@ -246,7 +312,7 @@ def _query_of(session: Session, options: dict[str, Any]) -> MultiDict[str]:
         upload = MultiDict(query, log="log")
         batch_parser(upload)
         batch_routing(upload)
-        log_import(upload, today=datetime.now(UTC).date())
+        defaults_of(query)
     except BadRequest as exc:
         raise click.UsageError(exc.message) from exc
     except UnicodeError as exc:
@@ -281,7 +347,7 @@ def _location(
         if find_spec("boto3") is None:
             remedy = f"install the Debian package replicad-archive, or run {install_remedy('archive')}"
             raise Failure("importing from a bucket requires boto3", exit_code=ExitCode.CONFIG, remedy=remedy)
-        from replicad.cli.importing.bucket import Bucket  # noqa: PLC0415 - boto3 is optional
+        from replicad.importer.bucket import Bucket  # noqa: PLC0415 - boto3 is optional
 
         return Bucket(urls[0], source, Excludes(excludes), report)
     # Otherwise, a file's name within the source would depend on which other paths are given.
@@ -307,7 +373,7 @@ def _check_access(location: Location, report: Report) -> None:
     report.show_access(location.name_of(location.prefix), has_files=bool(files))
 
 
-def _raise_problems(report: Report, gap: Failure | None) -> None:
+def _raise_problems(report: Report, gap: CommandRejected | None) -> None:
     if not report.skipped:
         if gap:
             raise gap

@@ -12,11 +12,10 @@ from datetime import date
 from pathlib import Path
 from typing import NamedTuple
 
-import click
-
-from replicad.cli.importing.files import BadFile, LocalFile, LogFile, find_files, imported_directory
-from replicad.cli.importing.report import Report, some_names
-from replicad.cli.importing.rotation import earlier_names, name_of
+from replicad.errors import BadRequest
+from replicad.importer.files import BadFile, LocalFile, LogFile, find_files, imported_directory
+from replicad.importer.listener import Listener, some_names
+from replicad.importer.rotation import earlier_names, name_of
 
 
 class Listed(NamedTuple):
@@ -24,13 +23,15 @@ class Listed(NamedTuple):
 
     Attributes:
         key: Its path within the imported directory, or its key within the bucket.
-        version: Changes whenever the content does.
+        version: Changes whenever the content does, unless a local file keeps its size and modification time.
+        changed_ns: When a local file was last written or renamed, which no program can conceal.
     """
 
     key: str
     version: str
     size_bytes: int
     modified_ns: int
+    changed_ns: int = 0
 
 
 class Excludes:
@@ -96,21 +97,21 @@ class Location(ABC):
         return [file]
 
     def earlier_names(self, file: LogFile, *, may_be_rotated: bool) -> list[str]:
-        """Return the names under which release 0.8 may have imported a file."""
+        """Return the names under which a file may have been uploaded with ``file=``."""
         del file, may_be_rotated
         return []
 
 
 class LocalPaths(Location):
-    """The files at and below some paths. Raises click.UsageError if one of those does not exist."""
+    """The files at and below some paths. Raises BadRequest if one of those does not exist."""
 
     is_local = True
 
-    def __init__(self, paths: Sequence[Path], source: str | None, excludes: Excludes, report: Report) -> None:
+    def __init__(self, paths: Sequence[Path], source: str | None, excludes: Excludes, listener: Listener) -> None:
         if missing := [path for path in paths if not os.path.lexists(path)]:
-            raise click.UsageError(f"cannot access {some_names(missing)}; check the path and its permissions")
+            raise BadRequest(f"cannot access {some_names(missing)}; check the path and its permissions")
         self._paths = paths
-        self._report = report
+        self._listener = listener
         self._files: dict[str, LocalFile] = {}
         self._logs = defaultdict[Path, list[LogFile]](list)
         self.directory = imported_directory(paths)
@@ -121,17 +122,18 @@ class LocalPaths(Location):
         def on_error(path: Path, reason: str) -> None:
             key = os.path.relpath(Path(os.path.realpath(path.parent), path.name), self.directory)
             if key not in self.excludes:
-                self._report.skip(path, reason, key=key)
+                self._listener.skip(path, reason, key=key)
 
         hidden: list[Path] = []
         found = find_files(self._paths, on_error=on_error, on_hidden=hidden.append)
-        self._report.left_out(hidden, "hidden directories are imported only if you specify them")
+        self._listener.left_out(hidden, "hidden directories are imported only if you specify them")
         for path, status in found:
             file = LocalFile(path, status, key=str(path.relative_to(self.directory)))
             self._files[file.key] = file
             self._logs[name_of(path).log].append(file)
             if file.key not in self.excludes:
-                yield Listed(file.key, f"{file.size_bytes} {file.modified_ns}", file.size_bytes, file.modified_ns)
+                version = f"{file.size_bytes} {file.modified_ns}"
+                yield Listed(file.key, version, file.size_bytes, file.modified_ns, status.st_ctime_ns)
 
     def path_of(self, key: str) -> Path:
         return self.directory / key

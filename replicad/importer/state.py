@@ -22,12 +22,11 @@ from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.cli.errors import Failure
-from replicad.cli.importing.files import LogFile
-from replicad.cli.importing.locations import Listed, Location
-from replicad.cli.importing.rotation import name_of
-from replicad.errors import ExitCode
+from replicad.errors import CommandRejected, ExitCode
 from replicad.files import take_lock
+from replicad.importer.files import LogFile
+from replicad.importer.locations import Listed, Location
+from replicad.importer.rotation import name_of
 from replicad.text.units import DAY_S
 
 FULL_LISTING_S = DAY_S - 3600  # so that any object is imported within a day
@@ -58,6 +57,7 @@ CREATE TABLE IF NOT EXISTS prefixes (
 CREATE INDEX IF NOT EXISTS prefixes_by_key ON prefixes (key);
 CREATE INDEX IF NOT EXISTS prefixes_by_digest ON prefixes (digest);
 CREATE INDEX IF NOT EXISTS withheld_prefixes ON prefixes (key) WHERE withheld > 0;
+CREATE TABLE IF NOT EXISTS rewrites (identity TEXT PRIMARY KEY, log TEXT);
 CREATE TEMP TABLE listing (key BLOB PRIMARY KEY, version TEXT, size_bytes INTEGER, modified_ns INTEGER, log BLOB);
 """
 #: Rotation renames and compresses a local file, but keeps its modification time.
@@ -161,11 +161,9 @@ class State:
             known_s = PRESENT_AFTER_EMPTY_START if self.is_empty else now_s
             if previous is None:  # the import is new, or has been pointed at another place
                 known_s = PRESENT_AT_START
-                for table in ("runs", "files", "prefixes"):
+                for table in ("runs", "files", "prefixes", "rewrites"):
                     database.execute(f"DELETE FROM {table}")  # noqa: S608
-            listing = location.listing(recent=recent)
-            rows = ((os.fsencode(file.key), *file[1:], self._log_of(file.key)) for file in listing)
-            database.executemany("INSERT OR REPLACE INTO listing VALUES (?, ?, ?, ?, ?)", rows)
+            self._list(recent, since_ns=since_ns, previous_s=run.fully_listed_s)
             parameters = {"is_local": location.is_local, "is_first": previous is None, "since_ns": since_ns}
             database.execute(_ADD_CHANGES, parameters | {"known_s": known_s})
             if location.is_local:
@@ -184,7 +182,21 @@ class State:
             run = _Run(run.created_s, now_s if is_full else run.fully_listed_s, min(since_ns, run.start_ns), stream)
             database.execute("INSERT OR REPLACE INTO runs VALUES (?, ?, ?, ?, ?)", (self._name, *run))
 
-    def _log_of(self, key: str) -> bytes:
+    def _list(self, recent: date | None, *, since_ns: int, previous_s: float) -> None:
+        """Fill the listing, and note the files that were written to although their version is the same."""
+        touched = []
+
+        def rows() -> Iterator[tuple[object, ...]]:
+            for key, version, size_bytes, modified_ns, changed_ns in self._location.listing(recent=recent):
+                if changed_ns and changed_ns >= 1e9 * previous_s and modified_ns >= since_ns:
+                    touched.append((os.fsencode(key), version))
+                yield os.fsencode(key), version, size_bytes, modified_ns, self._path_of_log(key)
+
+        self._database.executemany("INSERT OR REPLACE INTO listing VALUES (?, ?, ?, ?, ?)", rows())
+        query = "UPDATE files SET status = 'pending' WHERE key = ? AND version = ? AND status = 'done'"
+        self._database.executemany(query, touched)
+
+    def _path_of_log(self, key: str) -> bytes:
         return os.fsencode(name_of(self._location.path_of(key)).log)
 
     def _forget_unlisted(self, now_s: float) -> None:
@@ -194,6 +206,7 @@ class State:
         execute("UPDATE files SET gone_s = ? WHERE gone_s IS NULL AND key NOT IN (SELECT key FROM listing)", (now_s,))
         execute("DELETE FROM files WHERE gone_s < ?", (now_s - FORGET_S,))
         execute("DELETE FROM prefixes WHERE withheld = 0 AND log NOT IN (SELECT log FROM files)")
+        execute("DELETE FROM rewrites WHERE identity NOT IN (SELECT identity FROM prefixes)")
 
     def _forget_excluded(self) -> None:
         keys = self._database.execute("SELECT key FROM files WHERE status != 'done'").fetchall()
@@ -219,7 +232,7 @@ class State:
         return [Listed(os.fsdecode(key), *rest) for key, *rest in self._database.execute(query)]
 
     def withheld(self) -> dict[str, int]:
-        """Return the number of entries that were not imported because retention may have deleted them, by file."""
+        """Return the number of entries that were not imported because they may have been imported before, by file."""
         rows = self._database.execute("SELECT key, sum(withheld) FROM prefixes WHERE withheld > 0 GROUP BY key")
         return {os.fsdecode(key): entries for key, entries in rows}
 
@@ -243,6 +256,11 @@ class State:
         row = self._database.execute(query, (identity, if_withheld)).fetchone()
         return Prefix(*row) if row else None
 
+    def log_of(self, identity: str) -> str:
+        """Return the name from which a file's IDs were last derived; see Plan."""
+        row = self._database.execute("SELECT log FROM rewrites WHERE identity = ?", (identity,)).fetchone()
+        return str(row[0]) if row else identity
+
     def has_prefixes(self, file: LogFile) -> bool:
         """Return whether a file has been imported under this key."""
         query = "SELECT 1 FROM prefixes WHERE key = ?"
@@ -257,7 +275,15 @@ class State:
         return None if row[0] is None else Original(*row)
 
     def set_prefix(
-        self, file: LogFile, identity: str, prefix: Prefix, *, last_ms: float, withheld: int, is_complete: bool
+        self,
+        file: LogFile,
+        identity: str,
+        prefix: Prefix,
+        *,
+        log: str,
+        last_ms: float,
+        withheld: int,
+        is_complete: bool,
     ) -> None:
         """Record an import. If ``is_complete``, it included the entries that earlier ones have withheld."""
         key = os.fsencode(file.key)
@@ -265,6 +291,8 @@ class State:
             earlier = database.execute("SELECT withheld FROM prefixes WHERE identity = ?", (identity,)).fetchone()
             if earlier and not is_complete:
                 withheld = max(withheld, earlier[0])
+            if log != identity:
+                database.execute("INSERT OR REPLACE INTO rewrites VALUES (?, ?)", (identity, log))
             # The key's earlier content has been rotated or replaced.
             database.execute("UPDATE prefixes SET key = NULL WHERE key = ? AND withheld = 0", (key,))
             database.execute(
@@ -290,7 +318,7 @@ class State:
 
 @contextmanager
 def locked_state(directory: Path, location: Location) -> Iterator[State]:
-    """Open the state in a directory, once no other run is using it. Raises OSError or Failure."""
+    """Open the state in a directory, once no other run is using it. Raises OSError or CommandRejected."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = directory / _NAME
     with ExitStack() as stack:
@@ -301,11 +329,11 @@ def locked_state(directory: Path, location: Location) -> Iterator[State]:
                 yield State(database, location)
         except sqlite3.OperationalError as exc:
             remedy = "check the directory's permissions and free space"
-            raise Failure(f"{path}: {exc}", exit_code=ExitCode.STORAGE, remedy=remedy) from exc
+            raise CommandRejected(f"{path}: {exc}", exit_code=ExitCode.STORAGE, remedy=remedy) from exc
         except sqlite3.DatabaseError as exc:
             if type(exc) is not sqlite3.DatabaseError:  # the other subclasses indicate a bug
                 raise
             for suffix in ("-wal", "-shm", ""):
                 Path(f"{path}{suffix}").unlink(missing_ok=True)
             message = f"{path} was corrupt, and has been deleted"
-            raise Failure(message, exit_code=ExitCode.TRY_AGAIN, remedy="run the command again") from exc
+            raise CommandRejected(message, exit_code=ExitCode.TRY_AGAIN, remedy="run the command again") from exc

@@ -20,13 +20,11 @@ from tempfile import SpooledTemporaryFile
 from typing import IO, Any
 from urllib.parse import quote
 
-import click
-
-from replicad.cli.importing.files import BadFile, LogFile
-from replicad.cli.importing.locations import Excludes, Listed, Location
-from replicad.cli.importing.report import Report
-from replicad.errors import ColdFileError, TargetError, UnreadableFileError
+from replicad.errors import BadRequest, ColdFileError, TargetError, UnreadableFileError
 from replicad.files import scratch_root
+from replicad.importer.files import MIN_CONTENT_BYTES, BadFile, LogFile
+from replicad.importer.listener import Listener, name_text
+from replicad.importer.locations import Excludes, Listed, Location
 from replicad.net import s3
 
 SCHEME = "s3://"
@@ -39,11 +37,11 @@ MEMORY_BYTES = 256 << 10  # larger objects are downloaded to a temporary file
 MAX_OBJECT_BYTES = 1 << 30
 #: Logs compress by a factor of 10 to 50. Anything far beyond that could keep the other objects waiting for hours.
 MAX_RATIO = 200
-MIN_CONTENT_BYTES = 64 << 20  # allowed at any ratio
-MIN_ENTRIES = 10_000  # likewise
+MIN_ENTRIES = 10_000  # allowed at any ratio
 MAX_FAILURES = 20  # consecutive downloads, after which the server is taken to be down
 MAX_DEPTH = 10  # of the directories above the dates
 MANY_DIRECTORIES = 50  # are walked one by one only if they contain dates
+PROBED_DIRECTORIES = 40  # to find that out
 
 #: As in 2027/, year=2027/, dt=2027-01-05/ and 2027010510/.
 _DATE = re.compile(
@@ -78,13 +76,13 @@ class Bucket(Location):
 
     is_local = False
 
-    def __init__(self, url: str, source: str | None, excludes: Excludes, report: Report) -> None:
+    def __init__(self, url: str, source: str | None, excludes: Excludes, listener: Listener) -> None:
         self._bucket, _, key = url.removeprefix(SCHEME).partition("/")
         if not re.fullmatch(r"[\w.-]+", self._bucket, re.ASCII) or not key.isprintable():
-            raise click.UsageError("the URL is invalid; use s3://BUCKET/PREFIX, and put credentials in AWS_* variables")
+            raise BadRequest("the URL is invalid; use s3://BUCKET/PREFIX, and put credentials in AWS_* variables")
         self.prefix = f"{key}/" if key and not key.endswith("/") else key
         self._exact_key = None if source or key == self.prefix else key
-        self._report = report
+        self._listener = listener
         self._s3 = s3.new_client(url, timeout_s=TIMEOUT_S, attempts=ATTEMPTS)
         self._is_stopping = threading.Event()
         self._failures = 0
@@ -145,7 +143,7 @@ class Bucket(Location):
         children = [child for child in _children(pages) if child not in self.excludes]
         dates = {child: match for child in children if (match := _DATE.fullmatch(child, len(directory)))}
         others = [child for child in children if child not in dates]
-        if len(others) > MANY_DIRECTORIES and not self._leads_to_dates(others[0]):
+        if len(others) > MANY_DIRECTORIES and not self._leads_to_dates(others):
             return list(self._pages(directory)), []
         for child, match in dates.items():
             parts = tuple(int(part) for part in match.group("year", "month", "day") if part)
@@ -155,12 +153,17 @@ class Bucket(Location):
                 pages += self._pages(child)
         return pages, others
 
-    def _leads_to_dates(self, directory: str) -> bool:
-        for _ in range(MAX_DEPTH):
+    def _leads_to_dates(self, directories: list[str]) -> bool:
+        """Search depth first, because the first directories may be empty or be those of another service."""
+        pending = directories[::-1]
+        for _ in range(PROBED_DIRECTORIES):
+            if not pending:
+                break
+            directory = pending.pop()
             children = _children([next(self._pages(directory, Delimiter="/"))])
-            if not children or _DATE.fullmatch(children[0], len(directory)):
-                return bool(children)
-            directory = children[0]
+            if any(_DATE.fullmatch(child, len(directory)) for child in children):
+                return True
+            pending += reversed(children)
         return False
 
     def probe(self, file: Listed) -> None:
@@ -219,17 +222,19 @@ class Bucket(Location):
             download.result()
         except (BadFile, UnreadableFileError) as exc:
             if s3.error_code(exc.__cause__) == "NoSuchKey":
-                self._report.note_deleted(file)
+                self._listener.deleted.append(file.key)
+                self._listener.note(f"{name_text(file.name)} was deleted before it could be imported", path=file.name)
             else:
-                self._report.skip_file(file, str(exc))
+                self._listener.skip(file.name, str(exc), key=file.key)
         except TargetError as exc:
-            self._report.skip_file(file, str(exc).removeprefix(f"{file.name}: "))
+            self._listener.skip(file.name, str(exc).removeprefix(f"{file.name}: "), key=file.key)
             self._failures += 1
             if self._failures >= MAX_FAILURES:
                 raise
         except OSError as exc:
             remedy = "free some space, or set TMPDIR to another directory"
-            self._report.skip_file(file, f"cannot download it to {scratch_root()}: {exc.strerror}; {remedy}")
+            reason = f"cannot download it to {scratch_root()}: {exc.strerror}; {remedy}"
+            self._listener.skip(file.name, reason, key=file.key)
         else:
             self._failures = 0
             return True

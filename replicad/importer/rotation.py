@@ -1,11 +1,11 @@
-"""Give each file a name that stays the same when it is rotated. The gateway derives the IDs from it and the content.
+"""Give each file a name that stays the same when it is rotated. The IDs are derived from it and the content.
 
 The name consists of the file's source and path, without the parts that rotation adds, and of a hash of its content up
 to the first timestamp. That hash distinguishes the files of a log even if they all start with the same comment lines. A
 file without timestamps keeps its rotation suffix, because equal lines in such files are probably different events.
 
 Two files of a log can still start alike. Unless one is evidently a copy of the other, the newer one then gets a
-different name, because storing a line twice is better than dropping one.
+different name, so that none of its lines is dropped, and overlap.py asks about those that they share.
 
 These rules must not change between releases, or files would be imported again. They therefore do not use the parsers.
 """
@@ -22,7 +22,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.cli.importing.files import LogFile
+from replicad.importer.files import LogFile
 from replicad.ingest.options import FILE_NAME_BYTES, MAX_FILE_NAMES
 from replicad.query.times import MONTH
 
@@ -83,14 +83,6 @@ def name_of(path: Path) -> Name:
     return Name(path.parent / uncompressed, directory / log, number, _date_in(uncompressed))
 
 
-def keeps_suffix(path: Path, fingerprint: Fingerprint) -> bool:
-    """Return whether a file is identified by a name that may be the result of a rotation."""
-    name = name_of(path)
-    if name.log == name.uncompressed:
-        return bool(_NUMBER.search(name.log.name))
-    return not fingerprint.first
-
-
 def _date_in(name: str) -> date | None:
     if match := _NAMED_DAY.search(name) or _DATE.search(name):
         with suppress(ValueError):
@@ -99,7 +91,7 @@ def _date_in(name: str) -> date | None:
 
 
 def earlier_names(path: Path, *, may_be_rotated: bool) -> list[str]:
-    """Return the values of ``file=`` under which release 0.8 may have imported this file, most likely first."""
+    """Return the values of ``file=`` under which this file may have been uploaded, most likely first."""
     name = name_of(path)
     paths = [path, name.uncompressed]
     if may_be_rotated:
@@ -107,8 +99,7 @@ def earlier_names(path: Path, *, may_be_rotated: bool) -> list[str]:
             paths += [Path(f"{name.log}.{number}{suffix}") for suffix in ("", *_COMPRESSION.findall(path.name))]
         paths = [*paths[: MAX_FILE_NAMES - 1], name.log]
     names = [os.fsencode(f"{os.uname().nodename}{path}").decode(errors="replace") for path in dict.fromkeys(paths)]
-    valid = [name for name in names if "\ufffd" not in name and len(name.encode()) <= FILE_NAME_BYTES]
-    return valid if sum(map(len, valid)) <= FILE_NAME_BYTES else valid[:1]  # proxies limit the length of a URL
+    return [name for name in names if "\ufffd" not in name and len(name.encode()) <= FILE_NAME_BYTES]
 
 
 class Fingerprint:
@@ -156,7 +147,7 @@ def age_order(files: Sequence[LogFile]) -> list[int]:
 
 
 class Identity(NamedTuple):
-    """The value of ``log=`` for a file, and an older file that starts alike without being the same, if there is one."""
+    """The name of a file's log, and an older file that starts alike without being the same, if there is one."""
 
     log: str
     lookalike: Path | None = None

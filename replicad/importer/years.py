@@ -18,9 +18,9 @@ from enum import StrEnum
 from itertools import pairwise
 from typing import NamedTuple
 
-from replicad.cli.importing.files import LogFile
-from replicad.cli.importing.rotation import COPY_S, name_of
 from replicad.client.lines.defaults import HALF_YEAR_MONTHS, Day, LineDefaults
+from replicad.importer.files import LogFile
+from replicad.importer.rotation import COPY_S, name_of
 from replicad.ingest.dating import is_assumed, latest_date
 from replicad.log.record import YEAR_HEADER
 
@@ -116,7 +116,7 @@ class Years:
         return any(self.first_year and not isleap(self.first_year + dated.years_passed) for dated in leap_days)
 
     def parameters(self) -> dict[str, str]:
-        """Return the gateway's parameters."""
+        """Return the options for FileDefaults, under the names of the HTTP parameters."""
         if self.origin is Origin.ASSUMED:
             return {}
         parameters = {"year": str(self.first_year)} if self.first_year else {}

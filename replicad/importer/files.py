@@ -1,8 +1,9 @@
-"""Find and read the files for ``replicad-cli import``."""
+"""Find files, and read them without their compression."""
 
 from __future__ import annotations
 
 import bz2
+import errno
 import lzma
 import os
 import re
@@ -20,9 +21,12 @@ from replicad.ingest.compression import Decompressor
 from replicad.ingest.stream import PART_BYTES
 
 START_BYTES = 4096  # compared between reads, to notice a file that was truncated and has grown again
+#: gzip cannot compress by more than a factor of 1,032. A small file that exceeds this could fill the log.
+MAX_RATIO = 2000
+MIN_CONTENT_BYTES = 64 << 20  # allowed at any ratio
 
 _Decoder = bz2.BZ2Decompressor | lzma.LZMADecompressor
-#: The gateway does not decompress these formats, so they are uploaded uncompressed.
+#: Decompressor reads the other formats.
 _DECODERS: dict[re.Pattern[bytes], Callable[[], _Decoder]] = {
     re.compile(rb"BZh[1-9]"): bz2.BZ2Decompressor,
     re.compile(rb"\xfd7zXZ\0"): partial(lzma.LZMADecompressor, lzma.FORMAT_XZ),
@@ -51,6 +55,7 @@ class LogFile(ABC):
         modified_ns: In Unix time.
         may_grow: Its last line may be unfinished.
         is_compressed: Known once :meth:`content` has yielded a part.
+        padding_bytes: Likewise. The NULs at its start that are left out, such as those that copytruncate leaves.
     """
 
     def __init__(self, path: Path, *, key: str, name: str, size_bytes: int, modified_ns: int) -> None:
@@ -61,6 +66,7 @@ class LogFile(ABC):
         self.modified_ns = modified_ns
         self.may_grow = True
         self.is_compressed = False
+        self.padding_bytes = 0
 
     @property
     def modified_s(self) -> float:
@@ -68,17 +74,34 @@ class LogFile(ABC):
 
     @abstractmethod
     def _open(self) -> AbstractContextManager[IO[bytes]]:
-        """Open the file at its start. Raises OSError or BadFile."""
+        """Open the file at its start, or after a hole there. Raises OSError or BadFile."""
 
     def check_content(self, *, size_bytes: int = 0, entries: int = 0) -> None:
-        """Raise BadFile if the file must not expand to this much."""
-        del size_bytes, entries
+        """Raise BadFile if the file must not expand to this much, either by decompression or by conversion."""
+        del entries
+        if size_bytes > max(MIN_CONTENT_BYTES, MAX_RATIO * self.size_bytes):
+            raise BadFile(
+                f"it expands to more than {MAX_RATIO:,} times its size; if it is genuine, decompress it first"
+            )
 
-    def parts(self, on_bytes: OnBytes) -> Iterator[bytes]:
-        """Yield the file in a form that the gateway can read, and report how much has been read. Raises BadFile."""
+    def content(self, on_bytes: OnBytes) -> Iterator[bytes]:
+        """Yield the file without any compression, and report how much of it has been read. Raises BadFile."""
+        self.padding_bytes = 0
+        size_bytes = 0
+        for part in self._decompressed(self._decompressed(self._parts(on_bytes))):  # Firehose can compress twice
+            if not size_bytes and not part.strip(b"\0"):
+                self.padding_bytes += len(part)
+                self.check_content(size_bytes=self.padding_bytes if self.is_compressed else 0)
+                continue
+            size_bytes += len(part)
+            self.check_content(size_bytes=size_bytes)
+            yield part
+
+    def _parts(self, on_bytes: OnBytes) -> Iterator[bytes]:
         with as_bad_file(), self._open() as file:
+            self.padding_bytes = file.tell()
             start = file.read(START_BYTES)
-            file.seek(0)
+            file.seek(self.padding_bytes)
             parts = _parts_of(file, self.size_bytes)
             for magic, new_decoder in _DECODERS.items():
                 if magic.match(start):
@@ -87,14 +110,6 @@ class LogFile(ABC):
             for part in parts:
                 yield part
                 on_bytes(file.tell())
-
-    def content(self, on_bytes: OnBytes) -> Iterator[bytes]:
-        """Like :meth:`parts`, but without any compression."""
-        size_bytes = 0
-        for part in self._decompressed(self._decompressed(self.parts(on_bytes))):  # the gateway also removes two layers
-            size_bytes += len(part)
-            self.check_content(size_bytes=size_bytes)
-            yield part
 
     def _decompressed(self, parts: Iterator[bytes]) -> Iterator[bytes]:
         """Remove one layer of compression, if there is one. Raises BadFile."""
@@ -129,6 +144,10 @@ class LocalFile(LogFile):
             is_same = os.path.samestat(status, self._status) and checksum == self._start_checksum
             if not is_same or status.st_size < self.size_bytes:
                 raise BadFile(_ROTATED)
+            try:  # a sparse file such as lastlog can start with terabytes of NULs
+                file.seek(min(file.seek(0, os.SEEK_DATA), self.size_bytes))
+            except OSError as exc:
+                file.seek(self.size_bytes if exc.errno == errno.ENXIO else 0)
             yield file
 
 

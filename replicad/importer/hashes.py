@@ -1,0 +1,120 @@
+"""Hash the entries of a file for their IDs (docs/reference/formats.md). These rules must not change.
+
+An entry without an ID of its own has two hashes. Its *content* depends only on its bytes, so it finds the entry in
+whichever file that was imported. Its *chain* covers its log's name and the file up to here, so equal lines of different
+logs never have the same ID.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import sha256
+from typing import NamedTuple
+
+from replicad.importer.rotation import ANY_TIME
+from replicad.ingest.entry import Entry
+from replicad.ingest.imports import CHAIN_BYTES, CONTENT_BYTES, Item, new_chain
+
+REMEMBERED_ENTRIES = 1 << 15  # at least; among these, equal entries are numbered
+#: A sample has every entry of a small file. It then thins out to every STRIDE-th, and further beyond MAX_SAMPLE.
+SMALL_SAMPLE = 64
+STRIDE = 64
+MAX_SAMPLE = 4096
+
+
+class Hashed(NamedTuple):
+    """An entry with its number from 1, the headers that are not part of its ID, and its hashes."""
+
+    number: int
+    entry: Entry
+    labels: Mapping[str, str]
+    content: bytes
+    chain: bytes
+
+    def item(self) -> Item:
+        """Return the entry as it is stored."""
+        entry = self.entry
+        if entry.key:
+            return Item(entry.payload, entry.headers, entry.stream_value, entry.key)
+        return Item(entry.payload, entry.headers, entry.stream_value, "", self.content, self.chain)
+
+
+def content_of(entry: Entry) -> bytes:
+    return sha256(entry.original or entry.payload).digest()[:CONTENT_BYTES]
+
+
+def hash_input(entry: Entry) -> bytes:
+    """Return what an entry adds to a hash of its file."""
+    original = entry.original or entry.payload
+    return len(original).to_bytes(8) + original
+
+
+def has_timestamp(entry: Entry) -> bool:
+    return bool(ANY_TIME.search(entry.original or entry.payload))
+
+
+def hashed(entries: Iterable[tuple[Entry, Mapping[str, str]]], log: str) -> Iterator[Hashed]:
+    """Yield the entries that are stored. The content of one that is repeated includes how often it has occurred."""
+    chain = new_chain(log)
+    recent: dict[bytes, int] = {}
+    earlier: dict[bytes, int] = {}
+    for number, (entry, labels) in enumerate(entries, start=1):
+        chain.update(hash_input(entry))
+        if entry.original and not entry.payload:
+            continue
+        content = content_of(entry)
+        occurrence = recent[content] = (recent.get(content) or earlier.get(content, 0)) + 1
+        if occurrence > 1:
+            content = sha256(content + occurrence.to_bytes(8)).digest()[:CONTENT_BYTES]
+        if len(recent) == REMEMBERED_ENTRIES:
+            earlier = recent
+            recent = {}
+        yield Hashed(number, entry, labels, content, chain.digest())
+
+
+class Sample:
+    """Some entries of a file, to find out quickly whether the log has any of them.
+
+    In a file with timestamps, only those entries count, because banners and stack traces recur in every log.
+
+    Attributes:
+        next_number: That of the next entry to offer to :meth:`add`.
+        numbers: Those of the entries, except for the file's last one.
+        items: The entries, with only enough to derive their keys.
+    """
+
+    def __init__(self) -> None:
+        self.next_number = 1
+        self.numbers: list[int] = []
+        self.items: list[Item] = []
+        self._stride = 1
+        self._is_dated = False
+
+    def add(self, number: int, entry: Entry, *, is_dated_file: bool) -> None:
+        if is_dated_file and not (entry.key or has_timestamp(entry)):
+            return
+        if is_dated_file and not self._is_dated:
+            self._is_dated = True
+            self._stride = 1
+            self.numbers.clear()
+            self.items.clear()
+        if len(self.items) == (SMALL_SAMPLE if self._stride < STRIDE else MAX_SAMPLE):
+            self._stride *= 2
+            del self.numbers[1::2], self.items[1::2]
+        self.numbers.append(number)
+        self.items.append(_key_of(entry))
+        self.next_number = number + self._stride
+
+    def finish(self, last: Entry | None) -> None:
+        """Add the file's last dated entry, with which another export may begin."""
+        if last and _key_of(last) not in self.items[-1:]:
+            self.items.append(_key_of(last))
+
+
+_NO_HEADERS: Mapping[str, str] = {}
+
+
+def _key_of(entry: Entry) -> Item:
+    if entry.key:
+        return Item(b"", _NO_HEADERS, entry.stream_value, entry.key)
+    return Item(b"", _NO_HEADERS, entry.stream_value, "", content_of(entry), bytes(CHAIN_BYTES))
