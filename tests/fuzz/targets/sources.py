@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import tempfile
 import time
 from codecs import BOM_UTF8
@@ -22,15 +21,14 @@ from replicad.importer.options import Options
 from replicad.importer.reader import NoEvents
 from replicad.importer.survey import Survey
 from replicad.importer.years import derive_years
-from replicad.ingest.imports import Request, runs_in
 from replicad.ingest.compression import STEP_BYTES
 from replicad.ingest.entry import Entry, SenderIdentity, messages_of
 from replicad.ingest.envelopes import parse_unwrapped
 from replicad.ingest.framing import Framer
+from replicad.ingest.imports import Request, runs_in
 from replicad.ingest.journal import parse_journal
 from replicad.ingest.json_stream import parse_pointer
 from replicad.ingest.kubernetes import parse_events
-from replicad.ingest.options import batch_parser, log_import
 from replicad.ingest.stream import Parser
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.posts import checked_messages

@@ -232,7 +232,9 @@ def test_logs_that_declare_their_columns(tmp_path: Path) -> None:
         "#Fields: date time cs-username c-ip\r\n2025-03-14 21:30:01 - 192.0.2.8\r\n"
     )
     write(tmp_path / "u_ex250314.log", iis)
-    write(tmp_path / "cloudfront.gz", "#Version: 1.0\n#Fields: date time c-ip x\n2025-03-14\t21:30:00\t192.0.2.7\ta b\n")
+    write(
+        tmp_path / "cloudfront.gz", "#Version: 1.0\n#Fields: date time c-ip x\n2025-03-14\t21:30:00\t192.0.2.7\ta b\n"
+    )
     write(tmp_path / "vpc.log.gz", "version srcaddr dstport start end\n2 192.0.2.7 - 1741987800 1741987860\n")
     samples = {name: file["sample"] for name, file in by_name(tmp_path, *BERLIN).items()}
     assert {entry["event_time"][:16] for sample in samples.values() for entry in sample} == {EVENING}
