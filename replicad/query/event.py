@@ -182,10 +182,12 @@ class Event:
         "_payload",
         "_time_fields",
         "record",
+        "zone_names",
     )
 
     def __init__(self, record: RecordData, time_fields: Sequence[str] = _DEFAULT_TIME_FIELDS) -> None:
         self.record = record
+        self.zone_names: list[str] = []  # the zones that its timestamps name; filled when the payload is parsed
         self._time_fields = time_fields
         self._payload: Payload | None = None
         self._fields: Fields | None = None
@@ -455,7 +457,7 @@ class Event:
         record = self.record
         for parsed, _ in layers[1:] if best and layers[0].parsed.format == JSON else layers:
             if parsed.timestamp:
-                inner = record_time(parsed.timestamp, record.headers, record.time_ms)
+                inner = record_time(parsed.timestamp, record.headers, record.time_ms, self.zone_names)
             elif parsed.keys and not (best and parsed.follows_prose):
                 inner = self._first_time(_without_builtin(parsed.keys), self._time_fields)
             else:
@@ -479,7 +481,9 @@ class Event:
         headers = self.record.headers
         for parsed, _ in layers:
             if parsed.timestamp:
-                time = record_time(parsed.timestamp, headers, event_ms)  # a missing year is the shipper's
+                time = record_time(
+                    parsed.timestamp, headers, event_ms, self.zone_names
+                )  # a missing year is the shipper's
             elif parsed.keys and not parsed.follows_prose:
                 time = self._first_time(_without_builtin(parsed.keys), self._time_fields)
             else:
@@ -496,7 +500,7 @@ class Event:
             if name not in fields:
                 continue
             is_utc = name in _UTC_TIME_FIELDS
-            time = record_time(fields[name][0], {} if is_utc else headers, self.record.time_ms)
+            time = record_time(fields[name][0], {} if is_utc else headers, self.record.time_ms, self.zone_names)
             if time and time.added_year is None:
                 # The sender or the operator chose any field that is not a usual one.
                 time.is_final = time.is_final or is_utc or name not in USUAL_TIME_FIELDS

@@ -1,8 +1,9 @@
 """Parse timestamps in event fields.
 
-Ambiguous formats are not recognized: dates such as ``01/02/2026``, and times with only a zone abbreviation such as
-``CST``. Only :func:`record_time` accepts dates without a year, and applies the zone and year in a record's headers.
-Otherwise, a timestamp without a time zone is taken as UTC, or as in the zone of the request.
+A value is read whole or not at all. Ambiguous formats are not recognized: dates such as ``01/02/2026``, and times with
+only a zone abbreviation such as ``CST``. Only :func:`record_time` accepts dates without a year, and applies the zone
+and year in a record's headers, which can also resolve an abbreviation. Otherwise, a timestamp without a time zone is
+taken as UTC, or as in the zone of the request.
 
 The search index stores the results, so increment FORMAT in search/index/splits.py if you change them.
 """
@@ -52,14 +53,34 @@ _YEAR_FIRST = re.compile(
 )
 #: Access log dates ("01/Dec/2026:12:00:00 +0100") and HTTP dates ("Tue, 01 Dec 2026 11:00:00 GMT").
 _DAY_FIRST = re.compile(rf"(?:\w{{3}}, )?(\d\d?)[/ -]({MONTH})[/ -](\d{{4}})[: ](.+)", re.ASCII)
-#: Syslog ("Dec  1 11:00:00"), CEF ("Dec 01 2026 11:00:00") and ctime ("Tue Dec  1 11:00:00 2026").
+#: Syslog ("Dec  1 11:00:00"), CEF ("Dec 01 2026 11:00:00"), Java ("Dec 1, 2026 9:00:00 PM"), and ctime with a zone on
+#: either side of its year ("Tue Dec  1 11:00:00 UTC 2026").
 _MONTH_FIRST = re.compile(
-    rf"(?:\w{{3}} )?(?P<month>{MONTH})  ?(?P<day>\d\d?) (?:(?P<year>\d{{4}}) )?"
-    r"(?P<time>\d\d:.+?)(?: (?P<final_year>\d{4}))?",
+    rf"(?:\w{{3}} )?(?P<month>{MONTH})  ?(?P<day>\d\d?),? (?:(?P<year>\d{{4}}),? )?"
+    r"(?P<time>\d\d?:[^ ]++.*?)(?(year)|(?: ++(?P<final_year>\d{4})(?P<zone> .+)?)?)",
     re.ASCII,
+)
+#: The spellings of a time of day that _YEAR_FIRST leaves out, so that it stays fast.
+_UNCOMMON_CLOCK = re.compile(
+    r"""
+    (?P<date> [\d/-]{10} ) [T ] (?P<hour> \d\d? ) (?P<minute> :\d\d )
+    (?: (?P<second> :\d\d ) (?: [.,:] (?P<fraction> \d++ ) )? )?
+    (?: [ \xa0\u202f]*+ (?P<half> [AaPp] ) (?: [Mm] | \.[Mm]\. ) )?
+    (?:
+        [ ]*+ [(\[]? (?= Z | UT | GMT | [+-]\d ) (?P<utc> Z | UTC? | GMT )?
+        (?: [ ]? (?P<sign> [+-] ) (?P<offset_hour> \d\d? ) (?: :? (?P<offset_minute> \d\d ) )? )?
+        (?: [)\]] | [ ] \( [A-Za-z ]++ \) )?  # JavaScript appends the zone's description
+    )?
+    """,
+    re.ASCII | re.VERBOSE,
+)
+#: A timestamp with an IANA zone name or an abbreviation.
+_NAMED_ZONE = re.compile(
+    r"(?P<local>[^:]++:.+?)[ (\[]++(?P<name>[A-Z][A-Za-z]++(?:/[\w/+-]++)?)[)\]]?(?P<year> \d{4})?", re.ASCII
 )
 _POWERSHELL = re.compile(r"/Date\((\d{1,15})(?:[+-]\d{4})?\)/", re.ASCII)
 _DAY_MS = 86_400_000
+_NOON = 12
 _MAX_LEAP_GAP_YEARS = 8
 _SHIPPING_DELAY_MS = 60_000  # a shipper that keeps up reads a line within this time
 _ZONE_STEP_MS = 15 * 60_000  # every UTC offset is a multiple of this
@@ -87,10 +108,13 @@ class RecordTime:
         return difference_ms > _SHIPPING_DELAY_MS
 
 
-def record_time(value: str, headers: Mapping[str, str], arrival_ms: int) -> RecordTime | None:
+def record_time(
+    value: str, headers: Mapping[str, str], arrival_ms: int, zone_names: list[str] | None = None
+) -> RecordTime | None:
     """Parse a record's timestamp, taking a missing zone or year from its headers.
 
     Returns None if the value is invalid, or if it depends on a header that is invalid. Any writer can set the headers.
+    If the value names a zone, known or not, the name is appended to ``zone_names``.
     """
     if len(value) > _MAX_CHARS:
         return None
@@ -98,8 +122,8 @@ def record_time(value: str, headers: Mapping[str, str], arrival_ms: int) -> Reco
         if value[:1].isalpha():
             match = _MONTH_FIRST.fullmatch(value)
             if match and not (match["year"] or match["final_year"]):
-                return _yearless_time(match, headers, arrival_ms)
-        parsed = _parse(value)
+                return _yearless_time(match, headers, arrival_ms, zone_names)
+        parsed = _parse(value) or _parse_named_zone(value, headers.get(TIMEZONE_HEADER, ""), arrival_ms, zone_names)
         if parsed is None:
             return None
         exact_ns, has_zone = parsed
@@ -111,7 +135,9 @@ def record_time(value: str, headers: Mapping[str, str], arrival_ms: int) -> Reco
     return RecordTime(time_ms, has_zone) if 0 <= time_ms < YEAR_10000_MS else None  # Go's unset time is in year 1
 
 
-def _yearless_time(match: re.Match[str], headers: Mapping[str, str], arrival_ms: int) -> RecordTime | None:
+def _yearless_time(
+    match: re.Match[str], headers: Mapping[str, str], arrival_ms: int, zone_names: list[str] | None
+) -> RecordTime | None:
     """Complete a timestamp such as "Dec  1 11:00:00".
 
     Unless a header states the year, it is the latest one that puts the time at most a day after ``arrival_ms``. The
@@ -127,7 +153,7 @@ def _yearless_time(match: re.Match[str], headers: Mapping[str, str], arrival_ms:
         earliest_year = latest_year - _MAX_LEAP_GAP_YEARS
     month, day, time_of_day = match.group("month", "day", "time")
     for year in range(latest_year, earliest_year - 1, -1):
-        time = record_time(_iso_text(str(year), month, day, time_of_day), headers, arrival_ms)
+        time = record_time(_iso_text(str(year), month, day, time_of_day), headers, arrival_ms, zone_names)
         if time and time.time_ms <= latest_ms:
             time.is_final = False
             time.added_year = year
@@ -162,7 +188,7 @@ def time_ns(value: str, timezone: str = "", *, days_later: int = 0) -> int | Non
 
     ``timezone`` applies if the value states none, and is the one in which ``days_later`` are counted.
     """
-    parsed = _parse(value) if len(value) <= _MAX_CHARS else None
+    parsed = (_parse(value) or _parse_named_zone(value)) if len(value) <= _MAX_CHARS else None
     if parsed is None:
         return None
     exact_ns, has_zone = parsed
@@ -201,9 +227,49 @@ def _parse_uncommon(value: str) -> tuple[int, bool] | None:
         day, month, year, time_of_day = match.groups()
         return _parse(_iso_text(year, month, day, time_of_day))
     if (match := _MONTH_FIRST.fullmatch(value)) and (year := match["year"] or match["final_year"]):
-        return _parse(_iso_text(year, *match.group("month", "day", "time")))
+        return _parse(_iso_text(year, match["month"], match["day"], match["time"] + (match["zone"] or "")))
+    if match := _UNCOMMON_CLOCK.fullmatch(value):
+        text = _with_iso_clock(match)
+        return _parse(text) if text and _YEAR_FIRST.fullmatch(text) else None
     if match := _POWERSHELL.fullmatch(value):
         return int(match[1]) * NS_PER_MS, True
+    return None
+
+
+def _with_iso_clock(match: re.Match[str]) -> str | None:
+    """Rewrite a match of _UNCOMMON_CLOCK in ISO format, or return None if its hour contradicts its AM or PM."""
+    hour = int(match["hour"])
+    if match["half"]:
+        is_pm = match["half"] in "Pp"
+        if 1 <= hour <= _NOON:
+            hour = hour % _NOON + (_NOON if is_pm else 0)
+        elif is_pm != (hour > _NOON):
+            return None
+    zone = "Z" if match["utc"] else ""
+    if match["sign"]:
+        zone = f"{match['sign']}{match['offset_hour']:0>2}:{match['offset_minute'] or '00'}"
+    return f"{match['date']}T{hour:02}{match['minute']}{match['second'] or ':00'}.{match['fraction'] or 0}{zone}"
+
+
+def _parse_named_zone(
+    value: str, stated_zone: str = "", arrival_ms: int = 0, zone_names: list[str] | None = None
+) -> tuple[int, bool] | None:
+    """Like :func:`_parse`, for a timestamp with an IANA zone name, or with an abbreviation of ``stated_zone``."""
+    match = _NAMED_ZONE.fullmatch(value)
+    parsed = _parse(match["local"] + (match["year"] or "")) if match else None
+    if match is None or parsed is None or parsed[1]:
+        return None
+    local_ms, rest_ns = divmod(parsed[0], NS_PER_MS)
+    name = match["name"]
+    with suppress(ValueError, OverflowError):
+        if "/" in name:
+            if zone_names is not None:
+                zone_names.append(name)
+            return _in_zone(local_ms, name, arrival_ms=arrival_ms) * NS_PER_MS + rest_ns, True
+        for fold in (0, 1):  # the abbreviation also tells the two passes of a repeated hour apart
+            local = (EPOCH + timedelta(milliseconds=local_ms)).replace(tzinfo=parse_zone(stated_zone), fold=fold)
+            if local.tzname() == name:
+                return (local - EPOCH) // timedelta(milliseconds=1) * NS_PER_MS + rest_ns, True
     return None
 
 

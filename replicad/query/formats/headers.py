@@ -15,9 +15,38 @@ COMPUTED_FIELDS = ("log.syslog.facility.code", "log.syslog.severity.code")
 _CLOCK = r"\d\d:\d\d:\d\d(?>[.,]\d{1,9}|)"
 _OFFSET = r"[+-]\d\d(?>:?\d\d|)"
 _ISO_TIME = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?>Z|{_OFFSET}|)"
-_BSD_TIME = rf"{MONTH}[ ]{{1,2}}\d\d?[ ](?:\d{{4}}[ ])?{_CLOCK}(?>[ ](?:19|20)\d\d(?=[ \]])|[ ]UTC(?=:[ ]%)|)"
-_SPACED_TIME = rf"\d{{4}}-\d\d-\d\d[ ]{_CLOCK}(?>{_OFFSET}|[ ]UTC|)"
 _LEVEL = r"(?i:trace|debug|info|notice|warn|warning|error|fatal|critical)"
+
+# Whatever can change the meaning of a clock time belongs to the timestamp, even if record_time cannot read it. The
+# record is then undated instead of misdated. The groups are atomic, so a match never succeeds by dropping a suffix.
+_ABBREVIATION = (
+    r"(?:(?!(?:PO|HO|TE|LI|RE|EA|LA|FA|LO|MU|JU)ST)[A-Z]{1,2}[SD]T(?:\d[A-Z]DT)?|[CEMW]ET|[CEW]AT|[CEMP]T|MES?Z|MS[DK]"
+    r"|CHA[SD]T|ChST|WI(?:B|TA?)|(?:AF|AR|BR|CL|CO|HK|IC|MY|NP|PE|PH|PK|SG|TR|UY|UZ|VE)T)"
+)
+_AREA = (
+    "Africa|America|Antarctica|Arctic|Asia|Atlantic|Australia|Brazil|Canada|Chile|Etc|Europe|Indian|Mexico|Pacific|US"
+)
+_ZONE_NAME = rf"""(?:
+    (?: UTC? | GMT | {_ABBREVIATION} ) (?: [+-]\d\d?(?::?\d\d)? | [ ][+-]\d\d:?\d\d )?
+  | (?:{_AREA}) / [\w/+-]{{1,32}}+
+  | (?: [A-Z][a-z.]{{1,16}}+ [ ] ){{1,3}} (?:Standard|Daylight|Summer) [ ] Time
+)"""
+_WORD_END = r"(?![\w=/]|[.-]\w)"  # "pm-1" and "DST=" are other words
+_HALF = rf"(?> [ \xa0\u202f]{{0,2}} (?i:[ap]m|[ap]\.m\.) (?: {_WORD_END} | (?=-\d\d:?\d\d) ) | )"
+_ZONE = rf"""(?>
+    Z | [ ]{{0,2}} (?: {_OFFSET}\b | [+-]\d:\d\d\b | {_ZONE_NAME}{_WORD_END} | Z(?!\S) | [(\[]{_ZONE_NAME}[)\]] ) |
+)"""
+_YEAR = rf"[ ]{{1,2}} (?:19|20)\d\d (?: {_WORD_END} | (?=-\d\d:?\d\d) )"
+_NO_SUFFIX = r"(?= [ ] (?![ap]\.?m) [a-z] )"  # a shortcut for most lines
+_SUFFIX = rf"(?> {_NO_SUFFIX} | {_HALF} {_ZONE} )"
+_SUFFIX_WITH_YEAR = rf"(?> {_HALF} (?: {_YEAR} {_ZONE} | {_ZONE} (?:{_YEAR})? ) )"
+
+# A host can be named like a suffix. In the traditional syslog format, the word before the tag is always the host. After
+# other timestamps, it takes a lowercase name and a process ID to outweigh the suffix.
+_TAG = rf"(?!{_LEVEL}:|{_ZONE_NAME}:) [A-Za-z/(] [^\s\[\]:=]*+ (?:\[\d++\])? :"
+_FACILITY = r"<? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ]"  # added by BusyBox and BSD
+_BSD_HOST = rf"(?= [ ]++ (?!UTC|GMT) [A-Za-z][\w.-]*+ (?: \[\d++\]: | [ ]++ (?: {_TAG} | {_FACILITY} ) ) )"
+_SYSLOG_SUFFIX = rf"(?> (?= [ ][ap]m[ ][\w/.-]++\[\d++\]: ) | {_SUFFIX} )"
 
 _CRI = re.compile(rf"({_ISO_TIME}) (stdout|stderr) ([FP])(?: |\Z)", re.ASCII)
 _SD_NAME = r'[^\s="\]]{1,64}+'
@@ -35,11 +64,16 @@ _SD_ESCAPE = re.compile(r'\\(["\\\]])')
 _RFC_3164 = re.compile(
     rf"""
     (?: <(?P<priority>\d{{1,3}})> | (?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[ ](?=\d) )?  # journalctl can add the weekday
-    (?P<time> {_BSD_TIME} | (?P<iso>{_ISO_TIME}) | {_SPACED_TIME} (?=[ ]\S++[ ][\w/.-]++\[\d++\]:) )
-    (?: (?<=UTC) : )?  # Cisco writes "UTC: %FACILITY-5-NAME:"
+    (?P<time>
+        {MONTH}[ ]{{1,2}}\d\d?[ ]
+        (?: {_CLOCK} (?> {_NO_SUFFIX} | {_BSD_HOST} | {_SUFFIX_WITH_YEAR} ) | \d{{4}}[ ]{_CLOCK} {_SYSLOG_SUFFIX} )
+      | (?P<iso> \d{{4}}-\d\d-\d\dT{_CLOCK} (?> Z | {_OFFSET} | {_SYSLOG_SUFFIX} ) )
+      | \d{{4}}-\d\d-\d\d[ ]{_CLOCK} {_SYSLOG_SUFFIX} (?=[ ]\S++[ ][\w/.-]++\[\d++\]:)
+    )
+    (?: (?<=[A-Z]) : (?=[ ]%) )?  # Cisco writes "UTC: %FACILITY-5-NAME:"
     [ ]++ (?!{_LEVEL}[ :])
     (?: (?P<host> [\w.:-]++ ) (?<!:) [ ]++ )?  # absent in messages sent to the local socket
-    (?: <? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ] )?  # added by BusyBox and BSD
+    (?: {_FACILITY} )?
     (?: (?=(?P<cef>CEF:)) | (?P<program> [^\s\[\]:="{{]++ ) (?: \[ (?P<pid>\d++) \] | \] )? : (?:[ ]|\Z) )?
     (?: \[ID [ ] \d++ [ ] \w++\.\w++ \] [ ] )?  # added by Solaris
     """,
@@ -49,15 +83,17 @@ _REPETITION = re.compile(r" ?message repeated (\d{1,9}) times: \[ ?(.*)\]", re.A
 #: By default, rsyslog silently cuts a message at 8,096 bytes, and then rewrites its header.
 _TRUNCATED_LINE_BYTES = range(8050, 8250)
 _TRUNCATED_REPETITION_BYTES = 799  # rsyslog quotes at most 800, including a leading space
-#: A zone abbreviation or AM/PM is included in the timestamp, which then fails to parse instead of being misread.
-_ZONE_NAME = r"UTC|GMT|(?!POST|HOST|TEST|LIST|REST)[A-Z]{1,2}[SD]T|[CEMW]ET|[CEW]AT|MSK|HKT|SGT|PKT|BRT|WIB|[AP]M"
+_LOOSE_CLOCK = r"\d\d?:\d\d:\d\d(?>[.,]\d{1,9}|:\d{3}\b|)"
+_MONTH_AND_DAY = rf"(?:[A-Z][a-z]{{2}}[ ])? {MONTH}[ ]{{1,2}}\d\d?"
 _TIMESTAMP = re.compile(
     rf"""
     \[? (?P<time>
-        (?: \d{{4}}[-/]\d\d[-/]\d\d[T ]{_CLOCK} | \d\d[-/]{MONTH}[-/]\d{{4}}[ :]{_CLOCK}
-          | (?:[A-Z][a-z]{{2}}[ ])? {_BSD_TIME} )
-        (?> Z | [ ]?{_OFFSET}\b | [ ](?:{_ZONE_NAME})\b | )
-    ) (?: [\]:,|\s] \s*+ | \Z )
+        (?: \d{{4}}[-/]\d\d[-/]\d\d[T ] | \d\d[-/]{MONTH}[-/]\d{{4}}[ :] | {_MONTH_AND_DAY},?[ ]\d{{4}},?[ ] )
+        {_LOOSE_CLOCK} {_SUFFIX}
+      | {_MONTH_AND_DAY}[ ]{_LOOSE_CLOCK} {_SUFFIX_WITH_YEAR}
+    )
+    (?> {_NO_SUFFIX} | (?! [ ] (?:[AP]M|{_ABBREVIATION}) [./-] ) )  # "PM-INFO" may be one word or two
+    (?: [\]:,|\s] \s*+ | \Z )
     """,
     re.ASCII | re.VERBOSE,
 )

@@ -1,4 +1,4 @@
-"""Tests for timestamps that omit their time zone or year."""
+"""Tests for the time zone, year and half of the day in timestamps, and for timestamps that omit them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ def event_of(payload: object, arrival: str = "2026-12-01", **stated: str) -> Eve
         ({"time": "Mar 14 09:30:00"}, {"year": "2025"}),
         ("2025/03/14 06:00:00 [error] failed", {"year": "2020", "timezone": "-03:30"}),
         ({"time": "2025-03-14T10:30:00"}, {"timezone": "Europe/Berlin"}),
+        ("<189>Mar 14 05:30:00.000 EDT: %SYS-5-CONFIG_I: Configured", {"year": "2025", "timezone": NEW_YORK}),
         # A complete timestamp wins.
+        ("2025-03-14 10:30:00 Europe/Berlin started", {"timezone": NEW_YORK}),
         (T + SSHD, {"year": "2020", "timezone": NEW_YORK}),
         (T + SSHD, {"year": "last", "timezone": "Mars/Olympus"}),
         ({"time": "Mar  1 00:00:00", "ts": 1741944600}, {"timezone": NEW_YORK}),
@@ -70,6 +72,111 @@ def test_stated_zone_with_assumed_year(written: str, zone: str, arrival: str, ex
     event = event_of(written + SSHD, arrival, timezone=zone)
     assert event.time_ms(EVENT_TIME) == event_time_ms(expected)
     assert event.values(ASSUMED_YEAR) == (year,)
+
+
+def events_with_timestamp(written: str) -> list[Event]:
+    lines = [
+        f"{written} user=mira action=login",
+        f"[{written}] started",
+        f"{written}, started",
+        written + SSHD,
+        written,
+    ]
+    return [event_of(payload, arrival="2025-04-01") for payload in (*lines, {"time": written})]
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        ("Mar 14 2025 09:30:00 PM", "2025-03-14T21:30"),
+        ("Mar 14 2025 09:30:00pm", "2025-03-14T21:30"),
+        ("Mar 14 09:30:00 PM 2023", "2023-03-14T21:30"),
+        ("Mar 14, 2025 9:30:00 PM", "2025-03-14T21:30"),
+        ("Mar 14, 2025 9:30:00\N{NARROW NO-BREAK SPACE}PM", "2025-03-14T21:30"),
+        ("2025-03-14 09:30:00 PM", "2025-03-14T21:30"),
+        ("2025-03-14 09:30:00 pm", "2025-03-14T21:30"),
+        ("2025-03-14 21:30:00 PM", "2025-03-14T21:30"),
+        ("2025-03-14 12:30:00 AM", "2025-03-14T00:30"),
+        ("2025-03-14 12:30:00 PM", "2025-03-14T12:30"),
+        ("14-Mar-2025 04:30:00 p.m. -05:00", "2025-03-14T21:30"),
+        ("Mar 14 2025 10:30:00 +0100", T),
+        ("Mar 14 2025 10:30:00 GMT+0100", T),
+        ("Mar 14 2025 10:30:00 UTC+01:00", T),
+        ("Mar 14 2025 04:30:00 GMT-5", T),
+        ("Mar 14 10:30:00 2025 +0100", T),
+        ("2025-03-14T04:30:00 -0500", T),
+        ("2025-03-14 15:00:00 +5:30", T),
+        ("2025-03-14 10:30:00 UTC +01:00", T),
+        ("2025-03-14 10:30:00:000 +0100", T),
+        ("2025-03-14 10:30:00 Europe/Berlin", T),
+        ("2025-03-14 10:30:00 (Europe/Berlin)", T),
+        ("Mar 14 2025 05:30:00 AM America/New_York", T),
+        ("Tue Mar 14 09:30:00 UTC 2023", "2023-03-14T09:30"),
+        ("Tue Mar 14 09:30:00 PM UTC 2023", "2023-03-14T21:30"),
+        ("Tue Mar 14 12:30:00 +03 2023", "2023-03-14T09:30"),
+        ("Mar 14 10:30:00 Europe/Berlin 2023", "2023-03-14T09:30"),
+        ("Mar 14 09:30:00 2023", "2023-03-14T09:30"),
+    ],
+)
+def test_timestamp_is_read_whole(written: str, expected: str) -> None:
+    for event in events_with_timestamp(written):
+        assert event.time_ms(EVENT_TIME) == event_time_ms(expected), event.record.payload
+        assert not event.values(ASSUMED_YEAR)
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        "Tue Mar 14 09:30:00 CET 2023",
+        "Mar 14 09:30:00 CST 2023",
+        "Mar 14 09:30:00 2023 CST",
+        "Mar 14 09:30:00 CET",
+        "Mar 14 2025 09:30:00 PM EST",
+        "2025-03-14 10:30:00 CET",
+        "2025-03-14T10:30:00 ICT",
+        "2025-03-14 10:30:00 (CET)",
+        "2025-03-14 10:30:00 Pacific Standard Time",
+        "2025-03-14 10:30:00 Europe/Atlantis",
+        "2025-03-14 10:30:00 GMT+99",
+        "2025-03-14 13:30:00 AM",
+        "2025-03-14 00:30:00 PM",
+        "2025-03-14 09:30:00 PM-INFO-main:",
+        "03/04/2025 09:30:00 PM",
+    ],
+)
+def test_timestamp_with_an_unreadable_part_is_undated(written: str) -> None:
+    for event in events_with_timestamp(written):
+        assert event.values(UNDATED) == ("true",), event.record.payload
+
+
+@pytest.mark.parametrize(
+    ("start", "host"),
+    [
+        *(("Mar 14 09:30:00", host) for host in ("pm", "PM", "CET", "pm-01", "pm.example.org", "2023-db")),
+        ("Mar 14 2025 09:30:00", "pm"),
+        ("2025-03-14 09:30:00", "pm"),
+        (T, "PM"),
+        ("Mar 14 10:30:00 +0100", "pm"),
+        ("Mar 14 10:30:00 Europe/Berlin", "web-1"),
+    ],
+)
+def test_host_is_not_part_of_the_timestamp(start: str, host: str) -> None:
+    event = event_of(f"{start} {host} sshd[7]: Invalid user mira from 192.0.2.7 port 4022", arrival="2025-04-01")
+    assert event.time_ms(EVENT_TIME) == event_time_ms(T)
+    assert event.values("host.hostname") == (host,)
+    assert event.values("user.name") == ("mira",)
+
+
+@pytest.mark.parametrize("rest", ["pm=4 a=b", "DST=192.0.2.7 a=b", "POST /a", "src/main.py started", "amber light"])
+@pytest.mark.parametrize("start", ["Mar 14 09:30:00", "2025-03-14 09:30:00"])
+def test_message_is_not_part_of_the_timestamp(start: str, rest: str) -> None:
+    assert event_of(f"{start} {rest}", arrival="2025-04-01").time_ms(EVENT_TIME) == event_time_ms(T)
+
+
+def test_stated_zone_resolves_only_its_own_abbreviations() -> None:
+    for abbreviation, expected in (("EDT", "2025-11-02T05:30"), ("EST", "2025-11-02T06:30"), ("CST", "2026-12-01")):
+        event = event_of(f"2025-11-02 01:30:00 {abbreviation} started", arrival="2026-12-01", timezone=NEW_YORK)
+        assert event.time_ms(EVENT_TIME) == event_time_ms(expected)
 
 
 @pytest.mark.parametrize("name", ["timezone", "year"])

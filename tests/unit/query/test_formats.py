@@ -203,11 +203,6 @@ def test_event_time(payload: object) -> None:
     check(payload, "@undated:false NOT @assumed_year:*")
 
 
-def test_zone_abbreviation_is_not_mistaken_for_utc() -> None:
-    check("2025-03-14 09:30:00 PM started", "@undated:true")
-    check("2025-03-14 10:30:00 CET [7] LOG:  AUDIT", "@undated:true")
-
-
 @pytest.mark.parametrize(
     ("written", "arrival", "expected"),
     [
@@ -231,6 +226,7 @@ def test_assumed_year(written: str, arrival: str, expected: str) -> None:
             "[a:b] ",
             f"type=X {AUDIT} msg='",
             '] "',
+            "Mar 14 09:30:00 PM",
             SSHD,
             SSHD + "User a from b not allowed because ",
         ),

@@ -26,9 +26,11 @@ def forget_zones() -> None:
         function.cache_clear()
 
 
-def index_half_splits(log: SearchedLog, *names: str) -> None:
+def index_half_splits(log: SearchedLog, *names: str, is_in_line: bool) -> None:
     for name in names:
-        log.add([(b"Mar 14 09:30:00 web-1 cron: tick", {"event_timezone": name})] * 64)
+        in_line = (f"Mar 14 09:30:00 {name} web-1 cron: tick".encode(), dict[str, str]())
+        in_header = (b"Mar 14 09:30:00 web-1 cron: tick", {"event_timezone": name})
+        log.add([in_line if is_in_line else in_header] * 64)
         log.build()
 
 
@@ -38,10 +40,12 @@ def surviving_splits(log: SearchedLog) -> list[int]:
     return [split.offsets.start // 128 for split in log.index.splits]
 
 
+@pytest.mark.parametrize("is_in_line", [False, True])
 def test_only_a_change_to_its_zones_discards_a_split(
-    log: SearchedLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    log: SearchedLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_in_line: bool
 ) -> None:
-    index_half_splits(log, "-05:00", "UTC", "America/New_York", "Asia/Tokyo", "Asia/Tokyo", "UTC", "Asia/New", "UTC")
+    names = ("-05:00", "UTC", "America/New_York", "Asia/Tokyo", "Asia/Tokyo", "UTC", "Asia/New", "UTC")
+    index_half_splits(log, *names, is_in_line=is_in_line)
     update = shutil.copytree(zones._ZONE_DATA, tmp_path / "tzdata")
     monkeypatch.setattr(zones, "_ZONE_DATA", update)
     shutil.copy(update / "zoneinfo/UTC", update / "zoneinfo/Europe/Paris")
