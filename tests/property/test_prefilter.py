@@ -31,6 +31,8 @@ LINES = [
     "session opened for user {}",
     '<34>1 2025-03-14T09:30:00Z web app 1 ID [a b="{}"] k=v',
     '192.0.2.7 - anna [14/Mar/2025:10:30:00 +0100] "GET /{} HTTP/1.1" 200 1 "-" "curl"',
+    'h2 2025-03-14T09:30:00Z app/a/1 ::1:22 - -1 -1 -1 403 - 1 2 "GET http://a:80/{0} HTTP/2.0" "{0}" - - - "{0}"',
+    "5e" * 32 + ' a [14/Mar/2025:09:30:00 +0000] ::1 anna 7 REST.GET.OBJECT {0} "GET /{0}" 200 - 1 1 1 1 "-" "{0}" -',
     '2025/03/14 09:30:00 [error] 7#7: *1 user "{}": password mismatch, client: 192.0.2.7, server: web',
     "type=EXECVE msg=audit(1741944600.123:7): a0={}",
     "type=USER_CMD msg=audit(1741944600.123:7): pid=1{}",

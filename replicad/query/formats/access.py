@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
+from collections.abc import Callable
 from urllib.parse import unquote
 
 from replicad.query.addresses import has_address, is_address
@@ -49,22 +50,29 @@ def parse_access(line: str) -> Parsed | None:
         "http.request.referrer": match["referrer"],
         "user_agent.original": match["agent"],
     }
-    if request := _REQUEST.fullmatch(match["request"].rstrip(" ")):  # scanners also send data that is not HTTP
-        method, url, version = request.groups()
-        values["http.request.method"] = method
-        values["http.version"] = version
-        values["url.original"] = url.rstrip(" ")
-    decoded: dict[str, str | None] = {name: value and decode_backslashes(value) for name, value in values.items()}
-    if (original := decoded.get("url.original")) and (parts := _URL.match(original)):
-        decoded["url.path"] = _normalized(parts["path"] or "/")
-        decoded["url.query"] = parts["query"]
+    decoded = {name: value and decode_backslashes(value) for name, value in values.items()}
     parsed.standard |= fields_from(decoded, absent="-")
+    parsed.standard |= request_fields(match["request"], decode=decode_backslashes)
     if match["forwarded"]:
         parsed.standard |= _forwarded_fields(match["forwarded"])
     parsed.timestamp = match["time"]
     if match["bytes"] is None or (match["agent"] is None and '"' in (match["extra"] or "")):
         parsed.is_complete = False
     return parsed
+
+
+def request_fields(request: str, *, decode: Callable[[str], str]) -> Fields:
+    """Return the fields of a request line such as ``GET /a?b HTTP/1.1``. ``decode`` undoes the log's escaping."""
+    match = _REQUEST.fullmatch(request.rstrip(" "))
+    if match is None:  # scanners also send data that is not HTTP
+        return {}
+    method, url, version = match.groups()
+    url = decode(url.rstrip(" "))
+    values = {"http.request.method": method, "http.version": version, "url.original": url}
+    if url and (parts := _URL.match(url)):
+        values["url.path"] = _normalized(parts["path"] or "/")
+        values["url.query"] = parts["query"]
+    return fields_from(values, absent="-")
 
 
 def _parse_start(text: str) -> Parsed | None:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from replicad.query.formats import auditd, headers, pam, sshd, sudo
 from replicad.query.formats.access import parse_access
 from replicad.query.formats.auditd import parse_auditd, parse_forwarded_audit, parse_journal_audit
+from replicad.query.formats.aws import parse_aws
 from replicad.query.formats.cef import CEF, parse_cef
 from replicad.query.formats.headers import PROGRAM, REPEATED, parse_header
 from replicad.query.formats.json_objects import JSON, has_other_json, parse_json
@@ -175,7 +176,7 @@ def _message(line: str, sender: Sender) -> Parsed | None:
         return parsed if is_trusted else Parsed(TEXT)
     if sender.program == JOURNAL_AUDIT and (parsed := parse_forwarded_audit(line)):
         return parsed
-    parsed = parse_cef(line) or parse_web_error(line) or parse_access(line) or parse_logfmt(line)
+    parsed = parse_cef(line) or parse_web_error(line) or parse_aws(line) or parse_access(line) or parse_logfmt(line)
     if parsed and parsed.format == CEF and sender.is_journal:  # CEF would otherwise let any user set any field
         for name in list(filter(_PRIVILEGED_NAME.fullmatch, parsed.standard)):
             parsed.keys[name] = parsed.standard.pop(name)

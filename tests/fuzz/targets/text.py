@@ -94,6 +94,7 @@ _FORMAT_PARSERS = (
     "query.formats.auditd.parse_auditd",
     "query.formats.auditd.parse_journal_audit",
     "query.formats.auditd.parse_forwarded_audit",
+    "query.formats.aws.parse_aws",
     "query.formats.cef.parse_cef",
     "query.formats.headers.parse_header",
     "query.formats.json_objects.parse_json",
@@ -126,6 +127,9 @@ def _log_lines() -> list[bytes]:
         b'2025/03/14 09:30:00 [error] 7#7: *1 user "a": password mismatch, client: ::1, server: a',
         b"[core:error] [pid 7] [client ::1:80] AH01618: user a not found: /",
         b"x IN= OUT=a LEN=1 LEN=2",
+        b"Fri Mar 14 09:30:00 PM Europe/Berlin 2025 a=b",
+        b'h2 2025-03-14T09:30:00Z app/a/1 ::1:80 - -1 -1 -1 403 - 1 2 "GET http://a:80/ HTTP/2.0" "a" - - - "b" 0',
+        b"5e" * 32 + b' a [14/Mar/2025:09:30:00 +0000] ::1 a 7 REST.GET.OBJECT k "GET /k" 200 - 1 1 1 1 "-" "a" - b -',
     ]
 
 
