@@ -108,7 +108,10 @@ USUAL_TIME_FIELDS = (
     "published",  # Okta
     "CreationTime",  # Microsoft 365
     "activityDateTime",  # Entra audit logs
-    "createdDateTime",  # Entra sign-ins
+    # Entra sign-ins, from the Graph API, Log Analytics and Azure Monitor
+    "createdDateTime",
+    "CreatedDateTime",
+    "properties.createdDateTime",
     "TimeGenerated",  # Azure Monitor
     "id.time",  # Google Workspace
     "created_at",  # GitHub

@@ -55,7 +55,9 @@ HEADERS = [{}, {"program": "sshd"}, {"program": "login(pam_unix)"}]
 def payloads(draw: st.DrawFn) -> bytes:
     line = draw(st.sampled_from(LINES)).format("".join(draw(st.lists(st.sampled_from(PIECES), max_size=6))))
     for envelope in draw(st.lists(st.sampled_from(ENVELOPES), max_size=2)):
-        line = json.dumps({**envelope, draw(st.sampled_from(["MESSAGE", "log"])): line}, ensure_ascii=False)
+        messages: list[dict[str, object]] = [{"MESSAGE": line}, {"log": line}]
+        messages += [{"properties": {"log": line}}, {"properties.log": line}]
+        line = json.dumps({**envelope, **draw(st.sampled_from(messages))}, ensure_ascii=False)
     return line.encode()
 
 

@@ -13,7 +13,8 @@ const MAX_VALUES = 50; // per field
 const MAX_VALUE_CHARS = 100;
 const BUILTIN_FIELDS = ["@author", "@id", "@stream", "@format", "@time", "@event_time"];
 const FLAGS = ["@system", "@encrypted", "@erased", "@unparsed", "@undated"];
-const MESSAGE_FIELDS = ["message", "MESSAGE", "log", "body"]; // in these, only := compares the whole value
+// In these, only := compares the whole value.
+const MESSAGE_FIELDS = ["message", "MESSAGE", "log", "body", "properties.log"];
 const TERM = new RegExp(String.raw`${REGEX_TERM}|(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+`, "gs"); // a quote may be open
 const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::(?<exact>=?)(?<value>.*))?$/s;
 const OPERATOR = /^(?:AND|OR|NOT|TO)$/;

@@ -33,7 +33,8 @@ from replicad.query.formats.sudo import SUDO, parse_sudo
 from replicad.query.formats.web_errors import parse_web_error
 
 MESSAGE = "message"
-MESSAGE_FIELDS = (MESSAGE, "MESSAGE", "log", "body")  # where shippers put the original line
+#: Where shippers put the original line. Azure Monitor uses the last one, as for Kubernetes audit events.
+MESSAGE_FIELDS = (MESSAGE, "MESSAGE", "log", "body", "properties.log")
 MESSAGE_PREFIXES = tuple(f"{name}." for name in MESSAGE_FIELDS)
 #: rsyslog and Docker use the other two. So do applications, so they are parsed only if the program is known.
 LINE_FIELDS = (*MESSAGE_FIELDS, "msg", "line")

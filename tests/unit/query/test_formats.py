@@ -194,6 +194,8 @@ def test_extracted_fields_do_not_add_to_headers() -> None:
         {"observed_time": "2026-01-01", "body": SSHD + FAILED},
         {"message": json.dumps({"eventTime": T})},
         {"id": {"time": T}},
+        {"CreatedDateTime": T},
+        {"time": "3/14/2025 9:30:00 AM", "properties": {"createdDateTime": T}},
         {"TimeCreated": "/Date(1741944600000)/"},
         *({name: T} for name in ("published", "CreationTime", "createdDateTime", "EventTime", "created_at")),
     ],

@@ -103,9 +103,16 @@ def test_fields_that_are_not_spelled_out_in_the_payload(log: SearchedLog) -> Non
     assert rows(log, "source.ip") == {("192.0.2.7",): 2, (None,): 3}
 
 
+def test_azure_envelope(log: SearchedLog) -> None:
+    audit = json.dumps({"verb": "delete", "user": {"username": "mira"}})
+    post(log, {"properties": {"log": audit}}, {"properties.log": audit}, {"log": audit}, {"properties": {"log": SSH}})
+    check_matches(log, {"properties.log.user.username:mira": [0, 1], "event.action:ssh_login": [3]})
+    check_matches(log, {"properties.log:delete": [0, 1], "properties.log.user:*": [0, 1]})
+
+
 def test_aws_access_logs(log: SearchedLog) -> None:
     alb = f'h2 {T} app/a/1 192.0.2.7:4000 - -1 -1 -1 403 - 1 2 "GET https://a:443/%61dmin HTTP/2.0" "till" - - -'
-    s3 = f'{"5e" * 32} a [14/Mar/2025:09:30:00 +0000] 192.0.2.7 mira 7 REST.GET.OBJECT k "GET /k" 403 - 1 1 1 1 "-" "-" -'
+    s3 = f'{"5e" * 32} a [14/Mar/2025:09:30:00 +0000] 192.0.2.7 mira 7 REST.GET.OBJECT k - 403 - 1 1 1 1 - - -'
     post(log, alb, s3, {"message": s3})
     expected = {f"source.ip:192.0.2.7 http.response.status_code:403 {DAY}": [0, 1, 2], "@unparsed:true": []}
     check_matches(log, expected | {"@format:alb url.path:/admin": [0], "aws.s3.operation:REST.GET.OBJECT": [1, 2]})
