@@ -37,7 +37,7 @@ _ZONE = rf"""(?>
     Z | [ ]{{0,2}} (?: {_OFFSET}\b | [+-]\d:\d\d\b | {_ZONE_NAME}{_WORD_END} | Z(?!\S) | [(\[]{_ZONE_NAME}[)\]] ) |
 )"""
 _YEAR = rf"[ ]{{1,2}} (?:19|20)\d\d (?: {_WORD_END} | (?=-\d\d:?\d\d) )"
-_NO_SUFFIX = r"(?= [ ] (?![ap]\.?m) [a-z] )"  # a shortcut for most lines
+_NO_SUFFIX = r"(?= [ ] (?: (?![ap]\.?m) [a-z] | INFO | WARN | ERROR | DEBUG ) )"  # a shortcut for most lines
 _SUFFIX = rf"(?> {_NO_SUFFIX} | {_HALF} {_ZONE} )"
 _SUFFIX_WITH_YEAR = rf"(?> {_HALF} (?: {_YEAR} {_ZONE} | {_ZONE} (?:{_YEAR})? ) )"
 

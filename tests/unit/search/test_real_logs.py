@@ -112,7 +112,7 @@ def test_azure_envelope(log: SearchedLog) -> None:
 
 def test_aws_access_logs(log: SearchedLog) -> None:
     alb = f'h2 {T} app/a/1 192.0.2.7:4000 - -1 -1 -1 403 - 1 2 "GET https://a:443/%61dmin HTTP/2.0" "till" - - -'
-    s3 = f'{"5e" * 32} a [14/Mar/2025:09:30:00 +0000] 192.0.2.7 mira 7 REST.GET.OBJECT k - 403 - 1 1 1 1 - - -'
+    s3 = f"{'5e' * 32} a [14/Mar/2025:09:30:00 +0000] 192.0.2.7 mira 7 REST.GET.OBJECT k - 403 - 1 1 1 1 - - -"
     post(log, alb, s3, {"message": s3})
     expected = {f"source.ip:192.0.2.7 http.response.status_code:403 {DAY}": [0, 1, 2], "@unparsed:true": []}
     check_matches(log, expected | {"@format:alb url.path:/admin": [0], "aws.s3.operation:REST.GET.OBJECT": [1, 2]})
