@@ -46,7 +46,8 @@ _IN_LINE = re.compile(
 _CLOCK = re.compile(r"(?<![\d+])(\d\d?):([0-5]\d)(?::([0-5]\d)(?:[.,:](\d{1,9}))?)?(?![\d:])", re.ASCII)
 _ZONE_NAME = re.compile(r"[ \[(]+([A-Z][a-z]+/[\w/+-]+)[\])]?")
 _BEFORE_OFFSET = re.compile(r"\(?\b(?:UTC|GMT) ?(?=[+-]\d)|(?<=\d)\)")  # dateutil takes GMT+1 for -01:00, as in POSIX
-_HAS_DATE = re.compile(rf"{_NUMERIC_DATE.pattern}|\b{_MONTH}\b.*\d|\d-{_MONTH}|\d\d?:\d\d", re.ASCII)
+_COMPACT = re.compile(r"^(?:19|20)\d\d[01]\d[0-3]\d(?:[0-2]\d{5})?$", re.ASCII)
+_HAS_DATE = re.compile(rf"{_NUMERIC_DATE.pattern}|\b{_MONTH}\b.*\d|\d-{_MONTH}|\d\d?:\d\d|{_COMPACT.pattern}", re.ASCII)
 _DIRECTIVES = {
     **dict.fromkeys("dmHIMS", r"[ ]?\d\d?"),
     **dict.fromkeys("aAbB", r"[^\W\d]+"),
@@ -71,7 +72,7 @@ def looks_like_time(text: str) -> bool:
 
 
 def has_clock(text: str) -> bool:
-    return bool(_CLOCK.search(text))
+    return bool(_CLOCK.search(text) or (_COMPACT.match(text) and len(text) > 8))
 
 
 def pattern_regex(time_format: str) -> re.Pattern[str]:
@@ -234,7 +235,7 @@ def _parse(text: str) -> tuple[datetime, bool, str]:
         return None
 
     first, second = (parser.parse(text, default=default, tzinfos=zone_of) for default in _DEFAULTS)
-    if (first.month, first.day) != (second.month, second.day) or text.isdigit():
+    if (first.month, first.day) != (second.month, second.day) or (text.isdigit() and not _COMPACT.match(text)):
         raise ValueError("the date is incomplete")
     if named_zone and first.tzinfo is None:
         return first.replace(tzinfo=parse_zone(named_zone[1])), first.year == second.year, ""

@@ -189,7 +189,7 @@ def field_remedy(document: Document) -> str:
         pointer: value
         for pointer, value in values_in(document)
         if isinstance(value, str) and looks_like_time(value)
-        if _TIME_NAME.search(pointer) or not value.replace(".", "").isdigit()  # a number can look like one by chance
+        if _TIME_NAME.search(pointer) or not value.replace(".", "", 1).isdigit()  # a number can look like one by chance
     }
     clocks = [pointer for pointer, value in values.items() if _ONLY_CLOCK.fullmatch(value)]
     others = [pointer for pointer in values if pointer not in clocks]

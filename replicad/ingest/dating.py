@@ -13,9 +13,7 @@ from datetime import date, datetime, timedelta, tzinfo
 
 from replicad.client.lines.defaults import Day, LineDefaults, yearless_day
 from replicad.ingest.entry import OWN_HEADERS
-from replicad.ingest.json_stream import decoded, is_small
 from replicad.log.record import IMPORT_PREFIX, TIMEZONE_HEADER, YEAR_HEADER
-from replicad.query.event import USUAL_TIME_FIELDS
 from replicad.query.times import EPOCH, MONTH, record_time
 from replicad.text.zones import parse_zone
 
@@ -82,7 +80,6 @@ class FileDefaults:
         self.is_year_stated = self._has_first_year and last_date is None
         self.timezone = stated.headers.get(TIMEZONE_HEADER, "")
         self._local_times = _LocalTimes(parse_zone(self.timezone), today) if "/" in self.timezone else None
-        self.derived_headers = set[str]()  # those that were set because of the time zone
         self._day: Day | None = None  # of the previous timestamp without a year
         self._headers = {**labels, **stated.headers}  # for that day
 
@@ -94,7 +91,6 @@ class FileDefaults:
             if year := self._year_of(line, day):
                 self._headers[YEAR_HEADER] = str(year)
         if self._local_times and (derived := self._local_times.next_headers(line, self._headers)):
-            self.derived_headers.update(derived)
             return self._headers | derived
         return self._headers
 
@@ -105,7 +101,7 @@ class FileDefaults:
             derived.add(YEAR_HEADER)
         if self.timezone and stored.get(TIMEZONE_HEADER) == self.timezone:
             derived.add(TIMEZONE_HEADER)
-            if EVENT_TIME_KEY in self.derived_headers:
+            if EVENT_TIME_KEY not in posted:  # release 0.9 derived it from a zone's abbreviation
                 derived.add(EVENT_TIME_KEY)
         keys = sorted(key for key in (stored.keys() | posted.keys()) - derived if not key.startswith(IMPORT_PREFIX))
         return next((key for key in keys if stored.get(key) != posted.get(key)), "")
@@ -125,11 +121,7 @@ class FileDefaults:
 
 
 class _LocalTimes:
-    """Dates the two kinds of local time for which a zone's name is not enough.
-
-    Nodes ignore a timestamp that ends in an abbreviation such as CET, because abbreviations are ambiguous. Within one
-    zone they are not. And when the clocks go back, only the order of the lines tells the two passes of an hour apart.
-    """
+    """Tells the two passes of an hour apart when the clocks go back, which only the order of the lines can do."""
 
     def __init__(self, zone: tzinfo, today: date) -> None:
         self._zone = zone
@@ -156,9 +148,9 @@ class _LocalTimes:
         if time is None or suffix in ("Z", "UTC"):
             return {}
         local = (EPOCH + timedelta(milliseconds=time.time_ms)).replace(tzinfo=self._zone)
-        has_year = time.added_year is None  # in a syslog line, the next word is the host's name
-        if has_year and (exact := _in_named_time(local, suffix)):
-            return {EVENT_TIME_KEY: exact.isoformat(timespec="milliseconds")} if _is_own_timestamp(line, match) else {}
+        # Nodes resolve an abbreviation themselves. In a syslog line, which has no year, the next word is the host.
+        if time.added_year is None and suffix.isalpha():
+            return {}
         is_plain = not (_is_repeated(local.replace(minute=0)) or _is_repeated(local.replace(minute=59)))
         self._plain_hour = (match["hour"], match["zone"]) if is_plain else (b"", b"")
         if self._is_second_pass(local):
@@ -183,18 +175,3 @@ class _LocalTimes:
 
 def _is_repeated(local: datetime) -> bool:
     return local.replace(fold=1).timestamp() > local.timestamp()
-
-
-def _in_named_time(local: datetime, abbreviation: str) -> datetime | None:
-    """Return the pass of a local time for which the zone uses this abbreviation, or None if there is none."""
-    return next((time for time in (local, local.replace(fold=1)) if time.tzname() == abbreviation), None)
-
-
-def _is_own_timestamp(line: bytes, match: re.Match[bytes]) -> bool:
-    """Return whether a timestamp dates its entry, rather than being part of a message that anyone could choose."""
-    if line[: match.start()] in (b"", b"["):
-        return True
-    event = decoded(line) if is_small(line) else None
-    if not isinstance(event, dict):
-        return False
-    return bool(next((event[name] for name in USUAL_TIME_FIELDS if name in event), None) == match[0].decode())

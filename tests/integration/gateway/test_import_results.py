@@ -21,7 +21,7 @@ from uuid import uuid4
 import pytest
 import requests
 import yaml
-from hypothesis import given
+from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from replicad.client import Client, Record
@@ -112,7 +112,7 @@ CREATED = f'{{"paid": "{TIME}"}}\n'
 STORE = ["--overlap=store"]
 SUBSCRIPTION = {
     "owner": "1111",
-    "logEvents": [{"id": "1", "timestamp": 1741944600000, "message": f"{TIME} hello"}],
+    "logEvents": [{"id": "3881", "timestamp": 1741944600000, "message": f"{TIME} hello"}],
     "logStream": "i-0web",
 }
 
@@ -288,7 +288,7 @@ def test_unfinished_entry_is_stored_once_it_is_complete(site: Site, name: str, c
 
 def test_unterminated_line_is_stored_if_the_file_is_finished(site: Site) -> None:
     site.write({"old.log": WEEK_1[:-1]})
-    site.write({"new.log.gz": WEEK_1[:-1], "new.json": TRAIL[0]}, NOW)
+    site.write({"new.log.gz": ssh(TIME, TIME)[:-1], "new.json": TRAIL[0]}, NOW)
     assert site.load().err == ""
     site.write({"new.log": WEEK_2[:-1]}, NOW)
     site.load("--finished")
@@ -422,7 +422,8 @@ def test_import_that_0_9_began_continues(site: Site, release_0_9: Path, is_sched
         options += [f"--state={site.directory}-state", "--modified-since=7d"]
     site.write({name: content for name, (content, _) in CONVERTED.items()}, NOW)
     command = [sys.executable, "-m", "replicad.cli", "import", f"--stream={site.stream}", *options, site.directory]
-    subprocess.run(command, cwd=release_0_9, env=os.environ | site.cli.env, check=True, capture_output=True)
+    subprocess.run(command, cwd=release_0_9, env=site.cli.env | {"PYTHONPATH": str(release_0_9)}, check=True)
+    assert site.count("import.file:u_ex.log") == 2
     total = site.count()
     site.write({name: content + line for name, (content, line) in CONVERTED.items()}, NOW)
     for _ in range(2):
@@ -513,15 +514,15 @@ def test_invalid_skip_is_rejected(site: Site, skip: list[str]) -> None:
 
 
 def test_ids_never_change(site: Site) -> None:
+    site.stream = "pinned"
     site.write({"auth.log.1": WEEK_1, "audit.csv": f"time,user\n{TIME},Zoë\n", "notes.txt.1": "undated\n"})
     site.load("--source=web-1", "--allow-undated")
     ids = sorted(record.id.removeprefix(f"{site.stream}:") for record in site.records())
-    print(ids)
     assert ids == [
-        "import/0eb33bd73f52c5ae/000000000001~0c26bbee8d39dae898749b63",
-        "import/2ec46b12a1e77601/000000000001~9e875a3e1cb1cb059fa20cdd",
-        "import/2ec46b12a1e77601/000000000002~f96009b60d2ee321ef8d402b",
-        "import/7c3ce39794d23240/000000000001~12bee30e1a16ba1344aba790",
+        "import/2db774a0455d495e~9e875a3e1cb1cb059fa20cdd",
+        "import/7856e7b88f519f86~f96009b60d2ee321ef8d402b",
+        "import/932d6ad0200d06ad~12bee30e1a16ba1344aba790",
+        "import/e23702e6e73e4de5~0c26bbee8d39dae898749b63",
     ]
 
 
@@ -612,6 +613,7 @@ EDITS = ["move", "copy", "remove first", "remove second"]
 
 
 @pytest.mark.timeout(900)
+@settings(phases=[Phase.generate])  # each attempt takes seconds, which is too slow for shrinking
 @given(st.lists(st.sampled_from(STEPS + EDITS), min_size=8, max_size=30), st.booleans())
 def test_rotation_between_imports_neither_loses_nor_repeats_lines(
     first_site: Site, steps: list[str], has_equal_lines: bool

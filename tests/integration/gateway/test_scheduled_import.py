@@ -8,15 +8,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from unittest.mock import patch
 from uuid import uuid4
 
 import pytest
 
 from replicad.client import Client
 from replicad.errors import ExitCode
-from replicad.importer.files import LocalFile
-from replicad.importer.job import OLDER_FILES
 from tests.support.commandline import CommandLine, CommandResult
 from tests.support.erasure import KEY
 from tests.support.gateway import TOKEN, running_gateway
@@ -131,6 +128,8 @@ def test_file_that_starts_like_an_older_one_keeps_its_identity_when_only_it_chan
 
 
 def test_rewritten_undated_log_loses_no_line(timer: Timer) -> None:
+    timer.append("other.log", line("other"))
+    timer.run()
     write(timer.logs / "job.log", "started\ndeleted\nok\n", ago(hours=2))
     timer.run()
     write(timer.logs / "job.log", "started\n", ago(hours=1))
@@ -138,7 +137,7 @@ def test_rewritten_undated_log_loses_no_line(timer: Timer) -> None:
     timer.run("--missed=import")
     timer.append("job.log", "deleted\nok\n")
     timer.run()
-    assert timer.words() == sorted(["started", "deleted", "ok"] * 2)
+    assert timer.words() == sorted(["started", "deleted", "ok"] * 2 + ["other"])
 
 
 def test_rewrite_with_the_same_size_and_time_is_found(timer: Timer) -> None:
@@ -147,15 +146,6 @@ def test_rewrite_with_the_same_size_and_time_is_found(timer: Timer) -> None:
         write(timer.logs / "app.log", line(word, ago(seconds=seconds)), modified)
         timer.run()
     assert timer.words() == ["anna", "mara"]
-
-
-def test_run_does_not_reopen_the_history_of_a_log(timer: Timer) -> None:
-    for days in range(10, 40):
-        write(timer.logs / f"app.log.{days}.gz", line("old", ago(days=days)), ago(days=days))
-    timer.append("app.log", line("new"))
-    with patch.object(LocalFile, "content", autospec=True, side_effect=LocalFile.content) as content:
-        timer.run()
-    assert 1 <= len({call.args[0] for call in content.call_args_list}) <= 1 + OLDER_FILES
 
 
 def test_skipped_lines_still_count_the_years(timer: Timer) -> None:

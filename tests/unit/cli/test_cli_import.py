@@ -6,16 +6,20 @@ import gzip
 import json
 import shlex
 import tarfile
+import time
 import tracemalloc
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 from multidict import MultiDict
 
 from replicad.errors import ExitCode
 from replicad.importer.files import LocalFile
+from replicad.importer.job import OLDER_FILES, Job
+from replicad.importer.locations import Excludes, LocalPaths
 from replicad.importer.options import Options
 from replicad.importer.rotation import name_of
 from replicad.importer.survey import Survey
@@ -76,7 +80,7 @@ def test_wrappers_are_split_and_events_are_not(tmp_path: Path) -> None:
         ("nested.json", {"result": {"the rows": EVENTS}}, "--each '/result/the rows'"),
         ("dated.json", {"timestamp": TIME, "items": EVENTS}, "--each /items"),
         ("pages.json", f"{json.dumps({'timestamp': TIME, 'data': EVENTS[:1]})}\n" * 2, "--each /data"),
-        ("shop.jsonl", f'{{"id": 1741944600, "a/b": {{"created": "{TIME}"}}}}\n' * 2, "--time-field=/a~1b/created"),
+        ("shop.jsonl", f'{{"id": 1741944600, "a/b": {{"created": "{TIME}"}}}}\n' * 2, "--time-field='/a~1b/created'"),
         ("german.csv", f"Zeit (MEZ),User\n{TIME},mira\n{TIME},bo\n", "--time-field='Zeit (MEZ)'"),
         ("two.csv", "Tag;Uhr\n14.03.2025;09:30\n15.03.2025;09:30\n", "--time-field=Tag --time-field=Uhr"),
         ("rivals.csv", "time,timestamp\n" + f"{TIME},2019-05-01T00:00:00Z\n" * 2, "--time-field=time"),
@@ -184,7 +188,8 @@ BERLIN = ["--timezone=Europe/Berlin"]
         ("date,time,user\n2025-03-14,21:30:00,mira\n", []),
         ("timestamp,time,user\n2025-03-14,9:30 PM,mira\n", []),
         (f"event_time,user,created_at\n{EVENING}Z,mira,2019-05-01T00:00:00Z\n", []),
-        ("time,user\n20250314213000,mira\n", ["--time-format=%Y%m%d%H%M%S"]),
+        ("time,user\n20250314213000,mira\n", []),
+        ("at,user\n073/25 21h30,mira\n", ["--time-field=at", "--time-format=%j/%y %Hh%M"]),
         ("".join(f"field_{number:04}," for number in range(2100)) + f"time\nx{',' * 2100}{EVENING}Z\n", []),
     ],
     ids=lambda value: str(value)[-60:],
@@ -279,7 +284,7 @@ def test_import_counts_like_the_preview_without_parsing_every_entry(tmp_path: Pa
         *ssh("Dec 31 23:10:00", "Dec 31 23:11:00", "Jan  1 00:00:00", "Jan  1 00:00:01").splitlines(),
         "a message that quotes Jan  1 00:00:02",
         *(json.dumps({name: TIME}) for name in ("time", "time", "expires", "time")),
-        *(json.dumps({"expires": TIME, "ts": time}) for time in (1_600_000_000, 1_700_000_000, 7)),
+        *(json.dumps({"expires": TIME, "ts": number}) for number in (1_600_000_000, 1_700_000_000, 7)),
         "2025-03-14 09:30:00 UTC started",
         "2025-03-14 09:30:00 CET started",
     ]
@@ -372,3 +377,14 @@ def test_stated_year_continues_across_files(tmp_path: Path) -> None:
 def test_rotation_suffix_is_removed_from_the_name(tmp_path: Path, name: str, log: str) -> None:
     (tmp_path / "sibling").touch()
     assert name_of(tmp_path / name).log == tmp_path / log
+
+
+def test_history_of_a_log_is_not_reopened(tmp_path: Path) -> None:
+    for number in range(1, 30):
+        write(tmp_path / f"app.log.{number}.gz", ssh(f"2025-02-{29 - number:02}T09:00:00Z"))
+    write(tmp_path / "app.log", ssh(TIME), NOW)
+    observer = Mock(progress=lambda _, files: [Mock()] * len(files))
+    job = Job(LocalPaths([tmp_path], None, Excludes([]), observer), Options(MultiDict()), observer, None)
+    with patch.object(LocalFile, "content", autospec=True, side_effect=LocalFile.content) as content:
+        job.run_once(since_ns=time.time_ns() - 3600 * 10**9)
+    assert len({call.args[0] for call in content.call_args_list}) == 1 + OLDER_FILES
