@@ -23,6 +23,7 @@ SUBCOMMANDS = {
     "evidence": Subcommand("evidence", "time and memory to export and verify an evidence file"),
     "archive": Subcommand("archive", "archiving, verifying and searching an archive"),
     "sweep": Subcommand("sweep", "throughput while retention deletes records"),
+    "files": Subcommand("files", "import of large and small local files, compared with the previous release"),
     "bucket": Subcommand("bucket", "import of many small objects, compared with the previous release"),
     "deploy": Subcommand("deploy", "playbook run times, compared with the previous release"),
     "compare": Subcommand("compare", "comparison of two commits or checkouts"),
