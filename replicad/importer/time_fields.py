@@ -194,9 +194,18 @@ def field_remedy(document: Document) -> str:
     clocks = [pointer for pointer, value in values.items() if _ONLY_CLOCK.fullmatch(value)]
     others = [pointer for pointer in values if pointer not in clocks]
     if not others:
-        return ""
+        names = [name for name in document if _rank(name) is not None and text_at(document, (name,))]
+        return _unusable(names[0], text_at(document, (names[0],))) if names else ""
     best = min(others, key=lambda pointer: (_is_only_date(values[pointer]), not _TIME_NAME.search(pointer)))
     pointers = [best, *clocks[:1]] if _is_only_date(values[best]) else [best]
     names = [name if pointer_to(name := pointer[1:]) == pointer else pointer for pointer in pointers]
     options = " ".join(f"--time-field={shlex.quote(name)}" for name in names)
     return f"if {quoted(' '.join(values[pointer] for pointer in pointers))} is the time, use {options}"
+
+
+def _unusable(name: str, text: str) -> str:
+    if _ONLY_CLOCK.fullmatch(text):
+        return f"{name} is {quoted(text)}, which has no date; add a date column"
+    if re.fullmatch(r"[3-6]\d{4}(?:[.,]\d+)?", text):
+        return f"{name} is {quoted(text)}, like a spreadsheet's day number; format the column as a date"
+    return f"if {quoted(text)} is the time, describe it with --time-field={shlex.quote(name)} and --time-format"

@@ -117,7 +117,9 @@ def test_remedies_for_other_files(tmp_path: Path) -> None:
     write(tmp_path / "leap-20250301", ssh("Feb 28 09:00:00", "Feb 29 09:00:00", "Mar  1 09:00:00"))
     with tarfile.open(tmp_path / "logs.tgz", "w:gz") as archive:
         archive.add(tmp_path / "late.log")
+    write(tmp_path / "excel.csv", "time,user\n45730.39583,mira\n")
     notes = notes_of(preview(tmp_path))
+    assert "'45730.39583', like a spreadsheet's day number" in notes["excel.csv"]
     assert "row in line 3" in notes["quote.csv"]
     assert "row in line 2" in notes["quote.tsv"]
     assert "February 29" in notes["leap-20250301"]
