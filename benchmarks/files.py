@@ -76,19 +76,17 @@ WORKLOADS: dict[str, Callable[[Path], int]] = {
 
 
 @contextmanager
-def _cluster(tree: Path, directory: Path) -> Iterator[Callable[[Path, str], tuple[float, int, int]]]:
-    """Run a release, and yield a function that imports into a stream. That returns seconds, records and peak MiB."""
+def _cluster(tree: Path, directory: Path) -> Iterator[Callable[[Path, str], tuple[float, int]]]:
+    """Run a release, and yield a function that imports into a stream. That returns the seconds and new records."""
     python = [sys.executable, "-m"]
     env = os.environ | {"PYTHONPATH": str(tree)}
 
-    def load(files: Path, stream: str) -> tuple[float, int, int]:
+    def load(files: Path, stream: str) -> tuple[float, int]:
         command = [*python, "replicad.cli", "import", "--output=json", f"--stream={stream}", str(files)]
         started_at = time.monotonic()
-        with subprocess.Popen([*shell, *command], cwd=tree, env=env, stdout=subprocess.PIPE) as process:
-            assert process.stdout
-            results = [json.loads(line) for line in process.stdout]
-            peak_mib = os.wait4(process.pid, 0)[2].ru_maxrss >> 10
-        return time.monotonic() - started_at, sum(file["records"] - file["duplicates"] for file in results), peak_mib
+        output = subprocess.check_output([*shell, *command], cwd=tree, env=env)
+        elapsed_s = time.monotonic() - started_at
+        return elapsed_s, sum(file["records"] - file["duplicates"] for file in map(json.loads, output.splitlines()))
 
     shell = ["sh", "-c", f'. {directory}/env && exec "$@"', "sh"]
     start = [*python, "replicad", "dev", f"--dir={directory}"]
@@ -121,9 +119,9 @@ def main(argv: list[str]) -> None:
                 for release, tree in trees.items():
                     # A cluster that is still indexing the last round would slow down the next.
                     with tempfile.TemporaryDirectory(dir=work) as home, _cluster(tree, Path(home, "dev")) as load:
-                        elapsed_s, records, peak_mib = load(files, name)
+                        elapsed_s, records = load(files, name)
                     assert records == count, f"{release} stored {records} of {count} records"
                     seconds[release].append(elapsed_s)
-                    print(f"{name}, round {number + 1}, {release}: {count / elapsed_s:,.0f} per second, {peak_mib} MiB")
+                    print(f"{name}, round {number + 1}, {release}: {count / elapsed_s:,.0f} per second")
             ratios = [before / after for before, after in zip(*seconds.values(), strict=True)]
             print(f"{name}: {statistics.median(ratios):.2f} x the previous release's speed", flush=True)

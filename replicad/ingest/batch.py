@@ -110,35 +110,43 @@ def parse_batch(
         keeps_wrappers=keeps_wrappers,
     )
     is_first = True
+    takes_any_line = not (selection.pointers or array_pointer)
     for frame in framer.frames():
         if frame is None:
             yield None
             continue
         if is_strict and framer.has_broken_array:
             raise ValueError(f"an array of events is truncated or malformed at byte {frame.position}")
-        if frame.document is not None:
-            entry = selection.entry_of(frame.content, frame.document, text_at)
-        elif frame.kind is FrameKind.PIECE:
-            entry = Entry(None, frame.content, {})
+        position = frame.position if is_file else 0
+        is_json = is_file and frame.kind in _JSON_KINDS
+        if takes_any_line and (frame.document is not None or frame.kind is FrameKind.LINE):  # the usual case
+            yield Entry(None, frame.content, {}, "", None, "", position, is_json)
         else:
-            entry = yield from selection.entry(frame.content)
-        if selection.stream and frame.kind is not FrameKind.PIECE:
-            stream_value = yield from _stream_value(frame.content, selection.stream)
-            entry = entry._replace(stream_value=stream_value)
-        # Fast path: an entry that has a key cannot have a flaw unless each= is used.
-        is_as_announced = entry.key is not None and not array_pointer
-        if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, array_pointer)):
-            if is_file and is_first:
-                _check_first_entry(flaw)
-            entry = marked(entry, flaw)
-        if is_file:
+            entry = yield from _entry_of(frame, selection, array_pointer)
             key, payload, headers, _, flaw, stream_value = entry[:6]
-            is_json = frame.kind in _JSON_KINDS
-            entry = Entry(key, payload, headers, "", flaw, stream_value, frame.position, is_json, b"", framer.wrapper)
+            if flaw and is_file and is_first:
+                _check_first_entry(flaw)
+            yield Entry(key, payload, headers, "", flaw, stream_value, position, is_json, b"", framer.wrapper)
         is_first = False
-        yield entry
     if is_file and framer.ends_in_array:
         raise ValueError("unexpected end of input inside an array; export the file again")
+
+
+def _entry_of(frame: Frame, selection: Selection, array_pointer: Pointer) -> Work[Entry]:
+    if frame.document is not None:
+        entry = selection.entry_of(frame.content, frame.document, text_at)
+    elif frame.kind is FrameKind.PIECE:
+        entry = Entry(None, frame.content, {})
+    else:
+        entry = yield from selection.entry(frame.content)
+    if selection.stream and frame.kind is not FrameKind.PIECE:
+        stream_value = yield from _stream_value(frame.content, selection.stream)
+        entry = entry._replace(stream_value=stream_value)
+    # Fast path: an entry that has a key cannot have a flaw unless each= is used.
+    is_as_announced = entry.key is not None and not array_pointer
+    if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, array_pointer)):
+        return marked(entry, flaw)
+    return entry
 
 
 def by_position(entry: Entry, file: str) -> Entry:

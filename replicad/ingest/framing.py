@@ -57,7 +57,8 @@ _ARRAY_OF_OBJECTS = re.compile(rb'\[\s*\{\s*"')
 _EMPTY_PAGE = re.compile(rb"\[\s*\]")
 _EMPTY_FIRST_PAGE = re.compile(rb"\[\s*\]\s*\[\s*[{\]]")
 _NESTED_ARRAY = re.compile(rb"\[\s*[\[\]{]")
-_PLAIN_LINE = re.compile(rb"[!-Z\\-z][^\x00-\x08\x0e-\x1f]*")  # does not start with a gap or an opening bracket
+_PLAIN_STARTS = frozenset(range(ord("!"), ord("z") + 1)) - {ord("[")}  # neither a gap nor an opening bracket
+_NOT_CONTROLS = bytes([*range(0x09, 0x0E), *range(0x20, 0x100)])
 _LINE_END = re.compile(b"\n")
 _EVENT_START = b'\n{"'  # in JSON Lines
 #: A nested object can only follow a comma, colon or bracket. An object after anything else starts the next event.
@@ -208,6 +209,7 @@ class Framer:
         while whole_lines := body.data[: body.data.rfind(b"\n", 0, WINDOW_BYTES) + 1]:
             position = body.position
             window_end = position + len(whole_lines)
+            has_controls = bool(whole_lines.translate(None, _NOT_CONTROLS))
             for line in io.BytesIO(whole_lines):
                 if line.startswith(b"{"):
                     content = line.rstrip()
@@ -215,7 +217,9 @@ class Framer:
                     if document is None:
                         break
                     yield Frame(content, position, FrameKind.JSON, document)
-                elif _PLAIN_LINE.fullmatch(line) and not body.converted_from:
+                elif line[0] in _PLAIN_STARTS and not body.converted_from:
+                    if has_controls and line.translate(None, _NOT_CONTROLS):
+                        break
                     yield Frame(line[:-1].removesuffix(b"\r"), position, FrameKind.LINE)
                 else:
                     break
