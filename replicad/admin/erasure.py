@@ -142,6 +142,15 @@ class Terms:
         """Like a query, except that words also match in headers. Return None if the result is unknown."""
         return _evaluate(self._condition, candidate.matches)
 
+    def need_derived_field(self, candidate: Candidate) -> bool:
+        """Return whether a match depends on a field that the event does not have under that name."""
+        derived = candidate.event.derived
+
+        def matches(leaf: Leaf) -> bool | None:
+            return not (isinstance(leaf, HasValue | HasField) and leaf.field in derived) and candidate.matches(leaf)
+
+        return bool(derived) and not _evaluate(self._condition, matches)
+
     def nearly_match(self, candidate: Candidate) -> bool:
         """Return whether the candidate might match if word boundaries were ignored."""
         return _evaluate(self._condition, candidate.may_match) is not False
@@ -271,6 +280,8 @@ class Selection:
             if result:
                 self._check_id(record, terms)
                 self._select(record)
+                if terms.need_derived_field(candidate):
+                    self.caveats["derived"].add(record.offset)
             elif is_erasable(record.id):
                 reason = (candidate.obstacle or "unparsed") if result is None else "near_match"
                 self.caveats[reason].add(record.offset)

@@ -23,7 +23,7 @@ from replicad.archive.target import Target
 from replicad.archive.tasks import Runner, Segment, Visitor, run_locally
 from replicad.archive.verify import VerifyOptions
 from replicad.client import hints
-from replicad.client.read.counting import MAX_VALUE_CHARS, Counts, CountTotals
+from replicad.client.read.counting import MAX_VALUE_CHARS, Counts, CountTotals, Selection
 from replicad.log.erasure import Order, Orders
 from replicad.log.receipt import RecordProof
 from replicad.log.tree import inclusion_beyond
@@ -177,7 +177,7 @@ class ArchiveSearch:
             return True
         return None if scan.observations.has_skipped else False
 
-    def counts(self, request: pb.CountRequest, kept: slice) -> Counts:
+    def counts(self, request: pb.CountRequest, kept: Selection) -> Counts:
         """Add up a count. With several clusters, its offsets are empty. Raises BadRequest if it is too large."""
         totals = CountTotals(request, MAX_VALUE_CHARS)
         for found in self._findings():

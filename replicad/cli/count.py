@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Callable
 from contextlib import closing
@@ -13,7 +14,7 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
-from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option
+from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option, timestamp
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
@@ -22,12 +23,16 @@ from replicad.errors import BadRequest
 from replicad.log.limits import COMMITTED_LEVELS
 from replicad.text.csv_text import csv_head, csv_line
 from replicad.text.human import escape_text
+from replicad.text.json_text import time_text
 from replicad.text.periods import Periods
 from replicad.text.units import DAY_S
+from replicad.text.zones import parse_zone
 from replicad.wire.sums import EXACT, sum_text
 
 MAX_EMPTY_ROWS = 6  # longer runs of empty periods are collapsed into one row
 MAX_BAR_WIDTH = 40
+_SEEN_TITLES = ("first_seen", "last_seen")
+_FRACTION = re.compile(r"\.\d+")
 _EIGHTHS = "▏▎▍▌▋▊▉█"
 #: Maps a time unit, in milliseconds, to the length of the ISO 8601 timestamp prefix that has that precision.
 _TIME_CHARS = {DAY_S * 1000: 10, 60_000: 16, 1000: 19, 1: 23}
@@ -50,7 +55,7 @@ def count_options(command: Callable[..., None]) -> Callable[..., None]:
             multiple=True,
             metavar="FIELD",
             callback=field_names,
-            help="Group by this field; can be specified twice.",
+            help="Group by this field; can be specified three times.",
         ),
         click.option(
             "--distinct", metavar="FIELD", help="Also count this field's distinct values, and rank by that number."
@@ -61,6 +66,13 @@ def count_options(command: Callable[..., None]) -> Callable[..., None]:
         ),
         click.option(
             "--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead."
+        ),
+        click.option("--seen", is_flag=True, help="Also print each row's first and last time on the chosen clock."),
+        click.option(
+            "--new-since",
+            type=timestamp,
+            metavar="TIME",
+            help="Print only the values that were first seen since this time, such as 7d; implies --seen.",
         ),
         click.option(
             "--every",
@@ -84,6 +96,8 @@ def checked_cut(options: dict[str, Any]) -> str:
     cut = "rarest" if options["rarest"] else "top"
     if options[cut] and not options["by"]:
         raise click.UsageError(f"--{cut} requires --by FIELD")
+    if options["new_since"] and not options["by"]:
+        raise click.UsageError("--new-since requires --by FIELD")
     return cut
 
 
@@ -96,13 +110,14 @@ def checked_cut(options: dict[str, Any]) -> str:
 Without --by or --every, text output is just the total. Otherwise, piped
   output has one tab-separated line per row: the start of the period, the
   values (- if the field is missing), and the count. --distinct and --sum
-  add a last column, or replace the total.
+  add a column, or replace the total. --seen adds the first and last time.
 JSON output is one object: total, undecided, by, every_ms, rows (time,
   values, count), groups (also as distinct), missing, from_offset,
   before_offset, stale, explanation, and every_months and timezone if they
   apply.
   --distinct adds distinct_field, total_distinct and rows[].distinct; --sum
-  adds sum_field, not_numbers and rows[].sum, a string that stays exact.""",
+  adds sum_field, not_numbers and rows[].sum, a string that stays exact;
+  --seen adds earliest, new_since, rows[].first_seen and rows[].last_seen.""",
         """\
 Examples:
   # Count deletions in the last 24 hours
@@ -116,6 +131,9 @@ Examples:
 
   # Show the addresses that downloaded the most
   replicad-cli count --by source.ip --sum http.response.body.bytes --top 10
+
+  # Show the addresses that first appeared this week
+  replicad-cli count --by source.ip --new-since 7d --clock event
 
   # Count failed logins per hour
   replicad-cli count '"login failed"' --every 1h --clock event""",
@@ -145,19 +163,20 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
 
     counts = run(work())
     with hints.around_results(counts.explanation, is_empty=not counts.total):
-        print_counts(output, counts, cut=cut)
+        print_counts(output, counts, cut=cut, timezone=options["timezone"])
 
 
-def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
+def print_counts(output: Output, counts: Counts, *, cut: str = "top", timezone: str | None = None) -> None:
     """Print record counts in the selected output format.
 
     ``cut`` is "top" or "rarest", depending on whether the most or least frequent values were requested.
     """
     output.make_private()
-    has_rows = counts.by or counts.every_ms
+    has_rows = counts.by or counts.every_ms or (counts.seen and counts.total)
     rows = counts.rows if has_rows or counts.rows else [CountRow(None, (), counts.total)]
     measure = _measure_title(counts)
     periods = result_periods(counts)
+    zone = parse_zone(timezone) if timezone else None
 
     def time_cell(row: CountRow) -> list[str]:
         return [periods.start_text(row.time_ms or 0)] if periods else []
@@ -165,18 +184,23 @@ def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
     def numbers(row: CountRow) -> list[Decimal]:
         return [Decimal(row.count), _ranked_number(row)] if measure else [Decimal(row.count)]
 
+    def seen_cells(row: CountRow) -> list[str | None]:
+        times_ms = (row.first_seen_ms, row.last_seen_ms) if counts.seen else ()
+        return [None if time_ms is None else time_text(time_ms, zone) for time_ms in times_ms]
+
     if output.csv:
         time_title = ["time"] if counts.every_ms else []
-        output.write(csv_head([*time_title, *counts.by, "count", *measure]))
+        output.write(csv_head([*time_title, *counts.by, "count", *measure, *(_SEEN_TITLES if counts.seen else ())]))
         for row in rows:
-            output.write(csv_line([*time_cell(row), *row.values, *numbers(row)]))
+            output.write(csv_line([*time_cell(row), *row.values, *numbers(row), *seen_cells(row)]))
     elif output.json or not has_rows:
         output.show("" if has_rows else f"{numbers(rows[0])[-1]:f}", counts_json(counts))
     elif not output.terminal:
         for row in rows:
-            output.lines(["\t".join([*time_cell(row), *map(value_in_pipe, row.values), *map(sum_text, numbers(row))])])
+            cells = [*time_cell(row), *map(value_in_pipe, row.values), *map(sum_text, numbers(row))]
+            output.lines(["\t".join([*cells, *map(value_in_pipe, seen_cells(row))])])
     elif counts.rows:
-        head, *lines = _chart(counts, bar_ends=_EIGHTHS if output.is_utf8 else "#")
+        head, *lines = _chart(counts, seen_cells, bar_ends=_EIGHTHS if output.is_utf8 else "#")
         output.lines([output.style(head, bold=True), *lines, output.style(_summary(counts, cut), dim=True)])
 
 
@@ -193,33 +217,38 @@ def _ranked_number(row: CountRow) -> Decimal:
     return Decimal(row.count if row.distinct is None else row.distinct)
 
 
-def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
+def _chart(counts: Counts, seen_cells: Callable[[CountRow], list[str | None]], *, bar_ends: str) -> list[str]:
     """Render the counts as a bar chart with a header line. Field values go in the last column, as they can be long."""
     periods = result_periods(counts)
     greatest = max(map(_ranked_number, counts.rows))
     measure = _measure_title(counts)
-    bar_width = min(MAX_BAR_WIDTH, shutil.get_terminal_size().columns // (5 if counts.by else 2))
+    bar_width = min(MAX_BAR_WIDTH, shutil.get_terminal_size().columns // (10 if counts.seen else 5 if counts.by else 2))
     time_title = [f"{counts.explanation.clock.upper()} ({periods.timezone or 'UTC'})"] if periods else []
     titles = [measure[0].upper(), "", "COUNT"] if measure else ["COUNT", ""]
-    table = [[*time_title, *titles, *map(escape_text, counts.by)]]
-    previous_ms = None
-    for row in counts.rows:
+    seen_titles = [title.replace("_", " ").upper() for title in _SEEN_TITLES] if counts.seen else []
+    table = [[*time_title, *titles, *seen_titles, *map(escape_text, counts.by)]]
+    numbers = [periods.number_at(row.time_ms or 0) if periods else 0 for row in counts.rows]
+    previous = numbers[0] - 1  # the last period that has been shown
+    for period, row in zip(numbers, counts.rows, strict=True):
+        if not row.count:
+            continue
         time_cell = []
-        if periods and row.time_ms is not None:
-            if previous_ms is not None:
-                table += _empty_rows(periods, after_ms=previous_ms, before_ms=row.time_ms)
-            time_cell = ["" if row.time_ms == previous_ms else _period_text(row.time_ms, periods)]
-            previous_ms = row.time_ms
+        if periods:
+            table += _empty_rows(periods, range(previous + 1, period))
+            time_cell = ["" if period == previous else _period_text(row.time_ms or 0, periods)]
+            previous = period
         number = _ranked_number(row)
         bar = _bar(bar_width * float(number / greatest), bar_ends) if number > 0 else ""
         count_cell = [f"{row.count:,}"] if measure else []
         values = [value_on_terminal(value and shortened(value)) for value in row.values]
-        table.append([*time_cell, f"{number:,f}", bar, *count_cell, *values])
+        seen = [_FRACTION.sub("", text or "") for text in seen_cells(row)]
+        table.append([*time_cell, f"{number:,f}", bar, *count_cell, *seen, *values])
+    if periods:
+        table += _empty_rows(periods, range(previous + 1, numbers[-1] + 1))
     return Columns(number_column=len(time_title)).lines(table)
 
 
-def _empty_rows(periods: Periods, *, after_ms: int, before_ms: int) -> list[list[str]]:
-    numbers = range(periods.number_at(after_ms) + 1, periods.number_at(before_ms))
+def _empty_rows(periods: Periods, numbers: range) -> list[list[str]]:
     if len(numbers) > MAX_EMPTY_ROWS:
         return [[f"({len(numbers):,} periods)", "0"]]
     return [[_period_text(periods.start_ms(number), periods), "0"] for number in numbers]
@@ -247,6 +276,8 @@ def _summary(counts: Counts, cut: str) -> str:
         text += f"; the {cut} {shown:,} of {counts.groups:,} values"
         if counts.missing:
             text += ", counting (none) as one"
+    if counts.new_since_ms is not None:
+        text += f"; {counts.groups:,} new"
     if sum(row.count for row in counts.rows) > counts.total:
         text += "; records with multiple values are counted once per value"
     return text

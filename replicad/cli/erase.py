@@ -49,6 +49,8 @@ _CAVEATS = {
     "unparsed": "could not be searched by field; search for the value as a word instead",
     "compressed": "could not be searched because of compression; select any matches with --offset",
     "near_match": "matched only inside a longer word or in another encoding, and will be kept; use --offset to erase",
+    "derived": "matched only by a derived field such as user.name, and will be erased too; to keep those of another "
+    "service, add --stream or one of its own fields",
     "other_time": "will not be erased on the nodes, where the time differs; check the time zone and the milliseconds",
     "in_id": "will keep the search terms in the ID or author, which cannot be erased",
     "system": "of replicad's own matched but cannot be erased",
@@ -451,7 +453,7 @@ def _show_caveats(output: Output, selection: Selection, *, begin: int) -> list[s
         offsets = ", ".join(map(str, caveat.examples))
         more = ", ..." if caveat.count > len(caveat.examples) else ""
         output.note(f"{count_text(caveat.count, 'record')} (at {offsets}{more}) {_CAVEATS[name]}")
-    if count := sum(caveat.count for name, caveat in selection.caveats.items() if name not in _UNMATCHED):
+    if count := sum(caveat.count for name, caveat in selection.caveats.items() if name not in (*_UNMATCHED, "derived")):
         left_out.append(f"matches may remain in {count_text(count, 'record')} (see the notes)")
     if selection.skipped_reads:
         reads = count_text(len(selection.skipped_reads), "read record")

@@ -67,7 +67,7 @@ _SELECTS_HEADER = re.compile(r"[^:=]*(?::|$)|[^:]*:/(?!/)")
         """\
 Rerunning an import with the same token name adds only new lines, even if
   the files have been rotated or compressed.
-A file is skipped, and the exit code is 11, if it is corrupt, if a value in it
+A file is skipped, and the exit code is 11, if it is corrupt, if a value
   is ambiguous or cannot be read whole, or if it may be a copy of a file that
   has been imported. The message names the option that settles it.
 JSON fields: one object per file, with path, format, entries, first_date,

@@ -12,7 +12,7 @@ import asyncio
 import warnings
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from datetime import timedelta
+from datetime import date, timedelta
 from functools import lru_cache, partial
 from pathlib import Path
 from random import Random
@@ -799,6 +799,8 @@ class AsyncClient:
         sum: str | None = None,
         top: int | None = None,
         rarest: int | None = None,
+        seen: bool = False,
+        new_since: date | str | None = None,
         level: str = "confirmed",
         from_offset: int | None = None,
         before_offset: int | None = None,
@@ -812,7 +814,7 @@ class AsyncClient:
 
         Args:
             query: See :meth:`list`. Default: all records.
-            by: The field to group by, or a list of two fields. A record is counted once per distinct value.
+            by: The field to group by, or a list of up to three. A record is counted once per distinct value.
             every: The time bucket width, such as "1h" or "1mo". Weeks start on Monday, months and years follow the
                 calendar, and other buckets start at multiples of their width since 1970.
             timezone: The zone for the buckets and the filters, such as "Asia/Shanghai". Default: UTC.
@@ -820,6 +822,9 @@ class AsyncClient:
             sum: Also add up this field's numbers in each row, and rank the rows by the sum. Excludes ``distinct``.
             top: Return only the N most frequent values of ``by``, ranked across all buckets.
             rarest: Return only the N least frequent values. Cannot be combined with ``top``.
+            seen: Add each row's first and last time on the chosen ``clock``.
+            new_since: Return only the values of ``by`` that were first seen since this time, such as "7d". Implies
+                ``seen``. ``since`` limits how far back the search looks.
             level: "confirmed", "committed" or "linearizable"; see :meth:`list`.
             from_offset: The offset to start at. Default: the oldest record that the node retains.
             before_offset: Count only records below this offset.
@@ -849,6 +854,7 @@ class AsyncClient:
             timezone=timezone,
             distinct=distinct,
             sum=sum,
+            seen=seen,
             level=level,
             scan=scan,
             from_offset=from_offset,
@@ -857,7 +863,9 @@ class AsyncClient:
         )
         nodes = self._nodes
         call = partial(nodes.search, rpcs.COUNT)
-        counts = await counting.count_all(request, call, top=top, rarest=rarest, on_progress=progress)
+        counts = await counting.count_all(
+            request, call, top=top, rarest=rarest, new_since=new_since, with_empty_periods=True, on_progress=progress
+        )
         counts = await counting.with_deleted_hint(counts, request, nodes.page)
         return await counting.with_further_hints(counts, match, nodes.page) if all_notes else counts
 

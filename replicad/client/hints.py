@@ -19,6 +19,7 @@ from replicad.errors import ErrorVariant, OffsetExpired, ServiceError, Unavailab
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.query.filters import CLOCKS, Filter
+from replicad.query.formats.common import COMMON_FIELDS
 from replicad.query.hints import REFUTABLE_CODES, Hint, HintCode, hint_json, hints_in
 from replicad.text.human import count_text
 from replicad.v1 import log_pb2 as pb
@@ -243,7 +244,7 @@ def explanation_json(explanation: Explanation) -> dict[str, object]:
     }
 
 
-def check_explained(match: pb.Filter, response: Response) -> None:
+def check_explained(match: pb.Filter, response: Response, count: pb.CountRequest | None = None) -> None:
     """Raise Unavailable unless the response confirms that the node applied the whole filter.
 
     A node that runs an older release may ignore part of the filter and return the wrong records.
@@ -252,8 +253,11 @@ def check_explained(match: pb.Filter, response: Response) -> None:
     is_plain_tail = isinstance(response, pb.TailResponse) and not Filter.decode(match).inspects_payloads
     if response.explanation.query_version < (2 if is_plain_tail else 3):
         raise old_release_error()
-    if match.timezone and response.explanation.query_version < 4 and _YEAR.search(match.query):
-        raise old_release_error()
+    if response.explanation.query_version < 4:
+        names = " ".join([match.query.replace("\\", ""), *((*count.by, count.distinct) if count else ())])
+        has_local_date = match.timezone and _YEAR.search(match.query)
+        if has_local_date or (count and count.seen) or any(field in names for field in COMMON_FIELDS):
+            raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
 

@@ -227,7 +227,7 @@ class Nodes:
                 if error.variant == ErrorVariant.OLD_RELEASE and not isinstance(request, pb.ListRequest):
                     raise old_release_error() from error
                 raise
-            check_explained(request.filter, response)
+            check_explained(request.filter, response, request if isinstance(request, pb.CountRequest) else None)
             return response
 
         while True:

@@ -358,7 +358,7 @@ paths:
           description: >-
             `prometheus` returns gauges, with the values of the `by` fields copied into labels. A stale count then fails
             with 503, and only the total is returned if grouping exceeds the size limits or 10 s. `top` defaults to 100
-            and cannot exceed 1000, and `every`, `buckets`, `rarest` and `distinct` are rejected.
+            and cannot exceed 1000, and `every`, `buckets`, `rarest`, `distinct`, `seen` and `new_since` are rejected.
           schema: {type: string, enum: [json, prometheus], default: json}
         - name: skip_costly
           in: query
@@ -368,8 +368,8 @@ paths:
           schema: {type: boolean, default: false}
         - name: by
           in: query
-          description: Group by one or two fields, returning one row per value or pair of values.
-          schema: {type: array, maxItems: 2, items: {type: string, minLength: 1}}
+          description: Group by up to three fields, returning one row per combination of values. Prometheus counts allow two.
+          schema: {type: array, maxItems: 3, items: {type: string, minLength: 1}}
         - {name: distinct, in: query, description: Count this field's distinct values in each row and rank by that number., schema: {type: string, minLength: 1}}
         - {name: sum, in: query, description: Sum this field in each row and rank by the sum. Cannot be combined with `distinct`., schema: {type: string, minLength: 1}}
         - $ref: "#/components/parameters/progress"
@@ -379,6 +379,12 @@ paths:
           description: >-
             Return only the N least frequent values, rarest first. Requires `by` and cannot be combined with `top`.
           schema: {type: integer, minimum: 1, maximum: 100000}
+        - {name: seen, in: query, description: Add each row's first and last time on the chosen clock., schema: {type: boolean, default: false}}
+        - name: new_since
+          in: query
+          description: Return only the values of `by` that were first seen since this time, written like `since`. Implies `seen`.
+          schema: {type: string}
+          example: 7d
         - name: every
           in: query
           description: >-
@@ -1148,7 +1154,8 @@ components:
         rows:
           type: array
           description: >-
-            Sorted by bucket (oldest first), then by descending count, distinct count or sum. Rows with a count of 0 are omitted.
+            Sorted by bucket (oldest first), then by descending count, distinct count or sum. Rows with a count of 0 are omitted,
+            unless `every` is used without `by`.
           items:
             type: object
             required: [time, values, count]
@@ -1161,6 +1168,10 @@ components:
               count: {type: integer, format: int64}
               distinct: {type: integer, description: The number of distinct values of `distinct_field`.}
               sum: {type: string, description: "The exact decimal sum of `sum_field`, as a string to prevent rounding."}
+              first_seen: {type: string, nullable: true, description: "With `seen`, the earliest time of the row's records."}
+              last_seen: {type: string, nullable: true, description: "With `seen`, the latest."}
+        earliest: {type: string, nullable: true, description: "With `seen`, the time of the earliest match, even if its row was excluded."}
+        new_since: {type: string, nullable: true, description: "With `seen`, the request's `new_since` as a time."}
         distinct_field: {type: string, description: The request's `distinct`.}
         total_distinct: {type: integer, description: "The number of distinct values of `distinct_field` across all rows, including excluded ones."}
         sum_field: {type: string, description: The request's `sum`.}

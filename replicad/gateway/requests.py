@@ -99,6 +99,7 @@ class CountOptions(NamedTuple):
     top: int | None  # keep only the N most frequent values
     buckets: int | None  # maximum number of time buckets; the gateway chooses their width
     rarest: int | None = None  # keep only the N least frequent values
+    new_since: str | None = None  # keep only the values that were first seen since then
     is_prometheus: bool = False
     skip_costly: bool = False
 
@@ -371,7 +372,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
     """Parse the parameters of a count query."""
     known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset", "format")
     options, record_filter = _options_and_filter(
-        request, *known, "distinct", "sum", "progress", "skip_costly", repeatable=("by",)
+        request, *known, "distinct", "sum", "seen", "new_since", "progress", "skip_costly", repeatable=("by",)
     )
     count_format = options.get("format", "json")
     if count_format not in ("json", "prometheus"):
@@ -383,8 +384,13 @@ def count_options(request: web.BaseRequest) -> CountOptions:
             "`skip_costly` requires format=prometheus, because other counts are always exact; to leave out an author,"
             " add NOT @author:NAME to the query"
         )
-    if is_prometheus and any(name in options for name in ("every", "buckets", "rarest")):
-        raise BadRequest("format=prometheus does not support `every`, `buckets` or `rarest`; use `since` and `top`")
+    if is_prometheus and any(name in options for name in ("every", "buckets", "rarest", "seen", "new_since")):
+        raise BadRequest(
+            "format=prometheus does not support `every`, `buckets`, `rarest`, `seen` or `new_since`; use `since`"
+            " and `top`"
+        )
+    if is_prometheus and len(request.query.getall("by", ())) > 2:
+        raise BadRequest("format=prometheus supports at most two fields in `by`; use format=json")
     if "buckets" in options and any(name in request.query for name in ("every", "by", "top", "rarest")):
         raise BadRequest(
             "`buckets` cannot be combined with `every`, `by`, `top` or `rarest`; specify a fixed bucket width "
@@ -392,8 +398,8 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         )
     if is_prometheus and "distinct" in options:  # even its fallback, the ungrouped count, could be too large
         raise BadRequest("format=prometheus does not support `distinct`; use format=json")
-    if "buckets" in options and ("distinct" in options or "sum" in options):
-        raise BadRequest("`buckets` cannot be combined with `distinct` or `sum`; specify a width, such as every=1h")
+    if "buckets" in options and any(name in options for name in ("distinct", "sum", "seen", "new_since")):
+        raise BadRequest("`buckets` cannot be combined with `distinct`, `sum`, `seen` or `new_since`; use `every`")
     if "buckets" in options and "timezone" in options:
         raise BadRequest("`buckets` cannot be combined with `timezone`; specify a width, such as every=1d")
     count_request = counting.count_request(
@@ -403,6 +409,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         timezone=timezone_option(options),
         distinct=options.get("distinct"),
         sum=options.get("sum"),
+        seen=_flag(options, "seen"),
         level=options.get("level", "confirmed"),
         scan=_flag(options, "scan"),
         from_offset=_number(options, "from"),
@@ -415,6 +422,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         top=_number(options, "top", least=1, most=MAX_SERIES if is_prometheus else counting.MAX_ROWS),
         buckets=_number(options, "buckets", least=MIN_BUCKETS, most=MAX_BUCKETS),
         rarest=_number(options, "rarest", least=1, most=counting.MAX_ROWS),
+        new_since=options.get("new_since"),
         is_prometheus=is_prometheus,
         skip_costly=skip_costly,
     )

@@ -95,7 +95,13 @@ async def count_parts(
         counts = await count_in_buckets(request, call, buckets=options.buckets)
     else:
         counts = await counting.count_all(
-            request, call, top=options.top, rarest=options.rarest, max_value_chars=MAX_VALUE_CHARS
+            request,
+            call,
+            top=options.top,
+            rarest=options.rarest,
+            new_since=options.new_since,
+            with_empty_periods=True,
+            max_value_chars=MAX_VALUE_CHARS,
         )
     counts = await counting.with_deleted_hint(counts, request, read_page)
     counts = await counting.with_further_hints(counts, match, read_page)

@@ -78,6 +78,8 @@ def caveats_of(
     ]
     if measured:
         caveats += islice(_measured_elements(condition, measured), MAX_FIELDS_CHECKED)
+    if len(by) > bool(measured):
+        caveats += islice(_grouped_elements(condition, [name for name in by if name != measured]), MAX_FIELDS_CHECKED)
     if uses_event_time:
         others = _parts_without(condition, partial(_is_under, EVENT_TIME))
         caveats.append(Caveat(_YEAR_HINT, all_of([has_any_value(ASSUMED_YEAR), *others])))
@@ -144,6 +146,18 @@ def _measured_elements(condition: Condition, measured: str) -> Iterator[Caveat]:
         text = (
             f"{excerpt(path)!r} is an array in some matches, and all of its elements are included, even those that do"
             " not satisfy the query; group by the queried field to separate them"
+        )
+        in_array = [has_any_value(ARRAYS), HasValue(ARRAYS, Equals(path))]
+        yield Caveat(HintCode.ARRAY_ELEMENTS.hint(text, field=path), all_of([*in_array, condition]))
+
+
+def _grouped_elements(condition: Condition, by: Sequence[str]) -> Iterator[Caveat]:
+    """Likewise for the groups, unless the queried field is one of them, which pairs it with the others."""
+    queried = [name for name in map(_field_of, leaves_of(condition)) if name not in by]
+    for path in sorted({path for name in queried for grouped in by for path in shared_parents([grouped, name])}):
+        text = (
+            f"{excerpt(path)!r} is an array in some matches, and its elements are not paired with the query, so all of"
+            " them are counted; group by the queried field too"
         )
         in_array = [has_any_value(ARRAYS), HasValue(ARRAYS, Equals(path))]
         yield Caveat(HintCode.ARRAY_ELEMENTS.hint(text, field=path), all_of([*in_array, condition]))

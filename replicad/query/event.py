@@ -2,6 +2,7 @@
 
 Each header is a field, and so is everything that :mod:`replicad.query.formats` finds in the payload. The values of a
 payload that is a JSON object are its *own* fields; those found in text or in an envelope's message are *extracted*.
+So are the *derived* fields, which give the events of known services the same names.
 
 Built-in fields start with "@" and are set by the node. Payloads and headers cannot override them.
 
@@ -25,6 +26,8 @@ from replicad.log.record import (
     TRUNCATED_HEADER,
     YEAR_HEADER,
 )
+from replicad.query.formats.aws import ALB, S3_ACCESS
+from replicad.query.formats.common import common_fields
 from replicad.query.formats.json_objects import JSON, MAX_DEPTH, element_fields, parse_json
 from replicad.query.formats.layers import (
     MESSAGE_FIELDS,
@@ -45,6 +48,7 @@ from replicad.query.formats.parsed import (
     occurrences_in,
     values_from,
 )
+from replicad.query.formats.senders import Sender
 from replicad.query.formats.signatures import AUTHENTICATION_PROGRAMS
 from replicad.query.record import RecordData, split_event_id
 from replicad.query.text import Payload
@@ -177,6 +181,7 @@ class Event:
 
     __slots__ = (
         "_arrays",
+        "_derived",
         "_event_ms",
         "_extracted",
         "_fields",
@@ -197,6 +202,7 @@ class Event:
         self._json: Parsed | None = None
         self._oversized: Values | None = None
         self._extracted: Fields = {}
+        self._derived: Fields = {}
         self._arrays: list[ObjectArray] = []
         self._event_ms = record.time_ms
 
@@ -218,6 +224,13 @@ class Event:
         if self._fields is None:
             self._parse()
         return self._extracted
+
+    @property
+    def derived(self) -> Fields:
+        """The subset of ``extracted`` that comes from :mod:`replicad.query.formats.common`."""
+        if self._fields is None:
+            self._parse()
+        return self._derived
 
     @property
     def is_wide(self) -> bool:
@@ -348,11 +361,12 @@ class Event:
             return (time_text(self.time_ms(name), zone),)
         prefix = f"{name}."
         if is_builtin_field(name) or prefix not in "".join(self.fields):  # much faster than testing each name
-            return self.values(name)
+            return tuple(occurrences_in(self.values(name)))  # so that the columns of one array line up
+        is_own_object = any(path.startswith(prefix) and path not in self._derived for path in self.fields)
         inside = {
-            path.removeprefix(prefix): values[0] if len(values) == 1 else values
+            path.removeprefix(prefix): values[0] if len(occurrences_in(values)) == 1 else occurrences_in(values)
             for path, values in self.fields.items()
-            if path.startswith(prefix)
+            if path.startswith(prefix) and (path not in self._derived or not is_own_object)
         }
         if not inside or (name in self.fields and all(prefix + path in self._extracted for path in inside)):
             return self.values(name)
@@ -421,6 +435,7 @@ class Event:
         for name, value in record.extracted.items():
             self._extracted[name] = (value,)
         fields |= self._extracted
+        self._derive(layers, fields)
         if event_ms is not None:
             self._event_ms = event_ms
         if assumed_year is not None:
@@ -446,6 +461,13 @@ class Event:
         fields[UNDATED] = _FLAG_VALUES[event_ms is None]
         self._fields = fields
         return fields
+
+    def _derive(self, layers: list[Layer], fields: Fields) -> None:
+        """Add the common fields that the record does not have itself."""
+        if common := _common_fields_in(layers):
+            self._derived = {name: values for name, values in common.items() if name not in fields}
+            self._extracted = self._extracted | self._derived
+            fields |= self._derived
 
     def _find_time(self, own_fields: Fields, layers: list[Layer]) -> tuple[int | None, int | None]:
         """Return the event time in Unix milliseconds, and the year if that had to be assumed.
@@ -511,6 +533,19 @@ class Event:
             if YEAR_HEADER in headers or TIMEZONE_HEADER in headers:  # the sender expects incomplete timestamps
                 yearless = yearless or time
         return yearless
+
+
+def _common_fields_in(layers: list[Layer]) -> Fields:
+    """Derive the common fields from the outermost layer that is the event of a known service."""
+    for parsed, _ in layers:
+        if parsed.format == JSON:
+            if common := common_fields(parsed.keys):
+                return common
+            if len(layers) > 1 and Sender().of_envelope(parsed.keys).is_journal:  # any local user can write its message
+                break
+        elif parsed.format in (ALB, S3_ACCESS):
+            return common_fields(parsed.standard)
+    return {}
 
 
 def shared_parents(names: Sequence[str]) -> list[str]:

@@ -46,11 +46,13 @@ class HintCode(StrEnum):
 
     # Added by the client library.
     EMPTY_TIME_RANGE = "empty_time_range"
+    EMPTY_PERIODS = "empty_periods"
     ERASED = "erased"
     EXACT_VALUES = "exact_values"
     ID_WITHOUT_STREAM = "id_without_stream"
     MAYBE_ERASED = "maybe_erased"
     MAYBE_UNSEARCHABLE = "maybe_unsearchable"
+    LOOK_BACK = "look_back"
     NOT_NUMBERS = "not_numbers"
     OTHER_CLOCK = "other_clock"
     RECORDS_DELETED = "records_deleted"

@@ -102,7 +102,9 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
     streams = authorized_streams(principal, match.streams)
     condition = condition_of(match)
     _authorize_condition(principal, condition)
-    grouping = Grouping(request.by, request.periods, CLOCK_FIELDS[match.clock], request.distinct, request.sum)
+    grouping = Grouping(
+        request.by, request.periods, CLOCK_FIELDS[match.clock], request.distinct, request.sum, request.seen
+    )
     if request.skip_costly:
         # These conditions come first, so that the skipped records are never parsed.
         condition = all_of([*(Not(HasValue(AUTHOR, Equals(name))) for name in request.skipped_authors), condition])
@@ -121,7 +123,7 @@ def parse_search(request: ReadRequest, principal: Principal = ANONYMOUS) -> Pars
     needs = [need for need in all_needs if need.field not in BUILTIN_FIELDS]
 
     undated = None
-    if request.event_order or _has_event_range(condition) or (grouping.periods and grouping.time_field == EVENT_TIME):
+    if request.event_order or _has_event_range(condition) or EVENT_TIME in grouping.fields:
         others = [part for part in required_parts(condition) if not _has_event_range(part)]
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))

@@ -332,7 +332,7 @@ class ListResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., key_times_ms: _Optional[_Iterable[int]] = ..., key_offsets: _Optional[_Iterable[int]] = ..., retention: _Optional[str] = ...) -> None: ...
 
 class CountRequest(_message.Message):
-    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum", "skip_costly", "every_months", "timezone", "skip_hints")
+    __slots__ = ("filter", "by", "every_ms", "level", "from_offset", "before_offset", "min_offset", "scan", "distinct", "sum", "skip_costly", "every_months", "timezone", "skip_hints", "seen")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     BY_FIELD_NUMBER: _ClassVar[int]
     EVERY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -347,6 +347,7 @@ class CountRequest(_message.Message):
     EVERY_MONTHS_FIELD_NUMBER: _ClassVar[int]
     TIMEZONE_FIELD_NUMBER: _ClassVar[int]
     SKIP_HINTS_FIELD_NUMBER: _ClassVar[int]
+    SEEN_FIELD_NUMBER: _ClassVar[int]
     filter: Filter
     by: _containers.RepeatedScalarFieldContainer[str]
     every_ms: int
@@ -361,7 +362,8 @@ class CountRequest(_message.Message):
     every_months: int
     timezone: str
     skip_hints: bool
-    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: bool = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ..., every_months: _Optional[int] = ..., timezone: _Optional[str] = ..., skip_hints: bool = ...) -> None: ...
+    seen: bool
+    def __init__(self, filter: _Optional[_Union[Filter, _Mapping]] = ..., by: _Optional[_Iterable[str]] = ..., every_ms: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., from_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., min_offset: _Optional[int] = ..., scan: bool = ..., distinct: _Optional[str] = ..., sum: _Optional[str] = ..., skip_costly: _Optional[_Union[SkipCostly, _Mapping]] = ..., every_months: _Optional[int] = ..., timezone: _Optional[str] = ..., skip_hints: bool = ..., seen: bool = ...) -> None: ...
 
 class SkipCostly(_message.Message):
     __slots__ = ("authors", "only_author")
@@ -407,24 +409,30 @@ class CountResponse(_message.Message):
     def __init__(self, rows: _Optional[_Iterable[_Union[CountRow, _Mapping]]] = ..., total: _Optional[int] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ..., begin: _Optional[int] = ..., explanation: _Optional[_Union[Explanation, _Mapping]] = ..., author_cpu_seconds: _Optional[_Mapping[str, float]] = ..., skipped_authors: _Optional[_Iterable[str]] = ..., skip_costly: bool = ..., calendar: bool = ...) -> None: ...
 
 class CountRow(_message.Message):
-    __slots__ = ("time_ms", "value", "second_value", "count", "distinct_values", "sum", "not_numbers", "author")
+    __slots__ = ("time_ms", "value", "second_value", "third_value", "count", "distinct_values", "sum", "not_numbers", "author", "first_seen_ms", "last_seen_ms")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     SECOND_VALUE_FIELD_NUMBER: _ClassVar[int]
+    THIRD_VALUE_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     DISTINCT_VALUES_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
     NOT_NUMBERS_FIELD_NUMBER: _ClassVar[int]
     AUTHOR_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SEEN_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_SEEN_MS_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     value: str
     second_value: str
+    third_value: str
     count: int
     distinct_values: _containers.RepeatedScalarFieldContainer[str]
     sum: str
     not_numbers: int
     author: str
-    def __init__(self, time_ms: _Optional[int] = ..., value: _Optional[str] = ..., second_value: _Optional[str] = ..., count: _Optional[int] = ..., distinct_values: _Optional[_Iterable[str]] = ..., sum: _Optional[str] = ..., not_numbers: _Optional[int] = ..., author: _Optional[str] = ...) -> None: ...
+    first_seen_ms: int
+    last_seen_ms: int
+    def __init__(self, time_ms: _Optional[int] = ..., value: _Optional[str] = ..., second_value: _Optional[str] = ..., third_value: _Optional[str] = ..., count: _Optional[int] = ..., distinct_values: _Optional[_Iterable[str]] = ..., sum: _Optional[str] = ..., not_numbers: _Optional[int] = ..., author: _Optional[str] = ..., first_seen_ms: _Optional[int] = ..., last_seen_ms: _Optional[int] = ...) -> None: ...
 
 class FieldsRequest(_message.Message):
     __slots__ = ("filter", "limit", "level", "from_offset", "before_offset", "min_offset")

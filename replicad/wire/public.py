@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from types import MappingProxyType
+from typing import Literal
 
 from replicad.core.settings import BATCH_RECORDS
 from replicad.errors import BadRequest, ServiceError
@@ -34,6 +35,7 @@ from replicad.wire.timeline import MAX_KEYS, FirstKeys
 from replicad.wire.v1 import log_pb2 as internal
 
 _OFFSET_AT = 5  # in an encoded result: after the tags and lengths of `results` and `posted`, and the offset's tag
+VALUE_COLUMNS: tuple[Literal["value", "second_value", "third_value"], ...] = ("value", "second_value", "third_value")
 MAX_SKIPPED_AUTHORS = 256  # each one adds a condition to the query
 PAGE_RECORDS = 1000  # the default if the request does not specify a limit
 
@@ -153,6 +155,7 @@ class ReadRequest:
     periods: Periods | None = None  # the time buckets of a count
     distinct: str = ""  # at most one of these two fields is set
     sum: str = ""
+    seen: bool = False  # report each row's first and last time
     event_order: FirstKeys | None = None  # list keys instead of records
     offsets: frozenset[int] = frozenset()  # if not empty, list only these
     skip_costly: bool = False  # attribute the cost and the rows of a count to authors
@@ -192,6 +195,8 @@ def decode_count(data: bytes) -> ReadRequest:
         raise BadRequest(
             "level: Count does not support LEVEL_LOCAL because uncommitted records can change; use LEVEL_COMMITTED"
         )
+    if request.HasField("skip_costly") and (request.seen or len(request.by) > 2):
+        raise BadRequest("skip_costly supports neither `seen` nor a third field in `by`")
     authors = request.skip_costly.authors
     only_author = request.skip_costly.only_author
     if len(authors) > MAX_SKIPPED_AUTHORS or any(len(author) > MAX_AUTHOR_BYTES for author in (*authors, only_author)):
@@ -203,6 +208,7 @@ def decode_count(data: bytes) -> ReadRequest:
         periods=count_periods(request),
         distinct=request.distinct,
         sum=request.sum,
+        seen=request.seen,
         skip_costly=request.HasField("skip_costly"),
         skipped_authors=tuple(authors),
         only_author=only_author,
@@ -276,3 +282,8 @@ def encode_status(status: internal.StatusResponse) -> bytes:
             for node in status.nodes
         ],
     ).SerializeToString()
+
+
+def row_values(row: pb.CountRow, fields: int) -> tuple[str | None, ...]:
+    """Return a row's values in the first ``fields`` of ``by``."""
+    return tuple([getattr(row, column) if row.HasField(column) else None for column in VALUE_COLUMNS[:fields]])

@@ -71,7 +71,7 @@ def test_an_event_has_one_id_in_every_framing_encoding_and_compression(
 ) -> None:
     events = [json.dumps({"id": number, "content": value}, indent=indent) for number, value in enumerate(contents)]
     parser = partial(
-        BATCH, array_pointer=("Records",) if "Records" in framing else (), file=random.choice(["", "name"])
+        BATCH, array_pointer=("Records",) if "Records" in framing else (), is_file=random.choice([False, True])
     )
     compression = COMPRESSIONS[random.choice(list(COMPRESSIONS))]
     body = compression.compress(FRAMINGS[framing](events).encode(random.choice(ENCODINGS)))

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 from decimal import Decimal
 from fractions import Fraction
 from itertools import product
@@ -23,17 +24,19 @@ from hypothesis import strategies as st
 
 from replicad.client.cursor import Range
 from replicad.client.read import timeline
-from replicad.client.read.counting import counts_json
+from replicad.client.read.counting import count_all, count_request, counts_json
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.log.streams import Streams
 from replicad.query.filters import Filter
+from replicad.query.formats.common import COMMON_FIELDS
 from replicad.search.engine import collectors, lookup
 from replicad.search.engine.execution import SearchLimits
 from replicad.search.index.splits import IndexLimits
 from replicad.security.roles import ANONYMOUS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
+from tests.support.known_sources import IP, SAMPLES
 from tests.support.searching import SearchedLog, examined_offsets
 
 START_S = 1_700_000_000
@@ -144,6 +147,47 @@ def test_distinct_counts_and_sums_are_exact(seed: int) -> None:
 
 @SEEDS
 @given(seed=st.integers(min_value=0))
+def test_first_and_last_times_are_exact(seed: int) -> None:
+    random = Random(seed)
+    with random_log(random) as (log, match, events):
+        by = ["ip", "host", "kind"][: random.randint(0, 3)]
+        every = random.choice([None, "2s"])
+        times = defaultdict[Any, list[int]](list)
+        for event in events.values():
+            time_s = event["time"] or ARRIVAL_S
+            columns = (set(event[field] if field != "kind" else [event[field]]) or [None] for field in by)
+            for values in product(*columns):
+                times[time_s // 2 * 2000 if every else None, values].append(1000 * time_s)
+        expected = {key: (len(times_ms), min(times_ms), max(times_ms)) for key, times_ms in times.items()}
+        old = {values for (_, values), times_ms in times.items() if min(times_ms) < 1000 * (START_S + 1)}
+        for scan in (False, True):
+            request = count_request(match, by=by, every=every, scan=scan, seen=True)
+            rows = asyncio.run(count_all(request, log.serve_count)).rows
+            assert {(r.time_ms, r.values): (r.count, r.first_seen_ms, r.last_seen_ms) for r in rows} == expected
+            if by:
+                new = asyncio.run(
+                    count_all(request, log.serve_count, new_since=datetime.fromtimestamp(START_S + 1, UTC))
+                )
+                assert new.rows == tuple(row for row in rows if row.values not in old and any(row.values))
+
+
+def test_index_and_scan_agree_on_derived_fields(log: SearchedLog) -> None:
+    payloads = [payload if isinstance(payload, str) else json.dumps(payload) for payload, _ in SAMPLES]
+    log.add([(payload.encode(), {}) for payload in payloads], time_ms=1000 * ARRIVAL_S)
+    log.build()
+    for scan, (column, field) in product((False, True), enumerate(COMMON_FIELDS)):
+        texts = (text.replace("Sign-in activity", "Sign-in_activity").split()[column] for _, text in SAMPLES)
+        expected = Counter(text.replace("in_activity", "in activity") for text in texts if text != "-")
+        for value, count in expected.items():
+            assert log.counts(Filter(query=f'{field}:="{value}"'), scan=scan).total == count, value
+        assert log.counts(Filter(query=f"{field}:*"), scan=scan).total == expected.total()
+    assert log.counts(Filter(query="source:*"), scan=True).total == log.counts(Filter(query="source.ip:*")).total
+    [hint] = log.counts(Filter(query=f"source.ip:{IP}")).explanation.hints
+    assert log.counts(Filter(query=hint.values["query"])).total == 1  # the event of an unknown source
+
+
+@SEEDS
+@given(seed=st.integers(min_value=0))
 def test_limited_pages_end_at_the_same_records_as_a_scan(seed: int) -> None:
     """Otherwise, they would reveal the boundaries of splits, which depend on other streams."""
     random = Random(seed)
@@ -172,6 +216,8 @@ def test_array_elements_count_only_toward_their_own_group(log: SearchedLog) -> N
     assert [(*row.values, str(row.sum)) for row in rows] == [("s", "b", "7"), ("s", None, "4"), ("s", "a", "3")]
     counts = log.counts(Filter(query="items.sku:b"), sum="items.n")
     assert (counts.rows[0].sum, [hint.code for hint in counts.explanation.hints]) == (Decimal(13), ["array_elements"])
+    for by, hints in ((["items.n"], ["array_elements"]), (["items.n", "items.sku"], [])):
+        assert [hint.code for hint in log.counts(Filter(query="items.sku:b"), by=by).explanation.hints] == hints
     add(log, {"items": items, "items.n": 9})
     with pytest.raises(BadRequest, match='NOT @id:"own:2"'):
         log.counts(Filter(), by="items.sku", sum="items.n")

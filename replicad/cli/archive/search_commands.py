@@ -35,7 +35,7 @@ from replicad.cli.proofs import policies_option
 from replicad.cli.records import RecordPrinter, event_time_option, printing_options
 from replicad.client.cursor import Range
 from replicad.client.evidence import describe
-from replicad.client.read.counting import count_request, kept_ranks
+from replicad.client.read.counting import count_request, selection_of
 from replicad.config.digests import QUERY_VERSION
 from replicad.log.checkpoint import cluster_of
 from replicad.log.limits import MAX_INT64
@@ -185,13 +185,13 @@ def count_command(session: Session, /, **options: Any) -> None:
     """
     cut = checked_cut(options)
     output = Output(session)
-    arguments = ("by", "every", "timezone", "distinct", "sum", "scan", "from_offset", "before_offset")
+    arguments = ("by", "every", "timezone", "distinct", "sum", "seen", "scan", "from_offset", "before_offset")
     request = count_request(_filter_of(session, options), **{name: options[name] for name in arguments})
-    kept = kept_ranks(top=options["top"], rarest=options["rarest"], has_field=bool(request.by))
+    kept = selection_of(request, is_current=False, **{name: options[name] for name in ("top", "rarest", "new_since")})
     with _searching(output, decode_count(request.SerializeToString()), options, is_count=True) as search:
         counts = search.counts(request, kept)
     with HintPrinter(output, options).around_results(counts.explanation, is_empty=not counts.total):
-        print_counts(output, counts, cut=cut)
+        print_counts(output, counts, cut=cut, timezone=options["timezone"])
 
 
 def _filter_of(session: Session, options: dict[str, Any]) -> Filter:

@@ -6,23 +6,24 @@ rules keep the result exact:
 1. The first response fixes the end offset. A node that serves a later request must first catch up to that offset.
 2. Each request specifies its first offset explicitly. If retention has deleted those records, the request fails instead
    of skipping them.
-3. ``top`` is applied only to the final totals, because the most frequent value overall may not be the most frequent in
-   any single response.
+3. ``top`` and ``new_since`` are applied only to the final totals, because the most frequent value overall may not be
+   the most frequent in any single response.
 4. Partial counts are never returned after an error.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
-from datetime import timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from operator import itemgetter
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from replicad.client.hints import (
     Explanation,
@@ -40,13 +41,14 @@ from replicad.client.hints import (
 from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
 from replicad.errors import BadRequest, OffsetExpired, PeerError
-from replicad.log.limits import COMMITTED_LEVELS, MAX_UINT32
-from replicad.query.filters import Filter
-from replicad.query.hints import HintCode
+from replicad.log.limits import COMMITTED_LEVELS, MAX_INT64, MAX_UINT32
+from replicad.query.filters import Filter, time_ms_of
+from replicad.query.hints import Hint, HintCode
+from replicad.text.json_text import time_text
 from replicad.text.periods import MONTH_MS, WEEK_MS, YEAR_MS, Periods, periods_of
 from replicad.text.units import MONTHS, parse_period
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, count_periods
+from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, count_periods, row_values
 from replicad.wire.sums import EXACT, SUM_TEXT, sum_text
 
 # Writers control field names and values, and all of them stay in memory until the result is complete.
@@ -73,9 +75,11 @@ class CountRow:
     Attributes:
         time_ms: The start of the bucket as Unix time in milliseconds, or None without ``every``.
         values: One value per ``by`` field. None means that the field is missing.
-        count: The number of records, at least 1.
+        count: The number of records. It is 0 only for an empty bucket of a count without ``by``.
         distinct: The number of distinct values of the ``distinct`` field, or None if that was not requested.
         sum: The exact sum of the ``sum`` field, or None if that was not requested.
+        first_seen_ms: With ``seen``, the earliest time of its records on the chosen clock, unless it has none.
+        last_seen_ms: Likewise for the latest.
     """
 
     time_ms: int | None
@@ -83,6 +87,8 @@ class CountRow:
     count: int
     distinct: int | None = None
     sum: Decimal | None = None
+    first_seen_ms: int | None = None
+    last_seen_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +113,9 @@ class Counts:
         total_distinct: The number of different values of ``distinct_field`` across all rows, including excluded ones.
         every_months: The bucket width if it is in months, or else 0.
         timezone: The ``timezone`` argument, or "".
+        seen: Whether the rows have their first and last time.
+        new_since_ms: The ``new_since`` argument in Unix milliseconds, or None.
+        earliest_ms: With ``seen``, the time of the earliest match, including those of excluded rows.
     """
 
     total: int
@@ -125,6 +134,9 @@ class Counts:
     total_distinct: int = 0
     every_months: int = 0
     timezone: str = ""
+    seen: bool = False
+    new_since_ms: int | None = None
+    earliest_ms: int | None = None
 
     @property
     def groups(self) -> int:
@@ -180,6 +192,7 @@ def count_request(
     timezone: str | None = None,
     distinct: str | None = None,
     sum: str | None = None,
+    seen: bool = False,
     level: str = "confirmed",
     scan: bool = False,
     from_offset: int | None = None,
@@ -191,6 +204,7 @@ def count_request(
         filter=match.encode(),
         level=LEVEL_NUMBERS[checked_level(level, COMMITTED_LEVELS)],
         scan=scan,
+        seen=seen,
         from_offset=checked_number("from_offset", from_offset),
         before_offset=checked_number("before_offset", before_offset),
         min_offset=checked_number("min_offset", min_offset),
@@ -205,7 +219,7 @@ def count_request(
     try:
         request.by.extend([by] if isinstance(by, str) else by or ())
     except (TypeError, ValueError) as exc:
-        raise BadRequest(f"`by` must be a field name or a list of two field names, not {by!r}") from exc
+        raise BadRequest(f"`by` must be a field name or a list of field names, not {by!r}") from exc
     if distinct is not None and sum is not None:
         raise BadRequest("`distinct` and `sum` cannot be combined; specify only one")
     for name, field in (("distinct", distinct), ("sum", sum)):
@@ -246,23 +260,67 @@ def fields_request(
     return pb.FieldsRequest(filter=match.encode(), level=number, limit=min(limit, MAX_UINT32), min_offset=min_offset)
 
 
+class Selection(NamedTuple):
+    """Which rows of the final totals are returned.
+
+    Attributes:
+        ranks: Applies to the values, sorted from most to least frequent.
+        new_since_ms: Leave out the values that were seen before this time.
+        filled_until_ms: Add rows for empty buckets, up to the filter's end or else this time. None adds no rows.
+    """
+
+    ranks: slice = slice(None)
+    new_since_ms: int | None = None
+    filled_until_ms: int | None = None
+
+
+def selection_of(
+    request: pb.CountRequest,
+    *,
+    top: int | None = None,
+    rarest: int | None = None,
+    new_since: date | str | None = None,
+    is_current: bool = True,
+) -> Selection:
+    """Check the options that apply to the final totals, and set ``request.seen`` if they need it. Raises BadRequest.
+
+    ``is_current`` says that the searched log extends to the present.
+    """
+    match = Filter.decode(request.filter)
+    new_since_ms = None
+    if new_since is not None:
+        new_since_ms = time_ms_of("new_since", new_since, timezone=match.timezone or None)
+        if not request.by:
+            raise BadRequest("new_since requires a field whose values can be new; specify it with `by`")
+        if match.since_ms >= new_since_ms:
+            raise BadRequest("every value would be new, because `since` is not before `new_since`; search further back")
+        request.seen = True
+    is_open_ended = is_current and match.since_ms and not request.HasField("before_offset")
+    ranks = _kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
+    return Selection(ranks, new_since_ms, time.time_ns() // 10**6 if is_open_ended else 0)
+
+
 async def count_all(
     request: pb.CountRequest,
     call: _CountCall,
     *,
     top: int | None = None,
     rarest: int | None = None,
+    new_since: date | str | None = None,
+    with_empty_periods: bool = False,
     on_progress: OnProgress = lambda _: None,
     max_value_chars: int = MAX_VALUE_CHARS,
 ) -> Counts:
-    """Count the whole range, optionally keeping only the ``top`` or ``rarest`` values.
+    """Count the whole range, optionally keeping only the ``top``, ``rarest`` or new values.
 
     Raises:
-        BadRequest: ``top`` or ``rarest`` is invalid, or there are too many rows.
+        BadRequest: One of those options is invalid, or there are too many rows.
         PeerError: A node skipped offsets.
         ServiceError: ``call`` failed.
     """
-    kept = kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
+    kept = selection_of(request, top=top, rarest=rarest, new_since=new_since)
+    if not with_empty_periods:
+        kept = kept._replace(filled_until_ms=None)
     if not request.HasField("from_offset"):
         for _ in range(RESTARTS):
             with suppress(OffsetExpired):  # retry from the new start offset
@@ -270,7 +328,7 @@ async def count_all(
     return await _count_once(request, call, kept, on_progress, max_value_chars)
 
 
-def kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
+def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
     """Return the slice that selects the ``top`` or ``rarest`` values. Raises BadRequest.
 
     The slice applies to a list of values sorted from most to least frequent.
@@ -288,7 +346,7 @@ def kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice
 
 
 async def _count_once(
-    request: pb.CountRequest, call: _CountCall, kept: slice, on_progress: OnProgress, max_value_chars: int
+    request: pb.CountRequest, call: _CountCall, kept: Selection, on_progress: OnProgress, max_value_chars: int
 ) -> Counts:
     sums = CountTotals(request, max_value_chars)
     first = await call(request)
@@ -297,7 +355,7 @@ async def _count_once(
     counted_to = offsets.start
     response = first
     while True:
-        check_explained(request.filter, response)
+        check_explained(request.filter, response, request)
         check_advance(response, range(counted_to, offsets.stop))
         counted_to = response.next_offset
         sums.add(response)
@@ -358,6 +416,7 @@ class CountTotals:
         self._counts = Counter[tuple[int, Values]]()  # keyed by bucket start time and values
         self._distinct = defaultdict[tuple[int, Values], set[str]](set)
         self._sums = defaultdict[tuple[int, Values], Decimal](Decimal)
+        self._seen: dict[tuple[int, Values], tuple[int, int]] = {}
         self._value_chars = 0
         self.not_numbers = 0
         self.total_sum = Decimal(0)
@@ -367,12 +426,14 @@ class CountTotals:
         self.total += response.total
         field_count = len(self._request.by)
         for row in response.rows:
-            value = row.value if row.HasField("value") else None
-            second_value = row.second_value if row.HasField("second_value") else None
-            key = (row.time_ms, (value, second_value)[:field_count])
+            values = row_values(row, field_count)
+            key = (row.time_ms, values)
             if key not in self._counts:
-                self._value_chars += len(value or "") + len(second_value or "")
+                self._value_chars += sum(map(len, filter(None, values)))
             self._counts[key] += row.count
+            if self._request.seen:
+                first_ms, last_ms = self._seen.get(key, (MAX_INT64, 0))
+                self._seen[key] = (min(first_ms, row.first_seen_ms), max(last_ms, row.last_seen_ms))
             if self._request.distinct:
                 added = set(row.distinct_values) - self._distinct[key]
                 self._distinct[key] |= added
@@ -399,12 +460,24 @@ class CountTotals:
         return ResultTooLarge(f"the result has more than {limit}; {', or '.join(remedies)}")
 
     def counts(
-        self, ranking: Sequence[Values], kept: slice, *, offsets: range, stale: bool, explanation: Explanation
+        self, ranking: Sequence[Values], kept: Selection, *, offsets: range, stale: bool, explanation: Explanation
     ) -> Counts:
         """Return the result, with the rows of the ``kept`` part of :meth:`ranking`."""
         request = self._request
-        rows = self.rows(ranking[kept])
+        earliest_ms = min((first_ms for first_ms, _ in self._seen.values()), default=None)
+        if kept.new_since_ms is not None:
+            old = {values for (_, values), (first_ms, _) in self._seen.items() if first_ms < kept.new_since_ms}
+            ranking = [values for values in ranking if values not in old and any(value is not None for value in values)]
+            explanation = with_hints(explanation, [_look_back_hint(request, kept.new_since_ms, earliest_ms)])
+        rows = self.rows(ranking[kept.ranks])
         by = tuple(request.by)
+        if kept.filled_until_ms is not None and not by and (periods := count_periods(request)):
+            numbers = _period_numbers(periods, rows, Filter.decode(request.filter), until_ms=kept.filled_until_ms)
+            if len(numbers) <= MAX_ROWS:
+                rows = self._with_empty_rows(rows, map(periods.start_ms, numbers))
+            else:
+                text = f"periods without records are left out, because the range has more than {MAX_ROWS:,}"
+                explanation = with_hints(explanation, [HintCode.EMPTY_PERIODS.hint(text)])
         if self.not_numbers:
             text = f"the sum omits {self.not_numbers:,} of the values of {request.sum!r}, because they are not numbers"
             hint = HintCode.NOT_NUMBERS.hint(text, field=request.sum, count=self.not_numbers)
@@ -426,7 +499,17 @@ class CountTotals:
             len(set().union(*self._distinct.values())),
             request.every_months,
             request.timezone,
+            request.seen,
+            kept.new_since_ms,
+            earliest_ms,
         )
+
+    def _with_empty_rows(self, rows: Sequence[CountRow], starts_ms: Iterable[int]) -> tuple[CountRow, ...]:
+        distinct = 0 if self._request.distinct else None
+        total = Decimal(0) if self._request.sum else None
+        by_start = {start_ms: CountRow(start_ms, (), 0, distinct, total) for start_ms in starts_ms}
+        by_start.update((row.time_ms or 0, row) for row in rows)
+        return tuple(by_start[start_ms] for start_ms in sorted(by_start))
 
     def missing(self) -> int:
         """Return the number of records that contain none of the ``by`` fields, or 0 if the count is not grouped."""
@@ -476,11 +559,37 @@ class CountTotals:
                 count,
                 len(self._distinct[time_ms, values]) if self._request.distinct else None,
                 self._sums[time_ms, values] if self._request.sum else None,
+                *self._seen.get((time_ms, values), ()),
             )
             for (time_ms, values), count in self._counts.items()
             if values in ranks
         ]
         return tuple(sorted(rows, key=lambda row: (row.time_ms, ranks[row.values])))
+
+
+def _period_numbers(periods: Periods, rows: Sequence[CountRow], match: Filter, *, until_ms: int) -> range:
+    """Return the periods of the filter's time range. Where that is open, the rows or ``until_ms`` end it."""
+    last_ms = match.until_ms - 1 if match.until_ms < MAX_INT64 else until_ms
+    ends_ms = [row.time_ms or 0 for row in (*rows[:1], *rows[-1:])]
+    if match.since_ms:
+        ends_ms.append(match.since_ms)
+    if not ends_ms or match.since_ms >= match.until_ms:
+        return range(0)
+    return range(periods.number_at(min(ends_ms)), periods.number_at(max(*ends_ms, last_ms)) + 1)
+
+
+def _look_back_hint(request: pb.CountRequest, new_since_ms: int, earliest_ms: int | None) -> Hint:
+    since_ms = Filter.decode(request.filter).since_ms
+    start = time_text(since_ms) if since_ms else "the start of the searched records"
+    text = f"new means first seen since {time_text(new_since_ms)}; the search looked back to {start}"
+    if earliest_ms is None:
+        return HintCode.LOOK_BACK.hint(text)
+    text += f", and its earliest match is at {time_text(earliest_ms)}"
+    if earliest_ms >= new_since_ms:
+        text += ", so every value counts as new"
+        if request.filter.clock != pb.CLOCK_EVENT:
+            text += "; for imported events, use the event clock"
+    return HintCode.LOOK_BACK.hint(text, earliest=time_text(earliest_ms))
 
 
 async def recent_fields(
@@ -544,6 +653,8 @@ def counts_json(counts: Counts) -> dict[str, object]:
         measure = {"distinct_field": counts.distinct_field, "total_distinct": counts.total_distinct}
     elif counts.sum_field:
         measure = {"sum_field": counts.sum_field, "not_numbers": counts.not_numbers}
+    if counts.seen:
+        measure |= {"earliest": _time_json(counts.earliest_ms), "new_since": _time_json(counts.new_since_ms)}
     return {
         "total": counts.total,
         "undecided": counts.undecided,
@@ -551,7 +662,7 @@ def counts_json(counts: Counts) -> dict[str, object]:
         "every_ms": counts.every_ms,
         **{name: value for name, value in calendar.items() if value},
         **measure,
-        "rows": [_row_json(row, periods) for row in counts.rows],
+        "rows": [_row_json(row, periods, with_seen=counts.seen) for row in counts.rows],
         "groups": counts.groups,
         "distinct": counts.distinct,
         "missing": counts.missing,
@@ -562,13 +673,19 @@ def counts_json(counts: Counts) -> dict[str, object]:
     }
 
 
-def _row_json(row: CountRow, periods: Periods | None) -> dict[str, object]:
-    time = periods.start_text(row.time_ms or 0) if periods else None
-    fields: dict[str, object] = {"time": time, "values": list(row.values), "count": row.count}
+def _time_json(time_ms: int | None) -> str | None:
+    return None if time_ms is None else time_text(time_ms)
+
+
+def _row_json(row: CountRow, periods: Periods | None, *, with_seen: bool) -> dict[str, object]:
+    start = periods.start_text(row.time_ms or 0) if periods else None
+    fields: dict[str, object] = {"time": start, "values": list(row.values), "count": row.count}
     if row.distinct is not None:
         fields["distinct"] = row.distinct
     if row.sum is not None:
         fields["sum"] = sum_text(row.sum)  # most JSON parsers would round a number
+    if with_seen:
+        fields |= {"first_seen": _time_json(row.first_seen_ms), "last_seen": _time_json(row.last_seen_ms)}
     return fields
 
 

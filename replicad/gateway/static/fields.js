@@ -1,5 +1,5 @@
 // The field sidebar. Expanding a field ranks its values across all matches, by frequency or by a *measure*: the
-// distinct count or sum of another field.
+// distinct count or sum of another field. Two more measures add when each value was seen, or keep only new ones.
 //
 // Names and values are untrusted.
 
@@ -16,7 +16,14 @@ const VALUES = 10;
 const VALUE_CHARS = 1000; // about as much as fits into the sidebar
 const SAMPLE = 500; // recent matches to sample for field names, in addition to the loaded rows
 const MAX_LISTED = 200; // a longer list makes the page slow
-const MEASURE = /^(?<kind>distinct|sum):(?<field>.+)$/s;
+const MEASURE = /^(?<kind>distinct|sum|seen|new):(?<field>.+)$/s;
+const SEEN_MEASURES = [
+  ["First and last seen", "seen:true"],
+  ["New in 24 hours", "new:24h"],
+  ["New in 7 days", "new:7d"],
+  ["New in 30 days", "new:30d"],
+];
+const PARAMETERS = { new: "new_since" };
 const ALWAYS_LISTED = ["@author", "@stream"];
 
 let question = null;
@@ -114,11 +121,14 @@ function measureOf(name) {
   return MEASURE.test(measure) ? measure : "";
 }
 
+const isAmount = (measure) => /^(?:distinct|sum):/.test(measure);
+
 function fillMenu({ menu, measure }, names) {
   const fields = new Set(names.slice(0, MAX_LISTED));
-  if (measure) fields.add(measure.match(MEASURE).groups.field);
+  if (isAmount(measure)) fields.add(measure.match(MEASURE).groups.field);
   const options = (kind, label) => [...fields].map((name) => new Option(label + shortLine(name), `${kind}:${name}`));
-  menu.replaceChildren(new Option("Records", ""), ...options("distinct", "Distinct "), ...options("sum", "Sum of "));
+  const general = [["Records", ""], ...SEEN_MEASURES].map(([label, value]) => new Option(label, value));
+  menu.replaceChildren(...general, ...options("distinct", "Distinct "), ...options("sum", "Sum of "));
   menu.value = measure;
 }
 
@@ -154,7 +164,8 @@ function panelControls(name, isRare, measure) {
   return { order, split, menu };
 }
 
-const bottomText = (measure) => (measure ? "Lowest" : "Rarest");
+const minuteText = (time) => time.slice(0, "2027-01-01T00:00".length).replace("T", " ");
+const bottomText = (measure) => (isAmount(measure) ? "Lowest" : "Rarest");
 
 async function openPanel(name, isRare, measure) {
   const state = element("span", "hint", "Counting…");
@@ -171,20 +182,21 @@ async function openPanel(name, isRare, measure) {
     const request = { by: name, [isRare ? "rarest" : "top"]: VALUES + 1 };
     if (measure) {
       const { kind, field } = measure.match(MEASURE).groups;
-      request[kind] = field;
+      request[PARAMETERS[kind] ?? kind] = field;
     }
     const response = await question.count(request, signal, (part) => setText(state, progressText("Counting", part)));
     const rows = response.rows.filter((row) => row.values[0] !== null).slice(0, VALUES);
-    const distinct = response.distinct - (response.missing ? 1 : 0);
+    const distinct = response.distinct - (response.missing && !response.new_since ? 1 : 0);
     const end = isRare ? bottomText(measure) : "Top";
     setText(state, (rows.length < distinct ? `${end} ${VALUES} of ` : "") + countText(distinct, "value"));
     for (const row of rows) {
       const [value] = row.values;
       const label = value ? cutLine(value, VALUE_CHARS) : remark("empty");
-      const item = measure ? measuredItem(label, row, rows) : valueItem(label, row.count, response.total);
+      const item = isAmount(measure) ? measuredItem(label, row, rows) : valueItem(label, row.count, response.total);
       item.append(...filterButtons(name, value, coversSystem(response)));
       for (const event of ["pointerenter", "focusin"]) item.addEventListener(event, () => offerFullValue(item));
       list.append(item);
+      if (row.first_seen) list.append(element("li", "hint", `${minuteText(row.first_seen)} to ${minuteText(row.last_seen)} UTC`));
     }
     rememberField(name, rows.map((row) => row.values[0]));
     showHints(`values of ${name}`, response.explanation.hints);

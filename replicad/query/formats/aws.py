@@ -111,7 +111,6 @@ def _load_balancer(start: re.Match[str]) -> Parsed:
 def _s3(start: re.Match[str]) -> Parsed:
     values = start.groupdict()
     parsed = Parsed(S3_ACCESS, standard=source_fields(values.pop("client")), timestamp=values.pop("time"))
-    parsed.standard |= _named(["user.name"], [values.pop("requester")])
     parsed.standard |= _named([f"aws.s3.{name}" for name in values], list(values.values()))
     line = start.string
     request = _S3_REQUEST.match(line, start.end())

@@ -55,7 +55,8 @@ class Join:
         self._cost_s = 0.0
         self._limit_s = MIN_GROUPING_S + RECORD_S * total
         sizes = {field: self._posting_sizes(terms, field, query) for field in grouping.value_fields}
-        self._offsets, buckets_ms = self._matches(query, grouping, total)
+        self._offsets, self._times_ms = self._matches(query, grouping, total)
+        buckets_ms = list(map(grouping.periods.start_at, self._times_ms)) if grouping.periods else [0] * total
         columns = {field: self._column(posting_sizes) for field, posting_sizes in sizes.items()}
         self._measured = columns[grouping.measured] if grouping.measured else [()] * total
         by = [[values or _NO_VALUE for values in columns[field]] for field in grouping.by]
@@ -78,7 +79,7 @@ class Join:
         """
         row_keys = lru_cache(_CACHED_GROUPS)(_row_keys)
         for index in range(bisect_left(self._offsets, offsets.start), bisect_left(self._offsets, offsets.stop)):
-            if tally.add_record(row_keys(self._groups[index]), self._measured[index]):
+            if tally.add_record(row_keys(self._groups[index]), self._measured[index], self._times_ms[index]):
                 return self._offsets[index]
         return None
 
@@ -99,15 +100,15 @@ class Join:
         return sizes
 
     def _matches(self, query: Query, grouping: Grouping, total: int) -> tuple[list[int], list[int]]:
-        """Return the offsets of the matches in ascending order, and the start of each one's time bucket."""
+        """Return the offsets of the matches in ascending order, and their times if the grouping needs them."""
         hits = self._searcher.search(query, total, count=False, order_by_field=OFFSET).hits[::-1]
         offsets = [offset for offset, _ in hits]
         if len(set(filter(self._range.__contains__, offsets))) != total:
             raise ValueError("the split contains invalid offsets")
-        if grouping.periods is None:
+        if grouping.periods is None and not grouping.seen:
             return offsets, [0] * total
         times_ms = self._searcher.fast_field_values(TIME_COLUMNS[grouping.time_field], [address for _, address in hits])
-        return offsets, list(map(grouping.periods.start_at, cast(list[int], times_ms)))
+        return offsets, cast(list[int], times_ms)
 
     def _column(self, posting_sizes: dict[str, int]) -> list[tuple[str, ...]]:
         """Return each match's values. Applying the query to every posting list would be slower than reading it all."""

@@ -150,7 +150,7 @@ TARGETS = (
     ),
     Target(
         "sources.file",
-        partial(_parse, partial(BATCH, array_pointer=("Records",), file="name")),
+        partial(_parse, partial(BATCH, array_pointer=("Records",), is_file=True)),
         (ValueError,),
         ("ingest.batch.parse_batch",),
         lambda: [FRAMINGS["Records in each file"](["{}", '{"id": 1}']).encode(encoding) for encoding in ENCODINGS],

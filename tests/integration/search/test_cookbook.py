@@ -16,7 +16,7 @@ import pytest
 from replicad.client import Client, Record
 from replicad.query.event import Event
 from replicad.query.parser import parse_query
-from tests.integration.search.incident import ARN, CLOUDTRAIL, KUBERNETES, journal_export, name_of
+from tests.integration.search.incident import CLOUDTRAIL, KUBERNETES, journal_export, name_of
 from tests.packaging.user import readme_block
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, Gateway, running_gateway
@@ -25,45 +25,31 @@ from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
 #: For each question, the names of the events that it lists, or the rows that it prints.
-JOURNAL_ANSWERS = {
+ANSWERS = {
+    "What did this address do?": ["eve StopLogging success", "eve DeleteTrail failure"],
+    "Who failed most often?": ["eve 4", "bo 3"],
+    "When was each user of the internal network first and last seen?": [
+        "mira 5 2023-07-10T11:59:59.000Z 2025-03-01T10:00:00.123Z",
+        "bo 3 2025-03-01T10:00:00.123Z 2025-03-02T00:00:00.000Z",
+        "system:node:a 1 2025-03-01T10:00:00.123Z 2025-03-01T10:00:00.123Z",
+    ],
+    "Which addresses has mira begun to use this year?": [
+        "10.4.0.8 2 2025-03-01T10:00:00.123Z 2025-03-01T10:00:00.123Z",
+        "192.0.2.10 2 2025-03-01T10:00:00.123Z 2025-03-01T10:00:00.123Z",
+        "10.1.2.3 1 2025-03-01T00:00:00.000Z 2025-03-01T00:00:00.000Z",
+    ],
     "What would journalctl -u ssh.service show?": [
         *["login", "new-login", "failure", "sly-failure", "late-failure"],
         *["unit-failed", "core-dump", "suppressed"],
     ],
-    "Who logged in over SSH?": [
-        "web-1 Accepted publickey for mira from 10.1.2.3 port 50122 ssh2: ED25519 SHA256:mVPwvezndPv",
-        "web-1 Accepted password for bo from 2001:db8::1 port 40022 ssh2",
-    ],
-    "What did sshd log about the internal network?": ["login", "late-failure"],
-    "On which days did logins fail?": ["2025-03-01T00:00:00.000Z 2", "2025-03-02T00:00:00.000Z 1"],
     "Which sudo and audit entries mention /etc/shadow?": ["sudo", "auditd"],
-    "Which units log the most errors, and where?": ["web-1 init.scope 2", "web-1 - 1"],
-}
-KUBERNETES_ANSWERS = {
     "Who deleted the db secret?": ["shop proxy mira"],
-    "What did mira do, apart from reading?": ["impersonated", "patch", "shell"],
-    "Which users requested changes from the internal network?": ["bo 2", "mira 1"],
-    "Who was denied access most often?": ["eve 2", "system:anonymous 1"],
     "Who referenced /etc/shadow in kubectl exec?": ["bo db"],
     "Who created a pod with a privileged container?": ["li debug"],
-}
-CLOUDTRAIL_ANSWERS = {
-    "Which deletions were requested?": ["DeleteBucket 2", "BatchDeleteImage 1", "DeleteTrail 1"],
-    "What happened in these ten minutes?": ["second-bucket", "stop"],
-    "Which calls came from the internal network?": ["bucket", "second-bucket"],
-    "Who had the most permission errors?": [f"{ARN}eve 2", f"{ARN}bo 1"],
-    "Who signed in to the console without a second factor?": [f"{ARN}bo 198.51.100.10"],
+    "Who signed in to the AWS console without a second factor?": ["bo 198.51.100.10"],
     "Which addresses used this access key?": ["203.0.113.66 2", "110.0.0.1 1"],
-    "Who stopped or changed the trail?": [f"2023-07-10T12:09:59Z StopLogging {ARN}eve"],
+    "Who stopped or changed the trail?": ["2023-07-10T12:09:59Z StopLogging eve"],
 }
-ANSWERS = JOURNAL_ANSWERS | KUBERNETES_ANSWERS | CLOUDTRAIL_ANSWERS
-
-#: The log mixes all sources, and some journal messages contain a value that these look for in another source's field.
-VALUE_IS_IN_THE_JOURNAL = (
-    "What would journalctl -u ssh.service show?",
-    "What did mira do, apart from reading?",
-    "Who signed in to the console without a second factor?",
-)
 
 
 def cookbook() -> dict[str, str]:
@@ -86,15 +72,9 @@ class Log(NamedTuple):
         prints_rows = "count" in arguments or "--fields" in arguments
         ran = self.command_line.run(*arguments, "--output", "text" if prints_rows else "json")
         assert ran.code == 0
-        if question == "Which calls came from the internal network?":  # AWS services appear by name
-            assert "'sourceIPAddress' are not a valid address" in ran.err
-        else:  # the sshd messages of the container and the forger are unparsed
-            notes = [note for note in ran.err.splitlines() if "@unparsed:true" not in note]
-            if question in VALUE_IS_IN_THE_JOURNAL:
-                assert notes or options  # which may exclude the journal
-                assert all("but lack the field" in note and "search for MESSAGE:" in note for note in notes)
-            else:
-                assert notes == []
+        # The sshd messages of the container and the forger are unparsed, and some others mention a sought value.
+        expected = ("@unparsed:true", "search for MESSAGE:", "the search looked back")
+        assert [note for note in ran.err.splitlines() if not any(text in note for text in expected)] == []
         if prints_rows:
             return ran.out.replace("\t", " ").splitlines()
         return [name_of(record["text"]) for record in ran.objects]
@@ -140,8 +120,8 @@ def test_cookbook_returns_expected_result(log: Log, question: str) -> None:
     assert log.answer(question, f"--before={log.audit_file_offset}") == ANSWERS[question]
 
 
-@pytest.mark.parametrize("question", ["Who deleted the db secret?", "What did mira do, apart from reading?"])
-def test_an_impersonated_user_is_also_found_in_the_audit_file(log: Log, question: str) -> None:
+def test_an_impersonated_user_is_also_found_in_the_audit_file(log: Log) -> None:
+    question = "Who deleted the db secret?"
     assert log.answer(question, f"--from={log.audit_file_offset}") == ANSWERS[question]
 
 
@@ -163,6 +143,17 @@ def test_an_impersonated_user_is_also_found_in_the_audit_file(log: Log, question
 def test_a_text_is_found_in_each_spelling_and_no_similar_one(log: Log, query: str, names: str) -> None:
     records = log.client.list(query=query, before_offset=log.audit_file_offset)
     assert [name_of(record.payload) for record in records] == names.split()
+
+
+def test_days_without_events_have_rows(log: Log) -> None:
+    period = ("--every=1d", "--clock=event", "--since=2025-02-28", "--until=2025-03-04", "--output=csv")
+    lines = log.command_line.succeeds("count", "MESSAGE:Failed", *period).out.splitlines()[1:]
+    assert [line.partition(",")[2] for line in lines] == ["0", "5", "1", "0"]
+
+
+def test_erase_lists_what_matches_only_by_a_derived_field(log: Log) -> None:
+    summary = log.command_line.objects("erase", "source.ip:(10.1.2.3 OR 203.0.113.66)", "--dry-run")[-1]
+    assert (summary["records"], summary["caveats"]["derived"]) == (3, 2)
 
 
 def test_imported_events_have_arrived_in_the_last_hour_but_have_not_happened_in_it(log: Log) -> None:

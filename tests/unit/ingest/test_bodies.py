@@ -14,16 +14,20 @@ import pytest
 import zstandard
 
 from replicad.errors import BadRequest
-from replicad.ingest.batch import Selection, parse_batch
+from replicad.ingest.batch import Selection, parse_batch, parse_by_position
 from replicad.ingest.compression import STEP_BYTES
 from replicad.ingest.entry import Entry, Flaw
-from replicad.ingest.stream import Stream
+from replicad.ingest.stream import Parser, Stream
 from tests.support.bodies import COMPRESSIONS, decompressed
 from tests.support.sources import BATCH, OTLP_JSON, entries_of, in_parts
 
 LINES = partial(parse_batch, selection=Selection([], {}))
 EVENTS = b"".join(b'{"id": %d, "noise": "%x"}\n' % (number, Random(number).getrandbits(128)) for number in range(2000))
 COMPRESSED = [name for name in COMPRESSIONS if "plain" not in name and "twice" not in name]
+
+
+def upload(parse: Parser, name: str) -> Parser:
+    return partial(parse_by_position, parse=partial(parse, is_file=True), file=name)  # type: ignore[call-arg]
 
 
 def keys_or_payloads(entries: list[Entry]) -> list[str | bytes]:
@@ -80,12 +84,12 @@ def test_lines_that_were_appended_in_another_encoding_are_marked(first: str, sec
 def test_a_file_that_ends_between_two_elements_is_an_error(body: bytes) -> None:
     assert keys_or_payloads(entries_of(BATCH, body)) == ["1", "2"]
     with pytest.raises(ValueError, match="end of input inside an array"):
-        entries_of(partial(BATCH, file="name"), body)
+        entries_of(upload(BATCH, "name"), body)
 
 
 def test_an_import_continues_after_a_line_that_is_too_long() -> None:
     line = b"x" * (17 << 20)
-    entries = entries_of(partial(LINES, file="name"), b"first\n%b\nlast" % line)
+    entries = entries_of(upload(LINES, "name"), b"first\n%b\nlast" % line)
     assert [entry.flaw for entry in entries] == [None, Flaw.TOO_LARGE, Flaw.TOO_LARGE, None]
     assert entries[1].payload + entries[2].payload == line
 
@@ -152,7 +156,7 @@ def as_zip(content: bytes) -> bytes:
 def test_binary_data_is_one_exact_entry_of_a_batch_and_is_rejected_as_a_file(body: bytes) -> None:
     assert entries_of(LINES, body) == [Entry(None, body, {"unrecognized": "binary"}, flaw=Flaw.BINARY)]
     with pytest.raises(ValueError, match="unpack the file"):
-        entries_of(partial(LINES, file="name"), body)
+        entries_of(upload(LINES, "name"), body)
 
 
 def test_a_compressed_file_between_lines_stays_whole() -> None:
@@ -161,7 +165,7 @@ def test_a_compressed_file_between_lines_stays_whole() -> None:
 
 
 def test_entries_of_a_file_without_an_id_are_keyed_by_their_position() -> None:
-    entries = entries_of(partial(BATCH, file="web-1/a.log"), b'same\r\nsame\n{"id": 7}\n{"a":1}\n{"a":1}')
+    entries = entries_of(upload(BATCH, "web-1/a.log"), b'same\r\nsame\n{"id": 7}\n{"a":1}\n{"a":1}')
     positions = [f"web-1/a.log/{position:012}" for position in (0, 6, 21, 29)]
     assert [entry.key for entry in entries] == [*positions[:2], "7", *positions[2:]]
 
@@ -170,16 +174,16 @@ def test_entries_of_a_file_without_an_id_are_keyed_by_their_position() -> None:
 def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(encoding: str) -> None:
     pieces = ['{"a": "😀"}', json.dumps({"a": ["x" * 5000] * 9}, indent=1), "  text", '{"cut', '[{"a": 1}, 2]', ""]
     text = "".join(f"{piece}\n" for piece in Random(1).choices(pieces, k=60))
-    parser = partial(LINES, file="name")
+    parser = upload(LINES, "name")
     entries = entries_of(parser, text.encode(encoding))
     assert entries_of(parser, in_parts((text + "more").encode(encoding), 777))[:-1] == entries
 
 
 def test_file_is_rejected_if_it_needs_another_each() -> None:
     with pytest.raises(ValueError, match="no array at the JSON pointer specified by `each`"):
-        entries_of(partial(BATCH, file="name", array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
+        entries_of(partial(BATCH, is_file=True, array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
     with pytest.raises(ValueError, match=r"the first entry exceeds .* `each` parameter"):
-        entries_of(partial(BATCH, file="name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
+        entries_of(upload(BATCH, "name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
 
 
 def test_lines_that_only_open_brackets_are_not_each_followed_to_the_end() -> None:

@@ -46,7 +46,10 @@ def check(line: str, query: str) -> None:
         (ALB_START + '"- http://shop.example:80- -" "-" - - - "-" "-" "-" -', "NOT (http.request:* OR user_agent:*)"),
         (f"{TIME} shop {ELB_START}{ALB_REQUEST} - -", "@format:alb aws.alb.elb:shop url.path:/admin"),
         (f'{TIME} shop {ELB_START}"- - - " "-" - -', "source.ip:192.0.2.7 NOT url:*"),
-        (S3, "@format:s3_access source.ip:192.0.2.7 user.name:*user/mira aws.s3.bucket:invoices aws.s3.key:a%20b"),
+        (
+            S3,
+            "@format:s3_access source.ip:192.0.2.7 aws.s3.requester:*/mira aws.s3.bucket:invoices aws.s3.key:a%20b",
+        ),
         (S3, 'aws.s3.operation:REST.GET.OBJECT aws.s3.error_code:AccessDenied url.path:"/a b" aws.s3.total_time:12'),
         (S3, "http.response.status_code:403 http.response.body.bytes:243 NOT aws.s3.object_size:*"),
         (S3, 'http.request.referrer:https* user_agent.original:"till/2 (x)" url.domain:invoices.s3.example'),

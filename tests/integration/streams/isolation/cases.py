@@ -108,6 +108,7 @@ def _order_and_measure_requests(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         lists.append(pb.ListRequest(**common, event_order=after, limit=2))
         lists.append(pb.ListRequest(**common, event_order=pb.EventOrder(), limit=9, newest_first=True))
         counts.append(pb.CountRequest(**common, by=["@author"], distinct="verb"))
+        counts += [pb.CountRequest(**common, by=by, seen=True) for by in (["verb"], ["@author", "user.name", "verb"])]
         counts.append(pb.CountRequest(**common, by=["verb"], skip_costly=pb.SkipCostly(authors=["nobody"])))
         counts.append(pb.CountRequest(**common, by=["verb"], every_months=1, timezone="Asia/Shanghai"))
         counts += [pb.CountRequest(**common, by=["verb"], sum=field) for field in ("code", "salary")]
@@ -181,6 +182,7 @@ def _search_cases(stage: Stage) -> dict[str, HttpCase]:
     lists = [f"{start}&format=csv", f"{start}&format=csv&fields=verb,salary,@stream", f"{start}&with_fields=true"]
     counts = [f"{start}&buckets=12&clock=event&since=2020-01-01&until=2021-01-01", f"{start}&by=verb&top=2"]
     counts.append(f"{start}&by=verb&rarest=2")
+    counts.append(f"{start}&q=source.ip:*+OR+verb:*&by=verb&new_since=2020-01-01&clock=event")
     counts.append(f"{start}&q=@stream:*&by=@stream&top=100")  # the web UI's list of streams
     counts.append(f"{start}&by=verb&format=prometheus&skip_costly=true")
     counts += [f"{start}&by=@author&distinct=verb", f"{start}&by=verb&sum=salary"]
