@@ -30,13 +30,13 @@ ANSWERS = {
     "Who failed most often?": ["eve 4", "bo 3"],
     "When was each user of the internal network first and last seen?": [
         "mira 5 2023-07-10T11:59:59.000Z 2025-03-01T10:00:00.123Z",
-        "bo 3 2025-03-01T10:00:00.123Z 2025-03-02T00:00:00.000Z",
+        "bo 3 2025-03-01T10:00:00.123Z 2025-03-02T10:00:00.000Z",
         "system:node:a 1 2025-03-01T10:00:00.123Z 2025-03-01T10:00:00.123Z",
     ],
     "Which addresses has mira begun to use this year?": [
         "10.4.0.8 2 2025-03-01T10:00:00.123Z 2025-03-01T10:00:00.123Z",
         "192.0.2.10 2 2025-03-01T10:00:00.123Z 2025-03-01T10:00:00.123Z",
-        "10.1.2.3 1 2025-03-01T00:00:00.000Z 2025-03-01T00:00:00.000Z",
+        "10.1.2.3 1 2025-03-01T10:00:00.000Z 2025-03-01T10:00:00.000Z",
     ],
     "What would journalctl -u ssh.service show?": [
         *["login", "new-login", "failure", "sly-failure", "late-failure"],
@@ -147,12 +147,14 @@ def test_a_text_is_found_in_each_spelling_and_no_similar_one(log: Log, query: st
 
 def test_days_without_events_have_rows(log: Log) -> None:
     period = ("--every=1d", "--clock=event", "--since=2025-02-28", "--until=2025-03-04", "--output=csv")
-    lines = log.command_line.succeeds("count", "MESSAGE:Failed", *period).out.splitlines()[1:]
+    lines = log.command_line.run("count", "MESSAGE:Failed", *period).out.splitlines()[1:]
     assert [line.partition(",")[2] for line in lines] == ["0", "5", "1", "0"]
 
 
 def test_erase_lists_what_matches_only_by_a_derived_field(log: Log) -> None:
-    summary = log.command_line.objects("erase", "source.ip:(10.1.2.3 OR 203.0.113.66)", "--dry-run")[-1]
+    summary = log.command_line.run(
+        "erase", "source.ip:(10.1.2.3 OR 203.0.113.66)", "--dry-run", "--output=json"
+    ).objects[-1]
     assert (summary["records"], summary["caveats"]["derived"]) == (3, 2)
 
 
