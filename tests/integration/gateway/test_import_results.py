@@ -421,7 +421,7 @@ def test_import_that_0_9_began_continues(site: Site, release_0_9: Path, is_sched
     if is_scheduled:
         options += [f"--state={site.directory}-state", "--modified-since=7d"]
     site.write({name: content for name, (content, _) in CONVERTED.items()}, NOW)
-    command = [sys.executable, "-m", "replicad.cli", "import", f"--stream={site.stream}", *options, site.directory]
+    command = [sys.executable, "-m", "replicad.cli", "import", f"--stream={site.stream}", *options, str(site.directory)]
     subprocess.run(command, cwd=release_0_9, env=site.cli.env | {"PYTHONPATH": str(release_0_9)}, check=True)
     assert site.count("import.file:u_ex.log") == 2
     total = site.count()
