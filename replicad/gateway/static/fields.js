@@ -10,6 +10,7 @@ import { SUMMARY, isOwnField } from "./sources.js";
 import { currentState, goTo, toggled } from "./state.js";
 import { columnButton, currentColumns, tableEntries } from "./table.js";
 import { $, countText, decimalText, element, numberText, progressText, setText, visible } from "./text.js";
+import { timeText } from "./times.js";
 import { button, cutLine, keepingFocus, remark, shortLine } from "./widgets.js";
 
 const VALUES = 10;
@@ -164,7 +165,8 @@ function panelControls(name, isRare, measure) {
   return { order, split, menu };
 }
 
-const minuteText = (time) => time.slice(0, "2027-01-01T00:00".length).replace("T", " ");
+const seenItem = (label, time) =>
+  element("li", "hint", `${label} ${timeText(Date.parse(time), currentState().zone, { withMs: false })}`);
 const bottomText = (measure) => (isAmount(measure) ? "Lowest" : "Rarest");
 
 async function openPanel(name, isRare, measure) {
@@ -196,7 +198,7 @@ async function openPanel(name, isRare, measure) {
       item.append(...filterButtons(name, value, coversSystem(response)));
       for (const event of ["pointerenter", "focusin"]) item.addEventListener(event, () => offerFullValue(item));
       list.append(item);
-      if (row.first_seen) list.append(element("li", "hint", `${minuteText(row.first_seen)} to ${minuteText(row.last_seen)} UTC`));
+      if (row.first_seen) list.append(seenItem("First", row.first_seen), seenItem("Last", row.last_seen));
     }
     rememberField(name, rows.map((row) => row.values[0]));
     showHints(`values of ${name}`, response.explanation.hints);

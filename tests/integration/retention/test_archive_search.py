@@ -37,6 +37,8 @@ RESULTS = [
     ["count", "--by=@stream", "--distinct=a", "--top=2"],
     ["count", "--by=b", "--sum=a", "--rarest=3"],
     ["count", "--every=1d"],
+    ["count", "--by=a", "--by=b", "--by=@stream", "--seen"],
+    ["count", "--by=a", "--new-since=2023-11-14T22:13:22Z", "--output=csv"],
     ["count", "--extract=(?P<word>ann[a-z]*)", "--by=word"],
 ]
 

@@ -9,6 +9,7 @@ from random import Random
 
 from replicad.query.formats.json_objects import MAX_DEPTH, WIDE_OBJECT_KEYS
 from replicad.query.formats.parsed import MAX_FIELDS, MAX_NAME_CHARS, MAX_PARSED_BYTES
+from tests.support.known_sources import SAMPLES
 
 _PREFIXES = (b"", b"", b" \v\x1e\n", b"@cee: ", BOM_UTF8 * 8, BOM_UTF8 * 9, b"\xc2\xa0", b"\x1c", b"[")
 _KEYS = (b"a", b"a.a", b"", b"A", b"A", b"__CURSOR", b"__proto__", b"@id", rb"\u0040header.a", rb"\ud800", b"\xff")
@@ -40,6 +41,7 @@ def odd_payloads() -> Iterator[bytes]:
     yield b'{"a":' + b"[" * 100_000
     yield b'{"a":"' + rb"\"" * 100_000
     yield from (b'{"__CURSOR":"","A":%b}' % value for value in _VALUES)
+    yield from (json.dumps(event).encode() for event, _ in SAMPLES)
     for line in _LINES:
         yield line.encode()
         for padding in (0, MAX_FIELDS):  # the envelope's last keys collide with extracted ones, even if over the limit

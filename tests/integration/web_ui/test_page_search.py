@@ -221,6 +221,18 @@ def test_values_are_measured_and_split_the_chart(page: Browser, site: Site) -> N
     page.wait_for("#hints-toggle", "1 warning")
 
 
+def test_values_show_when_they_were_seen(page: Browser, site: Site) -> None:
+    now = datetime.now(UTC).isoformat()
+    events = [("a", "2025-03-14T09:30:00Z"), ("a", now), ("b", now)]
+    visit(page, q=post_marked(site, [{"ip": ip, "time": time} for ip, time in events]), by="ip", clock="event")
+    page.wait_for(".values", "a 2")
+    Select(page.find(".top select")).select_by_visible_text("First and last seen")
+    page.wait_for(".values", "First 2025-03-14 09:30:00")
+    Select(page.find(".top select")).select_by_visible_text("New in 7 days")
+    page.wait_for(".top", "1 value")
+    assert page.texts(".values li")[0].startswith("b 1")
+
+
 def test_hints_count_and_link_to_their_records(page: Browser, site: Site) -> None:
     visit(page, q=post_marked(site, [SYSLOG + "cron[7]: started", "undated", "undated"]), clock="event")
     page.wait_for("#notes", "1 record with an assumed year")
