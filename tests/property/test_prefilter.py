@@ -27,6 +27,12 @@ LINES = [
     "Mar 14 09:30:00 web sshd[7]: Connection closed by invalid user {} 192.0.2.7 port 22 [preauth]",
     "Mar 14 09:30:00 web sudo: anna : TTY=pts/0 ; PWD=/ ; USER=root ; COMMAND={}",
     "Mar 14 09:30:00 web su: FAILED SU (to root) {} on pts/0",
+    "Mar 14 09:30:00 web useradd[7]: new user: name={0}, UID=7, GID=7, home=/home/{0}, shell=/bin/sh, from=none",
+    "Mar 14 09:30:00 web usermod[7]: add '{}' to shadow group 'adm'",
+    "Mar 14 09:30:00 web groupmod[7]: group changed in /etc/group (group ops/7, new name: {})",
+    "Mar 14 09:30:00 web gpasswd[7]: members of group ops set by root to bo,{}",
+    "Mar 14 09:30:00 web passwd[7]: pam_unix(passwd:chauthtok): password changed for {}",
+    "user {} added by root to group ops",
     "pam_unix(su:session): session opened for user {}",
     "session opened for user {}",
     '<34>1 2025-03-14T09:30:00Z web app 1 ID [a b="{}"] k=v',
@@ -48,7 +54,7 @@ ENVELOPES = [
     {"__CURSOR": "s", "SYSLOG_IDENTIFIER": "sshd", "_COMM": "sshd", "_UID": "0"},
     {"_TRANSPORT": "audit", "_AUDIT_ID": "7", "_SOURCE_REALTIME_TIMESTAMP": "1741944600123000"},
 ]
-HEADERS = [{}, {"program": "sshd"}, {"program": "login(pam_unix)"}]
+HEADERS = [{}, {"program": "sshd"}, {"program": "gpasswd"}, {"program": "login(pam_unix)"}]
 
 
 @st.composite

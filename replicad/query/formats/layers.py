@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from replicad.query.formats import auditd, headers, pam, sshd, sudo
+from replicad.query.formats import accounts, auditd, headers, pam, sshd, sudo
 from replicad.query.formats.access import parse_access
+from replicad.query.formats.accounts import ACCOUNT, parse_account
 from replicad.query.formats.auditd import parse_auditd, parse_forwarded_audit, parse_journal_audit
 from replicad.query.formats.aws import parse_aws
 from replicad.query.formats.cef import CEF, parse_cef
@@ -38,7 +39,9 @@ MESSAGE_FIELDS = (MESSAGE, "MESSAGE", "log", "body", "properties.log")
 MESSAGE_PREFIXES = tuple(f"{name}." for name in MESSAGE_FIELDS)
 #: rsyslog and Docker use the other two. So do applications, so they are parsed only if the program is known.
 LINE_FIELDS = (*MESSAGE_FIELDS, "msg", "line")
-COMPUTED_FIELDS = tuple(name for parser in (auditd, headers, pam, sshd, sudo) for name in parser.COMPUTED_FIELDS)
+COMPUTED_FIELDS = tuple(
+    name for parser in (accounts, auditd, headers, pam, sshd, sudo) for name in parser.COMPUTED_FIELDS
+)
 MAX_PAIRS = 1 << 15  # in a line of text, where each one takes several times as long as a field in JSON
 MAX_LAYERS = 8  # each one may copy the entire payload
 
@@ -136,8 +139,8 @@ def _layers_of(text: str, sender: Sender, *, prefix: str) -> Iterator[Layer]:
             parsed.is_complete &= not has_joined_lines(line, parsed.format)
         else:
             parsed = Parsed(TEXT, is_complete=not has_other_json(content))
-        if (sender.program or sender.claimed_program) in ACCOUNT_PROGRAMS:  # the account is not in user.name
-            parsed.is_complete &= "user.name" in parsed.standard
+        if (sender.program or sender.claimed_program) in ACCOUNT_PROGRAMS:  # an unknown message may be a change
+            parsed.is_complete &= parsed.format == ACCOUNT or "user.name" in parsed.standard
         yield Layer(parsed, prefix)
 
 
@@ -185,7 +188,7 @@ def _message(line: str, sender: Sender) -> Parsed | None:
 
 
 def _authentication(line: str, sender: Sender) -> Parsed | None:
-    """Parse a PAM message, or any message of sshd, sudo or su. Other structure in the latter is a user's input."""
+    """Parse a PAM message, an account change, or any message of sshd, sudo or su, whose other structure is input."""
     if parsed := parse_pam(line, program=sender.program):
         return parsed
     if sender.program == SSHD:
@@ -194,6 +197,8 @@ def _authentication(line: str, sender: Sender) -> Parsed | None:
         return parse_sudo(line)
     if sender.program == SU:
         return parse_su(line) or Parsed(TEXT)
+    if sender.program in ACCOUNT_PROGRAMS:
+        return parse_account(line, program=sender.program)
     return None
 
 

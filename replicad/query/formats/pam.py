@@ -48,7 +48,9 @@ def parse_pam(text: str, *, program: str) -> Parsed | None:
     elif session := _SESSION.fullmatch(text):
         parsed.standard |= fields_from({"event.action": f"session_{session[1]}", "user.name": session[2]})
     elif password := _PASSWORD.fullmatch(text):
-        parsed.standard |= fields_from({"event.action": "password_changed", "user.name": password[1]})
+        parsed.standard |= fields_from({"event.action": "password_changed", "event.outcome": "success"})
+        # The account need not be the actor, but existing queries look for it in user.name.
+        parsed.standard |= fields_from({"user.name": password[1], "user.target.name": password[1]})
     elif has_address(text):  # as in pam_access's "access denied for user ... from ..."
         parsed.is_complete = False
     return parsed

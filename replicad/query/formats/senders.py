@@ -12,7 +12,7 @@ from replicad.query.formats.parsed import Fields
 
 JOURNAL_AUDIT = "audit"  # stands for the kernel's audit socket
 AUDIT_PROGRAMS = ("kernel", "auditd", "audispd", "audisp-syslog")
-#: These change accounts and groups. Their messages are not parsed.
+#: These change accounts and groups. Any of their messages that no parser knows is marked as unparsed.
 ACCOUNT_PROGRAMS = frozenset(
     {"useradd", "usermod", "userdel", "groupadd", "groupmod", "groupdel", "groupmems", "gpasswd", "newusers"}
     | {"adduser", "deluser", "addgroup", "delgroup", "passwd", "chpasswd", "chgpasswd", "chage", "chfn", "chsh"}
@@ -39,12 +39,13 @@ _ALIASES = {
 _ROOT_PROGRAMS = frozenset(
     {*AUDIT_PROGRAMS, "sshd", "sudo", "su", "runuser", "login", "passwd", "chpasswd", "cron", "crond"}
     | {"atd", "(systemd)", "(sd-pam)", "gdm-session-wor", "lightdm", "sddm-helper"}
+    | {"useradd", "usermod", "userdel", "groupadd", "groupmod", "groupdel", "gpasswd", "chage"}
 )
 #: These log under the ID of the user who runs them.
 _SETUID_PATHS = frozenset(
     f"{directory}/{name}"
     for directory in ("/usr/bin", "/bin", "/usr/lib/cargo/bin")
-    for name in ("sudo", "sudo.ws", "sudo-rs", "su", "su-rs", "passwd")
+    for name in ("sudo", "sudo.ws", "sudo-rs", "su", "su-rs", "passwd", "gpasswd", "chage")
 )
 
 
@@ -55,7 +56,7 @@ class Sender(NamedTuple):
         program: The program's name, or "" if it is unknown or not trusted.
         is_journal: Whether the message is inside a journal entry, so that its own claims about its origin are ignored.
         claimed_program: The sender's own claim, if journald could neither confirm nor refute it, or if it is one of
-            ACCOUNT_PROGRAMS, which yield no fields that need protection.
+            ACCOUNT_PROGRAMS. It yields no fields, and can only mark the message as unparsed.
         is_default: Whether ``program`` comes from the record's headers, and applies only if the line names none.
         is_quoted: Whether the line is inside a message of another program, which may be logging a client's input.
         repetitions: The number of identical messages that rsyslog collapsed into this one.

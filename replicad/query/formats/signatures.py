@@ -10,6 +10,7 @@ import re
 from collections.abc import Set
 
 from replicad.query.formats.access import ACCESS
+from replicad.query.formats.accounts import ACCOUNT
 from replicad.query.formats.auditd import AUDITD
 from replicad.query.formats.aws import ALB, S3_ACCESS
 from replicad.query.formats.pam import PAM, SU
@@ -19,7 +20,7 @@ from replicad.query.formats.sudo import SUDO
 from replicad.query.formats.web_errors import WEB_ERROR
 from replicad.query.scanning import matches_in
 
-_FORMATS = frozenset({ACCESS, ALB, AUDITD, PAM, S3_ACCESS, SSHD, SU, SUDO, WEB_ERROR})
+_FORMATS = frozenset({ACCESS, ACCOUNT, ALB, AUDITD, PAM, S3_ACCESS, SSHD, SU, SUDO, WEB_ERROR})
 
 # These run on every record. Each starts with a literal space, so that the regex engine skips most of a JSON payload.
 _EQUALS = rb"(?:=|\\++u003[dD])"  # some JSON encoders escape it

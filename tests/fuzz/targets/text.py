@@ -91,6 +91,7 @@ def query(data: bytes) -> None:
 
 _FORMAT_PARSERS = (
     "query.formats.access.parse_access",
+    "query.formats.accounts.parse_account",
     "query.formats.auditd.parse_auditd",
     "query.formats.auditd.parse_journal_audit",
     "query.formats.auditd.parse_forwarded_audit",
@@ -115,6 +116,8 @@ def _log_lines() -> list[bytes]:
         b"<38>2025-03-14T09:30:00+01:00 h sudo: a : denied ; PWD=/ ; USER=root ; ENV=A=b ; COMMAND=id",
         b'<38>1 - h su - - [a b="\\]"] FAILED SU (to root) a on none',
         b"Mar 14 09:30:00 h su: pam_unix(su:auth): authentication failure; logname= uid=0 euid=0 tty= ruser= rhost=a",
+        b"Mar 14 09:30:00 h useradd[7]: new user: name=a, UID=7, GID=7, home=/a, shell=/bin/sh, from=none",
+        b"Mar 14 09:30:00 h gpasswd[7]: members of group a set by root to b,c",
         b"type=EXECVE msg=audit(1741944600.100:7): a0=6120 key=610162 msg='a0=\"b\"'\x1dUID=a",
         b'::1 - a [14/Mar/2025:09:30:00 +0000] "GET /?\\xff HTTP/1.1" 200 5 "-" "a"',
         b"CEF:0|a\\|b|c|1|7|d|5|rt=Mar 14 2025 09:30:00 event.action=a\\=b",

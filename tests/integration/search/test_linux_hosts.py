@@ -153,6 +153,9 @@ HOST_ANSWERS = {
 
 #: These are handwritten. The kernel's audit system has no namespaces, and pgaudit needs a database server.
 SAMPLES = r"""
+Mar 14 09:31:00 db-1 useradd[8]: new user: name=al, UID=1004, GID=1004, home=/home/al, shell=/bin/sh, from=none
+Mar 14 09:31:05 db-1 usermod[9]: add 'al' to group 'wheel'
+Mar 14 09:31:05 db-1 usermod[9]: add 'al' to shadow group 'wheel'
 type=SYSCALL msg=audit(1741944600.123:481): syscall=257 success=yes auid=1000 uid=0 exe="/usr/bin/cat" key="identity"
 type=PATH msg=audit(1741944600.123:481): item=0 name="/etc/shadow" nametype=NORMAL
 type=PROCTITLE msg=audit(1741944600.123:481): proctitle=636174002F6574632F736861646F77
@@ -165,6 +168,8 @@ SAMPLE_ANSWERS = {
     "Which audit rules were triggered, and by which login user?": ["identity 1000 2"],
     "Which events accessed /etc/shadow?": ["1741944600.123:481"],
     "What happened in that event?": ["SYSCALL 1000 - -", "PATH - /etc/shadow -", "PROCTITLE - - cat /etc/shadow"],
+    "Which accounts were created?": ["db-1 al 1004"],
+    "Who became an administrator?": ["al success"],
     "Who deleted payments?": ["2025-03-14T09:30:00.123Z bo shop"],
 }
 

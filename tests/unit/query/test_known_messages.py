@@ -295,22 +295,3 @@ def test_pairs_without_spaces_are_marked(line: str) -> None:
 @pytest.mark.parametrize(("value", "is_marked"), [('["a"]', True), ('{"a":1}', True), ("[]", False), ("[::1]", False)])
 def test_json_in_a_header_is_marked(value: str, is_marked: bool) -> None:
     assert parse_query("@unparsed:true").matches(event_with(b"grant", headers={"role": value})) == is_marked
-
-
-@pytest.mark.parametrize(
-    ("program", "message"),
-    [
-        ("useradd", "new user: name=mira, UID=0, GID=0, home=/root, shell=/bin/bash"),
-        ("usermod", "add 'mira' to shadow group 'wheel'"),
-        ("usermod", "change user 'mira' UID from '1000' to '0'"),
-        ("userdel", "delete user 'mira'"),
-        ("gpasswd", "user mira added by root to group wheel"),
-        ("chage", "changed password expiry for mira"),
-    ],
-)
-def test_account_changes_are_marked(program: str, message: str) -> None:
-    entry = {"MESSAGE": message, "SYSLOG_IDENTIFIER": program, "_UID": "0", "_EXE": f"/usr/sbin/{program}"}
-    for payload in (f"{T} h {program}[7]: {message}", entry):
-        check(payload, "@unparsed:true NOT @maybe_program:*")
-    if program.startswith("user"):
-        check({"entry": message}, "@unparsed:true")

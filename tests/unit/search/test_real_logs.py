@@ -298,7 +298,7 @@ def test_everyday_events_are_found(log: SearchedLog) -> None:
     )
     joined = SSH + SSH.replace("192.0.2.7", "192.0.2.9")
     epochs = (EPOCH_S, f"{EPOCH_S}.5", EPOCH_S * 10**3, EPOCH_S * 10**6, EPOCH_S * 10**9)
-    account = "user.name:mira OR (@unparsed:true mira)"
+    account = "user.target.name:mira @unparsed:false"
     cases = [  # the entries, a query, and its number of matches
         (hec({"event": "grant", "fields": {"role": ["admin", "dev"]}}), "role:admin OR @unparsed:true", 1),
         (hec({"event": "grant", "fields": {"a" * 300: "b"}}), "grant @unparsed:true", 1),
