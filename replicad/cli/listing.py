@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from replicad.cli.around import DEFAULT_NEIGHBORS, check_around_options, surrounding_batches
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
 from replicad.cli.errors import service_failure
 from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
@@ -123,6 +124,9 @@ Examples:
   # Show 10 records starting at offset 100
   replicad-cli list --from 100 --limit 10
 
+  # Show record 4711 with the 5 records before and after it
+  replicad-cli list --around 4711 --limit 5
+
   # Show records from a specific hour
   replicad-cli list --since 2026-01-31T12:00:00Z --until 2026-01-31T13:00:00Z
 
@@ -158,6 +162,13 @@ Examples:
     ),
 )
 @range_options
+@click.option(
+    "--around",
+    type=offset,
+    metavar="OFFSET",
+    help="Print this record and its neighbors in the selected streams and order. --limit then applies to each side, "
+    f"and defaults to {DEFAULT_NEIGHBORS}.",
+)
 @level_option(LEVELS)
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @filter_options
@@ -175,12 +186,13 @@ def command(
     The result includes every record that a majority had acknowledged when the command began; see --level.
     With filters, --last and --limit apply to the matching records.
     """
+    if read_options["around"] is not None:
+        check_around_options(read_options)
     # --from 0 does not exclude anything, so it is compatible with --last.
     if read_options["last"] is not None and read_options["from_offset"]:
         raise click.UsageError(FROM_AND_LAST_ERROR)
     check_list_options(session, read_options, fields=fields, key_file=key_file)
     if session.evidence:
-        del read_options["order"]
         work = _export_evidence(session, read_options, timeout_s=timeout_s)
     else:
         work = _print_records(session, read_options, timeout_s=timeout_s, key_file=key_file, fields=fields, full=full)
@@ -209,8 +221,10 @@ async def _print_records(
     printer = RecordPrinter(output, read_options, fields=fields, full=full)
     read_options["query"] = printer.query_for(read_options["query"])
     client = make_client(session, timeout_s=timeout_s, encryption=find_encryption(key_file))
+    around = read_options.pop("around")
+    read = client.list_batches if around is None else partial(surrounding_batches, client, around)
     with closing(output.progress_line()) as progress:
-        batches = client.list_batches(
+        batches = read(
             **read_options,
             progress=progress.fraction("searching"),
             dropped=deletion_reporter(output),
@@ -232,15 +246,22 @@ async def _export_evidence(session: Session, read_options: dict[str, Any], *, ti
     hints = HintPrinter(output, read_options)
     client = make_client(session, timeout_s=timeout_s)
     line_count = 0
-    with closing(output.progress_line()) as progress:
-        lines = client.evidence(
-            **read_options,
-            progress=progress.fraction("exporting"),
-            dropped=deletion_reporter(output),
-            explained=hints.keep,
-        )
-        async with client, aclosing(lines):
-            async for line in lines:
-                output.write(line)
-                line_count += 1
+    around = read_options.pop("around")
+    async with client:
+        if around is not None:
+            batches = surrounding_batches(client, around, **read_options)
+            offsets = [record.offset async for records in batches for record in records]
+            read_options |= {"from_offset": min(offsets), "before_offset": max(offsets) + 1, "limit": None}
+        del read_options["order"]
+        with closing(output.progress_line()) as progress:
+            lines = client.evidence(
+                **read_options,
+                progress=progress.fraction("exporting"),
+                dropped=deletion_reporter(output),
+                explained=hints.keep,
+            )
+            async with aclosing(lines):
+                async for line in lines:
+                    output.write(line)
+                    line_count += 1
     hints.finish(is_empty=line_count == 2)  # only the header and the closing count
